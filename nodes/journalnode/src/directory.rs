@@ -165,10 +165,10 @@ impl<D: Disk> Directory<D> {
             StoreOp::Append {
                 segment,
                 first,
+                last,
                 records,
                 digest_before,
                 digest_end,
-                ..
             } => {
                 let journal = self.formatted()?;
                 if journal.tail().is_none_or(|tail| tail.first != segment) {
@@ -176,12 +176,8 @@ impl<D: Disk> Directory<D> {
                 }
                 self.version.set(self.version.get().follow(&records));
                 journal.set_version(self.version());
-                let batch = Batch::verify(records, first, digest_before.0).map_err(text)?;
-                assert_eq!(
-                    batch.digest(),
-                    digest_end.0,
-                    "the acceptor compared the digests"
-                );
+                // The acceptor has checked each record and the digest.
+                let batch = Batch::verified(records, first, digest_before.0, last, digest_end.0);
                 journal.append(batch).await.map_err(text).map(|_| ())
             }
             StoreOp::Finalize { first, last } => {

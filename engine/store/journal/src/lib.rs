@@ -32,6 +32,7 @@ mod journal;
 mod lock;
 mod purge;
 mod read;
+mod recent;
 mod records;
 mod recovery;
 mod scan;

@@ -28,7 +28,7 @@ pub(crate) async fn next_record<D: Disk>(
 
 impl<D: Disk> Journal<D> {
     /// Durable records from `from` on, up to `up_to` and about `max_bytes` (at least one record, at most
-    /// [`BATCH_BYTES_MAX`]), of one segment. Verified, and handed out without a copy.
+    /// [`BATCH_BYTES_MAX`]), of one segment. The newest come from memory. The others are read and verified.
     ///
     /// `None` when nothing from `from` on is durable here yet and `from` is at most the next txid. Where segments
     /// overlap, the later one counts: it was started by a writer that knew where the earlier one ends.
@@ -49,11 +49,22 @@ impl<D: Disk> Journal<D> {
             return Ok(None);
         };
         let limit = limit.min(up_to);
+        let max_bytes = max_bytes.min(BATCH_BYTES_MAX);
+        let chunk = |batch: Batch| Chunk {
+            end_of_segment: end_of_segment == Some(batch.last()),
+            segment: first,
+            batch,
+        };
+        if let Some(open) = &self.inner.borrow().open
+            && open.first == first
+            && let Some(batch) = open.recent.get(from, limit, max_bytes)
+        {
+            return Ok(Some(chunk(batch)));
+        }
         let place = self.locate(first, from).await?;
         let file = self.file(first).await?;
         let base = place.offset / ALIGN as u64 * ALIGN as u64;
         let skip = usize::try_from(place.offset - base).expect("within a block");
-        let max_bytes = max_bytes.min(BATCH_BYTES_MAX);
         let mut window = skip
             + max_bytes
                 .max(1)
@@ -91,12 +102,7 @@ impl<D: Disk> Journal<D> {
                 segment.index.note(end);
                 segment.index.hint = Some(end);
             }
-            let end_of_segment = end_of_segment == Some(batch.last());
-            return Ok(Some(Chunk {
-                batch,
-                segment: first,
-                end_of_segment,
-            }));
+            return Ok(Some(chunk(batch)));
         }
     }
 

@@ -224,14 +224,12 @@ impl Batch {
         Ok(batch)
     }
 
-    /// Records that were verified while they were read.
-    pub(crate) fn verified(
-        bytes: Bytes,
-        first: TxId,
-        before: Digest,
-        last: TxId,
-        after: Digest,
-    ) -> Self {
+    /// Records that the caller has verified already, with what [`Self::verify`] would find. Nothing is checksummed again.
+    ///
+    /// # Panics
+    /// If `bytes` are not one or more whole records.
+    #[must_use]
+    pub fn verified(bytes: Bytes, first: TxId, before: Digest, last: TxId, after: Digest) -> Self {
         let mut batch = Self {
             bytes,
             first,

@@ -3,6 +3,7 @@
 use crate::header::HEADER_LEN;
 use crate::journal::Journal;
 use crate::lock::Guard;
+use crate::recent::Recent;
 use crate::scan::{Entry, grown};
 use crate::{Appended, Batch, BatchError, Digest, JournalError, Tail};
 use futures_util::future::join;
@@ -38,6 +39,7 @@ pub(crate) struct Open<D: Disk> {
     pub(crate) length: u64,
     /// Zeros were really written up to here.
     pub(crate) zeroed: u64,
+    pub(crate) recent: Recent,
 }
 
 impl<D: Disk> Open<D> {
@@ -67,6 +69,7 @@ impl<D: Disk> Open<D> {
             block,
             length,
             zeroed: length,
+            recent: Recent::default(),
         }
     }
 
@@ -183,7 +186,7 @@ impl<D: Disk> Journal<D> {
         let last = group.batches.last().expect("a group has batches");
         let (txid, digest) = (last.last().next(), last.digest());
         let end = group.start + (group.block.len() + group.bytes) as u64;
-        let (length, zeroed, block) = self.write(group, end).await?;
+        let (length, zeroed, block) = self.write(&group, end).await?;
         let mut inner = self.inner.borrow_mut();
         inner.written += count;
         let inner = &mut *inner;
@@ -197,6 +200,9 @@ impl<D: Disk> Journal<D> {
             digest,
         };
         (open.length, open.zeroed, open.block) = (length, zeroed, block);
+        for batch in group.batches {
+            open.recent.push(batch);
+        }
         let segment = inner
             .segments
             .get_mut(&open.first)
@@ -237,22 +243,22 @@ impl<D: Disk> Journal<D> {
 
     /// One write of whole blocks: the same bytes as before in front, the new records, zeros behind. Beside it zeros
     /// are written ahead, so that later appends find blocks that need no allocation.
-    async fn write(&self, group: Group<D>, end: u64) -> Result<(u64, u64, Vec<u8>), DiskError> {
+    async fn write(&self, group: &Group<D>, end: u64) -> Result<(u64, u64, Vec<u8>), DiskError> {
         let Group {
-            batches,
-            file,
-            block,
+            ref batches,
+            ref file,
+            ref block,
             start,
             bytes,
             mut length,
             mut zeroed,
-        } = group;
+        } = *group;
         let blocks_end = end.next_multiple_of(BLOCK);
         while blocks_end > length {
-            length = grow(&*file, length).await?;
+            length = grow(&**file, length).await?;
         }
         if blocks_end + self.options.zero_ahead_bytes > length {
-            match grow(&*file, length).await {
+            match grow(&**file, length).await {
                 Ok(longer) => length = longer,
                 // This group still has space. The first one that has none will report the error.
                 Err(error) if error.is_full() => {}
@@ -264,9 +270,9 @@ impl<D: Disk> Journal<D> {
             let total = usize::try_from(blocks_end - start).expect("bounded by the group");
             let mut buf = self.disk.buf(total).await;
             let out = &mut buf.as_mut()[..total];
-            out[..block.len()].copy_from_slice(&block);
+            out[..block.len()].copy_from_slice(block);
             let mut at = block.len();
-            for batch in &batches {
+            for batch in batches {
                 out[at..at + batch.bytes().len()].copy_from_slice(batch.bytes());
                 at += batch.bytes().len();
             }
