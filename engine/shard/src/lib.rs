@@ -4,7 +4,7 @@
 //! [`Shard::spawn`] or [`run_on_this_thread`] starts one. Its main function gets a [`ShardHandle`]. With a
 //! network, [`ShardHandle::env`] gives the [`ShardEnv`] that the drivers of a node run on. [`ShardDisk`] has the files; its
 //! buffers come from a bounded [`Pool`] of huge pages.
-//! [`mailbox`] carries values between shards. Long computations run on other threads, through [`Cores`].
+//! Long computations run on other threads, through [`Cores`].
 //!
 //! A panic in any task of a shard ends the process with [`PANIC_EXIT_CODE`], so that half a node never goes on serving. A
 //! shard that is stuck is named in the log, and systemd's watchdog restarts the process if that lasts.
@@ -17,7 +17,6 @@ mod directory;
 mod disk;
 mod env;
 mod file;
-pub mod mailbox;
 mod panic;
 mod pool;
 mod region;

@@ -7,7 +7,7 @@ use common::{dir, on_shard};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use hadal_env::{ALIGN, Disk, DiskOp, File, OpenOptions};
-use hadal_shard::{ShardBuf, ShardDisk, ShardFile, ShardOptions, mailbox, run_on_this_thread};
+use hadal_shard::{ShardBuf, ShardDisk, ShardFile, ShardOptions, run_on_this_thread};
 use std::fs::{DirEntry, read_link};
 use std::io::ErrorKind;
 use std::os::fd::{AsRawFd, RawFd};
@@ -377,12 +377,7 @@ fn at_the_bound_of_the_pool_a_task_waits_until_another_thread_drops_the_bytes() 
         let mut waiting = Box::pin(disk.buf(2 * ALIGN));
         assert!((&mut waiting).now_or_never().is_none());
 
-        let (sender, mut receiver) = mailbox::mailbox::<Bytes>(1);
-        let consumer = std::thread::spawn(move || {
-            let bytes = receive(&mut receiver);
-            assert_eq!(bytes.as_ref(), [5; 100]);
-        });
-        sender.send(bytes).await.unwrap();
+        let consumer = std::thread::spawn(move || assert_eq!(bytes.as_ref(), [5; 100]));
         let buf = waiting.await;
         assert_eq!(pool.used_bytes(), 64 << 10, "of that class");
         drop(buf);
@@ -390,16 +385,6 @@ fn at_the_bound_of_the_pool_a_task_waits_until_another_thread_drops_the_bytes() 
         assert_eq!(pool.used_bytes(), 0);
     })
     .unwrap();
-}
-
-/// Receives on a thread that has no runtime.
-fn receive(receiver: &mut mailbox::Receiver<Bytes>) -> Bytes {
-    loop {
-        if let Some(bytes) = receiver.try_recv() {
-            return bytes;
-        }
-        std::thread::yield_now();
-    }
 }
 
 #[test]
