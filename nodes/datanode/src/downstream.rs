@@ -101,7 +101,7 @@ async fn dial<E: Env>(
                 return Err(DialError::Refused(broken));
             }
         }
-        shard.peers.handle_answer(address);
+        shard.peers.note_answer(address);
     }
     Ok(NextNode {
         sender,

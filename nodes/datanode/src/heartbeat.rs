@@ -1,8 +1,10 @@
 //! What NameNodes hear regularly: registrations and heartbeats, with the state of the volumes.
 
 use crate::block_pool_service::BlockPoolService;
-use hadal_env::{Env, Net};
-use hadal_proto::datanode::{Heartbeat, HttpAddress, Registration, StorageReport};
+use hadal_env::{Conn, Env, Net};
+use hadal_proto::datanode::{
+    Heartbeat, HttpAddress, ROUND_TRIPS_MAX, Registration, RoundTrip, StorageReport,
+};
 use hadal_types::StorageUuid;
 use store_replica::VolumeStatus;
 
@@ -68,7 +70,7 @@ pub(crate) async fn heartbeat<E: Env>(
         executed: offer_service.executed(acknowledged),
         newest,
         served_in,
-        round_trips: service.first.peers.round_trips(service.config.address),
+        round_trips: round_trips(service),
         set_aside: service
             .store()
             .map(|store| store.trash_upgrades())
@@ -88,4 +90,19 @@ pub(crate) fn report(volume: VolumeStatus) -> StorageReport {
         blocks: volume.replicas as u64,
         sync_us: 0,
     }
+}
+
+/// How far away some of the connected DataNodes are. Each DataNode begins after its own address, so together they measure all.
+fn round_trips<E: Env>(service: &BlockPoolService<E>) -> Vec<RoundTrip> {
+    let open = service
+        .first
+        .peers
+        .open_after(service.config.address, ROUND_TRIPS_MAX);
+    let measured = open.iter().filter_map(|conn| {
+        Some(RoundTrip {
+            us: u32::try_from(conn.round_trip()?.as_micros()).unwrap_or(u32::MAX),
+            to: conn.peer().name.clone(),
+        })
+    });
+    measured.collect()
 }

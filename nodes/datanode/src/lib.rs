@@ -38,7 +38,6 @@ mod jobs;
 mod known_volumes;
 mod local;
 mod notice;
-mod peers;
 mod pools;
 mod read;
 mod receive;

@@ -452,7 +452,7 @@ async fn ack_loop<E: Env>(
         if let Ok(None) = ack {
             return std::future::pending().await;
         }
-        shard.peers.handle_answer(*address);
+        shard.peers.note_answer(*address);
         progress.changed.notify();
     }
 }

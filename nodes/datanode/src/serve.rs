@@ -9,7 +9,8 @@ use crate::receive;
 use crate::shard::NetConn;
 use hadal_env::{Conn, Env, Net};
 use hadal_proto::{FaultClass, ProtocolId};
-use hadal_quic::{Incoming, accept};
+use hadal_quic::{Incoming, admit};
+use hadal_types::Principal;
 use std::rc::Rc;
 
 /// Serves the peers that connect to this thread. Only the first one has a `service`, and answers operators.
@@ -32,37 +33,52 @@ async fn serve_connection<E: Env>(
     conn: NetConn<E>,
 ) {
     loop {
-        let incoming = match accept(&conn).await {
-            Ok(incoming) => incoming,
+        let stream = match conn.accept().await {
+            Ok(stream) => stream,
             Err(error) => {
                 tracing::debug!("connection of {} ended: {error}", conn.peer());
                 return;
             }
         };
-        let (env, caller) = (pools.first().env.clone(), conn.peer().clone());
-        match (incoming, &service) {
-            (Incoming::Append(ProtocolId::Transfer, stream), _) => {
-                let shard = Rc::clone(pools.of_write(&stream));
-                env.spawn("datanode write", receive::receive(shard, caller, stream));
+        let env = &pools.first().env;
+        let (pools, service, conn) = (pools.clone(), service.clone(), conn.clone());
+        env.spawn("datanode stream header", async move {
+            if let Some(incoming) = admit(&conn, stream).await {
+                serve_stream(&pools, service, conn.peer().clone(), incoming);
             }
-            (Incoming::Read(ProtocolId::Transfer, stream), _) => {
-                let shard = Rc::clone(pools.of_read(&stream));
-                env.spawn("datanode read", read::serve_read(shard, caller, stream));
-            }
-            (Incoming::Call(ProtocolId::Transfer, stream), _) => {
-                let (requests, writer) = stream.split();
-                env.spawn("datanode answers", writer);
-                env.spawn(
-                    "datanode calls",
-                    calls::serve_transfer(pools.clone(), caller, requests),
-                );
-            }
-            (Incoming::Call(ProtocolId::Admin, stream), Some(service)) => {
-                let (requests, writer) = stream.split();
-                env.spawn("datanode answers", writer);
-                env.spawn("datanode admin", admin::serve(Rc::clone(service), requests));
-            }
-            (other, _) => other.refuse(FaultClass::Unsupported),
+        });
+    }
+}
+
+fn serve_stream<E: Env>(
+    pools: &Pools<E>,
+    service: Option<Rc<BlockPoolService<E>>>,
+    caller: Principal,
+    incoming: Incoming<NetConn<E>>,
+) {
+    let env = &pools.first().env;
+    match (incoming, service) {
+        (Incoming::Append(ProtocolId::Transfer, stream), _) => {
+            let shard = Rc::clone(pools.of_write(&stream));
+            env.spawn("datanode write", receive::receive(shard, caller, stream));
         }
+        (Incoming::Read(ProtocolId::Transfer, stream), _) => {
+            let shard = Rc::clone(pools.of_read(&stream));
+            env.spawn("datanode read", read::serve_read(shard, caller, stream));
+        }
+        (Incoming::Call(ProtocolId::Transfer, stream), _) => {
+            let (requests, writer) = stream.split();
+            env.spawn("datanode answers", writer);
+            env.spawn(
+                "datanode calls",
+                calls::serve_transfer(pools.clone(), caller, requests),
+            );
+        }
+        (Incoming::Call(ProtocolId::Admin, stream), Some(service)) => {
+            let (requests, writer) = stream.split();
+            env.spawn("datanode answers", writer);
+            env.spawn("datanode admin", admin::serve(service, requests));
+        }
+        (other, _) => other.refuse(FaultClass::Unsupported),
     }
 }

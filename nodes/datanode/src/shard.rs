@@ -7,13 +7,13 @@ use crate::config::{DatanodeConfig, volume_dir};
 use crate::eviction::Eviction;
 use crate::local::LocalReads;
 use crate::notice::{Notice, NoticeSender};
-use crate::peers::Peers;
 use hadal_blockpool::{BlockScanner, RecentMean, WorkClass};
 use hadal_daemon::Notify;
 use hadal_env::{Env, Net, Runtime};
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::{Fault, FaultClass};
+use hadal_quic::ConnectionPool;
 use hadal_token::Access;
 use hadal_types::{
     Block, BlockId, BlockPoolId, DatanodeUuid, GenerationStamp, LeftOut, LogLimit, Planted,
@@ -27,6 +27,9 @@ use std::sync::Arc;
 use store_replica::{ReplicaStore, VerifyOutcome, VolumeStatus};
 
 pub(crate) type NetConn<E> = <<E as Runtime>::Net as Net>::Conn;
+
+/// Most connections to other DataNodes that a shard keeps. Clients name the addresses, so there can be any number.
+const PEERS_MAX: usize = 1024;
 
 /// The identity of the data that a DataNode serves. It is known once a NameNode answered.
 #[derive(Clone)]
@@ -55,7 +58,7 @@ pub(crate) struct Shard<E: Env> {
     pub(crate) suspected: Notify,
     /// Replicas that are being deleted, up to these generation stamps: the command was accepted, but has not finished.
     pub(crate) deletions: RefCell<BTreeMap<BlockId, GenerationStamp>>,
-    pub(crate) peers: Peers<E>,
+    pub(crate) peers: ConnectionPool<E>,
     /// How long it takes to close a replica durably, by storage.
     syncs: RefCell<BTreeMap<StorageUuid, RecentMean>>,
     log_limit: LogLimit,
@@ -86,7 +89,7 @@ impl<E: Env> Shard<E> {
             scanners: RefCell::default(),
             suspected: Notify::new(),
             deletions: RefCell::default(),
-            peers: Peers::new(env.clone()),
+            peers: ConnectionPool::new(env.clone(), PEERS_MAX),
             syncs: RefCell::default(),
             log_limit: LogLimit::default(),
             env,

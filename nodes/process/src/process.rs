@@ -109,11 +109,14 @@ pub fn transport(cluster: &Cluster) -> TransportOptions {
 
 /// Streams that a user may have open on a connection to a node that only answers calls. Clients need one.
 const USER_STREAMS_MAX: u32 = 64;
+/// Unread bytes on all of them together.
+const USER_WINDOW: u32 = 8 << 20;
 
 /// The transport settings of a node that only answers calls: a NameNode or a JournalNode.
 pub(crate) fn transport_of_calls(cluster: &Cluster) -> TransportOptions {
     TransportOptions {
         concurrent_streams: USER_STREAMS_MAX,
+        user_window: USER_WINDOW,
         ..transport(cluster)
     }
 }

@@ -12,10 +12,12 @@ use hadal_namenode::{
     FormatError, FormatOptions, HaSettings, JournalnodePeer, NamenodeConfig, RunError, Threads,
 };
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use store_replica::StoreOptions;
 
 /// The superuser.
@@ -181,21 +183,35 @@ pub async fn only_journalnode<E: Env>(env: E) {
     env.stop(1, &format!("{ended:?}"));
 }
 
-/// Runs a NameNode. In every second start a separate task receives and decodes its requests, as network shards do.
+/// Runs a NameNode with one, two or three shards, drawn at each start. Its network shards are tasks here.
 ///
 /// # Errors
 /// As [`hadal_namenode::run`].
 pub async fn run_namenode<E: Env>(env: E, config: NamenodeConfig) -> Result<(), RunError> {
-    if env.random_u64().is_multiple_of(2) {
-        return hadal_namenode::run(env, config).await;
-    }
+    let network_shards = match env.random_u64() % 4 {
+        1 => 1,
+        3 => 2,
+        _ => return hadal_namenode::run(env, config).await,
+    };
     let (sender, arrivals) = async_channel::bounded(16);
     let threads = Threads {
         arrivals: Some(arrivals),
         ..Threads::default()
     };
     let serving = pin!(hadal_namenode::run_with(env.clone(), config, threads));
-    let receiving = pin!(hadal_namenode::receive(env, 1, sender));
+    let receive =
+        move |shard| Box::pin(hadal_namenode::receive(env.clone(), shard, sender.clone()));
+    let mut shards: Vec<_> = (1..=network_shards).map(receive).collect();
+    let receiving = poll_fn(move |context| {
+        // Whichever is polled first gets the new connections, so they take turns.
+        shards.rotate_left(1);
+        shards.retain_mut(|shard| shard.as_mut().poll(context).is_pending());
+        if shards.is_empty() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    });
     match select(serving, receiving).await {
         Either::Left((ended, _)) => ended,
         Either::Right(((), serving)) => serving.await,

@@ -37,6 +37,8 @@ struct Fake {
     /// The calls that arrived, without the questions for its state.
     calls: Rc<RefCell<Vec<CallId>>>,
     connections: Rc<Cell<usize>>,
+    /// Its last transaction.
+    txid: Rc<Cell<TxId>>,
 }
 
 impl Fake {
@@ -45,6 +47,7 @@ impl Fake {
             behaviour: Rc::new(RefCell::new(behaviour)),
             calls: Rc::default(),
             connections: Rc::default(),
+            txid: Rc::new(Cell::new(TxId(1))),
         }
     }
 
@@ -65,7 +68,7 @@ impl Fake {
         }
         let reply = |response| {
             Ok(Reply {
-                txid: TxId(1),
+                txid: self.txid.get(),
                 response,
             })
         };
@@ -379,4 +382,15 @@ fn a_dropped_client_leaves_no_connection_behind() {
     drop(dfs);
     world.run_for(Duration::from_millis(50));
     assert_eq!(fakes[0].connections.get(), 0);
+}
+
+/// Reads from standbys would wait for a transaction that is gone.
+#[test]
+fn a_client_forgets_transactions_that_a_restored_namenode_never_had() {
+    let scene = scene(&[Behaviour::Active]);
+    for txid in [TxId(900), TxId(40)] {
+        scene.fakes[0].txid.set(txid);
+        scene.mkdirs().0.expect("a NameNode is active");
+        assert_eq!(scene.dfs.seen_txid(), txid);
+    }
 }

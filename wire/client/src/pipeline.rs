@@ -207,7 +207,7 @@ impl<R: Runtime> Pipeline<R> {
         if goal != Goal::Room
             && let Some(address) = first.and_then(|it| it.address_for(self.state.block().id))
         {
-            self.dfs.shared.peers.mark_alive(address).await;
+            self.dfs.shared.peers.pool.note_answer(address);
         }
         Ok(())
     }
@@ -290,13 +290,13 @@ impl<R: Runtime> Pipeline<R> {
         }
         let deadline = shared.runtime.now().after_ms(timeout_ms);
         let open = async {
-            let was_idle = shared.peers.may_be_stale(address).await;
+            let was_idle = shared.peers.pool.may_be_stale(address);
             let wait_first = wait || was_idle;
             match self.dial(&header, address, &expect, wait_first).await {
                 Err(failure)
                     if was_idle
                         && failure.kind == FailureKind::Lost
-                        && !shared.peers.is_connected(address).await =>
+                        && !shared.peers.pool.has_open(address) =>
                 {
                     tracing::debug!("{}: {}; connecting anew", first.name, failure.reason);
                     self.dial(&header, address, &expect, wait).await
@@ -329,7 +329,7 @@ impl<R: Runtime> Pipeline<R> {
             AppendStream::open(shared.runtime.clone(), self.silence_ms(), &conn, header).await?;
         if wait {
             stream.established(&mut self.state).await?;
-            shared.peers.mark_alive(address).await;
+            shared.peers.pool.note_answer(address);
         }
         Ok(stream)
     }

@@ -7,7 +7,7 @@ use crate::credentials::{Credentials, seconds};
 use crate::tls;
 use bytes::Bytes;
 use hadal_env::{Conn, NetError, NetErrorKind, RecvStream, SendStream};
-use hadal_types::{FormatVersion, LogLimit, Principal};
+use hadal_types::{FormatVersion, LogLimit, Principal, Role};
 use quinn::{Connection, ConnectionError, ReadError, VarInt, WriteError};
 use rustls_pki_types::CertificateDer;
 use std::net::SocketAddr;
@@ -16,6 +16,10 @@ use std::time::{Duration, SystemTime};
 
 /// QUIC error codes from here on carry a TLS alert in their low byte (RFC 9001, 4.8).
 const CRYPTO_ERRORS: std::ops::Range<u64> = 0x100..0x200;
+
+/// The receive window of a connection with a node: more than all its streams can fill. Otherwise a few unread streams would stop all
+/// others, and pipelines that cross the same DataNodes in different orders could wait for each other for ever.
+const NODE_WINDOW: u64 = 1 << 40;
 
 /// A connection between two verified peers. It closes when its last clone and its last stream are dropped.
 #[derive(Clone, Debug)]
@@ -162,6 +166,9 @@ impl QuicConn {
         refusal_limit: Arc<LogLimit>,
         counted: Option<CountedConnection<Principal>>,
     ) -> Self {
+        if !matches!(peer.principal.role, Role::Client | Role::Admin) {
+            connection.set_receive_window(var_int(NODE_WINDOW));
+        }
         Self(Arc::new(ConnectionInner {
             addr: connection.remote_address(),
             connection,

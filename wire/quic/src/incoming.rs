@@ -61,56 +61,67 @@ impl<C: Conn> Incoming<C> {
 /// Not cancel-safe: dropped while it waits, it may reset the stream whose first bytes it was reading. Run it in a
 /// task of its own.
 ///
+/// Later streams wait until this one has its header. Where users send on many streams at once, use [`admit`].
+///
 /// # Errors
 /// Only when the connection has ended.
 pub async fn accept<C: Conn>(conn: &C) -> Result<Incoming<C>, NetError> {
     loop {
-        let (mut send, recv) = conn.accept().await?;
-        let mut reader = Reader::new(recv);
-        let refusals = Refusals::of(conn);
-        let (prelude, header) = match begin(conn, &mut reader).await {
-            Ok(begun) => begun,
-            Err(refusal) => {
-                refusals.log_stream(&refusal.reason);
-                refuse(&mut send, &mut reader, refusal.class);
-                continue;
-            }
-        };
-        let Prelude { kind, protocol } = prelude;
-        let version = conn.version();
-        return Ok(match kind {
-            StreamKind::Call => Incoming::Call(
-                protocol,
-                CallStream {
-                    version,
-                    refusals,
-                    protocol,
-                    send,
-                    reader,
-                },
-            ),
-            StreamKind::Append => Incoming::Append(
-                protocol,
-                AppendReceiver {
-                    version,
-                    refusals,
-                    header,
-                    send,
-                    reader,
-                },
-            ),
-            StreamKind::Read => Incoming::Read(
-                protocol,
-                ReadResponder {
-                    version,
-                    refusals,
-                    header,
-                    send,
-                    reader,
-                },
-            ),
-        });
+        if let Some(incoming) = admit(conn, conn.accept().await?).await {
+            return Ok(incoming);
+        }
     }
+}
+
+/// Makes the checks of [`accept`] for one stream from [`Conn::accept`]; `None` if it was refused.
+///
+/// Run it in a task for each stream. Later streams may have filled the connection's window, and then this one's header arrives
+/// only after they were read.
+pub async fn admit<C: Conn>(conn: &C, (mut send, recv): (C::Send, C::Recv)) -> Option<Incoming<C>> {
+    let mut reader = Reader::new(recv);
+    let refusals = Refusals::of(conn);
+    let (prelude, header) = match begin(conn, &mut reader).await {
+        Ok(begun) => begun,
+        Err(refusal) => {
+            refusals.log_stream(&refusal.reason);
+            refuse(&mut send, &mut reader, refusal.class);
+            return None;
+        }
+    };
+    let Prelude { kind, protocol } = prelude;
+    let version = conn.version();
+    Some(match kind {
+        StreamKind::Call => Incoming::Call(
+            protocol,
+            CallStream {
+                version,
+                refusals,
+                protocol,
+                send,
+                reader,
+            },
+        ),
+        StreamKind::Append => Incoming::Append(
+            protocol,
+            AppendReceiver {
+                version,
+                refusals,
+                header,
+                send,
+                reader,
+            },
+        ),
+        StreamKind::Read => Incoming::Read(
+            protocol,
+            ReadResponder {
+                version,
+                refusals,
+                header,
+                send,
+                reader,
+            },
+        ),
+    })
 }
 
 struct Refusal {

@@ -5,6 +5,7 @@
 //! * [`append`]: ordered streams of checksummed frames one way, acknowledgements the other.
 //! * [`read`]: one request, a stream of frames back.
 //! * [`incoming`]: streams that a peer opened, after their prelude and role were checked.
+//! * [`ConnectionPool`]: connections that are kept for the next stream.
 //!
 //! The real network:
 //! * [`transport`]: [`hadal_env::Net`] over quinn, mutual TLS 1.3 always, 0-RTT never.
@@ -30,6 +31,7 @@ pub mod incoming;
 mod listen;
 mod options;
 pub mod pki;
+mod pool;
 pub mod read;
 mod reader;
 mod refusals;
@@ -51,8 +53,9 @@ pub use calls::{CallClient, CallError};
 pub use conn::{QuicConn, QuicRecv, QuicSend};
 pub use connection_counts::{ConnectionCounts, CountedConnection};
 pub use identity::{Identity, IdentityError};
-pub use incoming::{Incoming, accept, refused_streams};
+pub use incoming::{Incoming, accept, admit, refused_streams};
 pub use pki::{ClusterCa, IssuedCertificate, PkiError, Validity};
+pub use pool::ConnectionPool;
 pub use read::{ReadResponder, open_read};
 pub use relay::{Relayed, Requests};
 pub use renewal::holders;

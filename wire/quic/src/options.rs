@@ -58,9 +58,10 @@ pub struct TransportOptions {
     pub handshake_timeout_ms: u32,
     /// Bytes that a sender may be ahead of its reader, per stream.
     pub stream_window: u32,
-    /// Bytes that the peer may be ahead of this side on all streams of a connection together. Also the limit for
-    /// unacknowledged bytes of this side.
-    pub connection_window: u32,
+    /// Bytes that a user may be ahead of this side on all streams of a connection together. Nodes have no such limit.
+    pub user_window: u32,
+    /// Bytes on all streams of a connection that this side has sent and the peer's transport has not acknowledged.
+    pub send_window: u32,
     /// Streams a peer may have open on a connection.
     pub concurrent_streams: u32,
     /// The same for peers that are nodes, if it is more. Each stream can hold the beginning of a large request, so those
@@ -87,7 +88,8 @@ impl Default for TransportOptions {
             keep_alive_ms: 3_000,
             handshake_timeout_ms: 3_000,
             stream_window: 2 << 20,
-            connection_window: 8 << 20,
+            user_window: 64 << 20,
+            send_window: 8 << 20,
             concurrent_streams: 4096,
             node_streams: 4096,
             user_connections: 10_000,
@@ -119,12 +121,13 @@ impl TransportOptions {
                 "64 KiB to 256 MiB",
             );
         }
-        if self.connection_window < self.stream_window || self.connection_window > 1 << 29 {
-            return out(
-                "connection_window",
-                u64::from(self.connection_window),
-                "stream_window to 512 MiB",
-            );
+        for (option, bytes) in [
+            ("user_window", self.user_window),
+            ("send_window", self.send_window),
+        ] {
+            if !(self.stream_window..=1 << 29).contains(&bytes) {
+                return out(option, u64::from(bytes), "stream_window to 512 MiB");
+            }
         }
         if self.handshake_timeout_ms == 0 {
             return out("handshake_timeout_ms", 0, "at least 1");
@@ -163,8 +166,9 @@ impl TransportOptions {
             .enable_segmentation_offload(2 * usize::from(initial) <= MAX_SEND_BYTES)
             .initial_rtt(Duration::from_millis(INITIAL_RTT_MS))
             .stream_receive_window(VarInt::from_u32(self.stream_window))
-            .receive_window(VarInt::from_u32(self.connection_window))
-            .send_window(u64::from(self.connection_window))
+            // `QuicConn` lifts this limit once the peer has shown that it is a node.
+            .receive_window(VarInt::from_u32(self.user_window))
+            .send_window(u64::from(self.send_window))
             .max_concurrent_bidi_streams(VarInt::from_u32(self.concurrent_streams))
             .max_concurrent_uni_streams(VarInt::from_u32(1))
             .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(

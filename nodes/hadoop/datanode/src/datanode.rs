@@ -23,8 +23,8 @@ const KEPT_MAX: usize = 32;
 /// The most names that are remembered.
 const NAMES_MAX: usize = 10_000;
 
-/// Connections to the DataNode. Each operation has a connection of its own: the streams of one connection share a
-/// flow-control window, so a few slow readers would block everybody else.
+/// Connections to the DataNode. Each operation has a connection of its own, so the clients of this server do not compete for one
+/// send window.
 pub(crate) struct Datanode {
     net: QuicNet,
     /// The address of its first shard.

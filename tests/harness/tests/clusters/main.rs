@@ -22,6 +22,7 @@ mod large_trees;
 mod library;
 mod local_reads;
 mod lost_metadata;
+mod many_streams;
 mod missing_disk;
 mod misuse;
 mod namenode;

@@ -96,7 +96,7 @@ fn options() -> TransportOptions {
         keep_alive_ms: 1_000,
         handshake_timeout_ms: 2_000,
         stream_window: 64 << 10,
-        connection_window: 128 << 10,
+        send_window: 128 << 10,
         ..TransportOptions::default()
     }
 }

@@ -352,3 +352,37 @@ fn calls_that_go_too_far_are_refused() {
     let read = cluster.run(|scene| async move { scene.read("/ready").await });
     assert_eq!(read, b"x");
 }
+
+/// A header may be stuck behind the data of later streams, which must be read first.
+#[test]
+fn a_datanode_looks_at_later_streams_while_one_lacks_its_header() {
+    let cluster = Cluster::start(95, 1);
+    let user = cluster.world.add_client("many");
+    let env = cluster.world.env_of(user);
+    cluster.world.block_on(user, async move {
+        let node = Expect::node(Role::Datanode, datanode_name(0));
+        let conn = env
+            .net()
+            .connect(datanode_address(0), &node)
+            .await
+            .expect("connected");
+        let forbidden = Prelude {
+            kind: StreamKind::Call,
+            protocol: ProtocolId::Admin,
+        };
+        let prelude = Bytes::from(encode(&forbidden, conn.version()).to_vec());
+        let (mut first, _unanswered) = conn.open().await.expect("opened");
+        first.write_chunk(prelude.slice(..1)).await.expect("sent");
+        let (mut second, mut answers) = conn.open().await.expect("opened");
+        second.write_chunk(prelude).await.expect("sent");
+        let answer =
+            hadal_env::until(&env, env.now().after_ms(60_000), answers.read_chunk(1)).await;
+        let refusal = answer
+            .expect("an answer")
+            .expect_err("users are no operators");
+        assert_eq!(
+            refusal.kind,
+            NetErrorKind::Reset(code::of(FaultClass::Forbidden))
+        );
+    });
+}

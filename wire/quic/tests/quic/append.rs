@@ -191,7 +191,7 @@ async fn pieces_of_small_datagrams_are_joined_before_they_go_on() {
 async fn a_slow_reader_stalls_the_sender() {
     let options = TransportOptions {
         stream_window: 64 << 10,
-        connection_window: 128 << 10,
+        send_window: 128 << 10,
         ..patient()
     };
     let pair = pair_with(Role::Datanode, &options).await;
@@ -230,7 +230,7 @@ async fn a_slow_reader_stalls_the_sender() {
     sending.await.unwrap();
     assert_eq!(read, frames * frame_length as u64);
     // The limit: what the reader holds, what it may still be sent, and what the sender may hold.
-    let bound = (64 << 10) + u64::from(options.stream_window + options.connection_window);
+    let bound = (64 << 10) + u64::from(options.stream_window + options.send_window);
     assert!(
         largest_lead <= bound,
         "the sender was {largest_lead} bytes ahead, the windows allow {bound}"

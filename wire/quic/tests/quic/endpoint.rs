@@ -366,10 +366,10 @@ async fn options_out_of_range_are_refused_by_name() {
         ),
         (
             TransportOptions {
-                connection_window: 1,
+                send_window: 1,
                 ..defaults()
             },
-            "connection_window",
+            "send_window",
         ),
         (
             TransportOptions {

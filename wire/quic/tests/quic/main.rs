@@ -5,6 +5,7 @@ mod calls;
 mod common;
 mod decode;
 mod endpoint;
+mod flow_control;
 mod identity;
 mod memory;
 mod renewal;

@@ -1,0 +1,44 @@
+//! Streams of one connection do not wait for each other's readers.
+
+use crate::common::{pair_with, patient};
+use bytes::Bytes;
+use hadal_env::{Conn, RecvStream, SendStream};
+use hadal_quic::{QuicConn, TransportOptions};
+use hadal_types::Role;
+use std::time::Duration;
+
+/// Ends a deadlock.
+const NEVER: Duration = Duration::from_secs(120);
+
+/// Fills many streams that nobody reads, and then sends the first byte of the stream that was opened before them.
+async fn overtake_full_streams(sender: &QuicConn, receiver: &QuicConn) {
+    let (mut first, _answers) = sender.open().await.unwrap();
+    let window = Bytes::from(vec![7; patient().stream_window as usize]);
+    let mut full = Vec::new();
+    for _ in 0..16 {
+        let (mut send, recv) = sender.open().await.unwrap();
+        send.write_chunk(window.clone()).await.unwrap();
+        full.push((send, recv));
+    }
+    first.write_chunk(Bytes::from_static(b"!")).await.unwrap();
+    let (_answers, mut first) = receiver.accept().await.unwrap();
+    assert_eq!(first.read_chunk(1).await.unwrap().unwrap(), "!");
+}
+
+/// A stream goes unread while the next DataNode of its pipeline is slow, and while a program does not read on in an open file.
+#[tokio::test]
+async fn unread_streams_of_a_node_hold_up_no_other_stream() {
+    let options = TransportOptions {
+        user_window: 8 << 20,
+        ..patient()
+    };
+    let nodes = pair_with(Role::Datanode, &options).await;
+    let user = pair_with(Role::Client, &options).await;
+    for (from, to) in [
+        (&nodes.dialler, &nodes.listener),
+        (&user.listener, &user.dialler),
+    ] {
+        let overtaken = tokio::time::timeout(NEVER, overtake_full_streams(from, to));
+        overtaken.await.expect("no deadlock");
+    }
+}
