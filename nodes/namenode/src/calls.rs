@@ -20,7 +20,7 @@ use hadal_quic::{PendingWake, Responder};
 use hadal_types::{HaState, Principal, Tick, TxId};
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -40,8 +40,8 @@ struct Destination {
 
 /// The calls that are not answered yet, and where their answers go.
 pub(crate) struct Calls {
-    /// Each with the number of the shard that sends its answer.
-    waiting: RefCell<BTreeMap<u64, (u16, Waiting)>>,
+    /// Each with its ticket and the number of the shard that sends its answer, in the order of the tickets.
+    waiting: RefCell<VecDeque<(u64, u16, Waiting)>>,
     next_ticket: Cell<u64>,
     sender: Arc<AnswerSender>,
     /// Answers sent here that leave at the end of the turn: each client's stream is woken once.
@@ -83,7 +83,21 @@ impl Calls {
     }
 
     fn wait(&self, ticket: u64, shard: u16, waiting: Waiting) {
-        self.waiting.borrow_mut().insert(ticket, (shard, waiting));
+        self.waiting
+            .borrow_mut()
+            .push_back((ticket, shard, waiting));
+    }
+
+    fn take_waiting(&self, ticket: u64) -> Option<(u16, Waiting)> {
+        let mut waiting = self.waiting.borrow_mut();
+        // Nearly all calls are answered in the order of their arrival.
+        let (_, shard, call) = if waiting.front()?.0 == ticket {
+            waiting.pop_front()?
+        } else {
+            let at = waiting.binary_search_by_key(&ticket, |(ticket, ..)| *ticket);
+            waiting.remove(at.ok()?)?
+        };
+        Some((shard, call))
     }
 
     /// Adds a network shard, if this is its first stream. Its answers wait for the commits that `outboxes` tell of.
@@ -336,11 +350,10 @@ impl<E: Env> Node<E> {
             return;
         };
         self.calls.fail_held(&fault);
-        let mut waiting = self.calls.waiting.borrow_mut();
-        let clients = waiting.extract_if(.., |_, (_, call)| matches!(call, Waiting::Client(_)));
-        for (_, (_, call)) in clients {
-            if let Waiting::Client(open) = call {
-                open.answer(Err(fault.clone()));
+        for (ticket, shard, call) in self.calls.waiting.take() {
+            match call {
+                Waiting::Client(open) => open.answer(Err(fault.clone())),
+                other => self.calls.wait(ticket, shard, other),
             }
         }
     }
@@ -348,7 +361,7 @@ impl<E: Env> Node<E> {
     /// Answers the call with this ticket, but not before the edit `after` is committed.
     pub(crate) fn answer(&self, ticket: u64, answer: Answer, after: TxId) {
         // A missing ticket was answered before its outcome was known, see `fail_waiting_calls`.
-        let Some((shard, waiting)) = self.calls.waiting.borrow_mut().remove(&ticket) else {
+        let Some((shard, waiting)) = self.calls.take_waiting(ticket) else {
             return;
         };
         let answered = match (waiting, answer) {

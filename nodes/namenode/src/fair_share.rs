@@ -20,15 +20,20 @@ const OTHERS_MS: u64 = 100;
 /// Time that the calls of all users together may take in a round, if there are several.
 const ALL: Duration = Duration::from_millis(1);
 
-/// How much longer than a listing its user pauses afterwards, while others call and the machine is short of processors. To send the
-/// answer takes about as long as to find it, and whoever lists large directories with many threads would keep all processors busy.
-const PAUSE: u32 = 10;
+/// How much longer than a listing its user pauses afterwards, while others call and the machine is short of processors. To encode,
+/// send and free the answer takes longer than to find it, and whoever lists large directories with many threads would keep all
+/// processors busy.
+const PAUSE: u32 = 20;
+/// Shorter pauses are added up first, because no timer is shorter. So listings of small directories rarely wait.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// The longest pause for one listing. It may only seem to have taken long, because the thread lost its processor.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 /// The longest pause for all listings of a user.
 const PAUSES_MAX: Duration = Duration::from_millis(100);
 /// How often to look whether the machine is short of processors.
 const LOOK: Duration = Duration::from_millis(10);
+/// How long a shortage counts. The pauses themselves end it, and the next look would let a burst of listings through.
+const SHORTAGE: Duration = Duration::from_millis(500);
 
 /// Divides the shard's time among users. In a round every task of the shard runs once.
 #[derive(Default)]
@@ -46,11 +51,11 @@ pub(crate) struct FairShare {
     processors: Cell<Processors>,
 }
 
-/// Whether the machine had enough processors when it was last looked at.
+/// When the processors were last looked at, and until when they count as too few.
 #[derive(Clone, Copy, Default)]
 struct Processors {
     looked: Tick,
-    are_short: bool,
+    short_until: Tick,
 }
 
 /// What a user took. Each round makes it less.
@@ -113,20 +118,20 @@ impl FairShare {
             let pause = (took * PAUSE).min(PAUSE_MAX);
             let until = taken.pauses_until.max(now) + pause;
             taken.pauses_until = until.min(now + PAUSES_MAX);
-            taken.pauses = true;
+            taken.pauses = until >= now + PAUSE_MIN;
         }
     }
 
     fn are_processors_short(&self, compute: &impl Compute, now: Tick) -> bool {
         let mut processors = self.processors.get();
         if now.since(processors.looked) >= LOOK {
-            processors = Processors {
-                looked: now,
-                are_short: compute.are_processors_short(),
-            };
+            processors.looked = now;
+            if compute.are_processors_short() {
+                processors.short_until = now + SHORTAGE;
+            }
             self.processors.set(processors);
         }
-        processors.are_short
+        now < processors.short_until
     }
 
     /// One call waits for the listings before it. The user's other callers go on.
@@ -172,10 +177,10 @@ impl FairShare {
             ALONE
         };
         let mut users = self.users.borrow_mut();
-        if !users.contains_key(user) {
-            users.insert(user.to_owned(), Taken::default());
-        }
-        let taken = users.get_mut(user).expect("just inserted");
+        let taken = match users.get_mut(user) {
+            Some(taken) => taken,
+            None => users.entry(user.to_owned()).or_default(),
+        };
         taken.time += took;
         taken.rests |= taken.time >= most;
         if most == ALONE && taken.time >= EARLY {
@@ -283,6 +288,26 @@ mod tests {
         assert!(until.since(clock.now()) <= PAUSES_MAX);
         assert_eq!(share.take_pause("lister"), None, "other callers go on");
         assert_eq!(share.take_pause("modest"), None);
+    }
+
+    #[test]
+    fn listing_a_small_directory_costs_no_pause() {
+        let (share, clock) = (FairShare::default(), SlowCalls(Cell::new(1 << 30)));
+        for user in ["other", "lister"] {
+            share.take(&clock, user, |_| {});
+        }
+        share.note_listing(&clock, "lister", Duration::from_micros(10));
+        assert_eq!(share.take_pause("lister"), None);
+    }
+
+    #[test]
+    fn a_shortage_of_processors_outlasts_a_quiet_moment() {
+        struct Quiet;
+        impl Compute for Quiet {}
+        let (share, now) = (FairShare::default(), Tick::from_ms(1_000));
+        assert!(share.are_processors_short(&SlowCalls(Cell::new(0)), now));
+        assert!(share.are_processors_short(&Quiet, now + LOOK));
+        assert!(!share.are_processors_short(&Quiet, now + SHORTAGE));
     }
 
     #[test]

@@ -142,7 +142,6 @@ pub(crate) async fn ensure_known<E: Env>(node: &Rc<Node<E>>, user: &str) {
     let groups = &node.calls.groups;
     let mut place = None;
     loop {
-        let mark = groups.ended.mark();
         let is_due = groups.with(user, |known| {
             let is_old = node.env.now().ms_since(known.looked_up) >= FRESH_MS;
             let is_free = groups.under_way.get() < LOOKUPS_MAX;
@@ -166,7 +165,8 @@ pub(crate) async fn ensure_known<E: Env>(node: &Rc<Node<E>>, user: &str) {
             groups.new.borrow_mut().push(user.to_owned());
             look_up(node, user);
         }
-        groups.ended.changed(mark).await;
+        // Look-ups end on this thread, so none did since the check above.
+        groups.ended.changed(groups.ended.mark()).await;
     }
 }
 

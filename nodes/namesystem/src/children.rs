@@ -127,28 +127,32 @@ impl Children {
 
     /// The id of the entry of that name.
     pub(crate) fn get<'a>(&self, name: &[u8], name_of: impl Fn(u64) -> &'a [u8]) -> Option<u64> {
-        let wanted = fingerprint(name);
-        let is_alike = |entry: &u64| *entry & !ID_MASK == wanted;
-        // Without an early exit the compiler compares several entries at a time.
-        let has_alike = |entries: &&[u64]| {
-            let alike = entries.iter().map(is_alike);
-            alike.fold(false, |any, is_alike| any | is_alike)
-        };
-        let entries = self.chunk(self.chunk_of(name, &name_of));
-        let mut alike = entries
+        // Every processor can compare several 32-bit numbers at a time.
+        let upper = |entry: u64| (entry >> ID_BITS) as u32;
+        let wanted = upper(fingerprint(name));
+        let mut compared = 0;
+        for entries in self
+            .chunk(self.chunk_of(name, &name_of))
             .chunks(SCANNED_AT_ONCE)
-            .filter(has_alike)
-            .flatten()
-            .filter(|entry| is_alike(entry))
-            .map(|entry| entry & ID_MASK);
-        let found = alike
-            .by_ref()
-            .take(ALIKE_MAX)
-            .find(|id| name_of(*id) == name);
-        if found.is_some() || alike.next().is_none() {
-            return found;
+        {
+            // Without an early exit the compiler makes use of that.
+            let alike = entries
+                .iter()
+                .map(|entry| u32::from(upper(*entry) == wanted));
+            if alike.fold(0, |any, is_alike| any | is_alike) == 0 {
+                continue;
+            }
+            for entry in entries.iter().filter(|entry| upper(**entry) == wanted) {
+                if compared == ALIKE_MAX {
+                    return self.find(name, name_of).ok().map(|(_, id)| id);
+                }
+                compared += 1;
+                if name_of(id_of(*entry)) == name {
+                    return Some(id_of(*entry));
+                }
+            }
         }
-        self.find(name, name_of).ok().map(|(_, id)| id)
+        None
     }
 
     /// Looks for `name`. `Ok` holds the entry's place and id, `Err` the place where it would stand. `name_of` returns

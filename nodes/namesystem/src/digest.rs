@@ -68,7 +68,7 @@ fn inode(out: &mut Vec<u8>, tree: &Tree, entry: Entry<'_>, holder: Option<Client
         }
     }
     out.extend_from_slice(&holder.unwrap_or_default().0.to_le_bytes());
-    text(out, entry.name);
+    text(out, entry.name());
     text(out, owner);
     text(out, group);
 }

@@ -274,12 +274,6 @@ impl InodePage {
         &self.names[at..at + usize::from(self.name_lens[slot as usize])]
     }
 
-    /// An inode and its name.
-    pub(crate) fn get(&self, slot: u32) -> Option<(InodeRef<'_>, &str)> {
-        let (inode, name) = self.raw(slot)?;
-        Some((inode, text(name)))
-    }
-
     /// An inode without its name.
     pub(crate) fn inode_at(&self, slot: u32) -> Option<InodeRef<'_>> {
         Some(self.inode(self.at(slot)?))
@@ -361,7 +355,7 @@ impl InodePage {
         let known = self.common.iter().rposition(|other| *other == common);
         place(known.unwrap_or_else(|| {
             if self.common.len() == self.common.capacity() {
-                self.common.reserve_exact(2);
+                self.common.reserve_exact(self.common.len().max(2));
             }
             self.common.push(common);
             self.common.len() - 1
@@ -438,7 +432,12 @@ impl InodePage {
             // Little slack instead of doubling, since names are a quarter of the tree's memory.
             self.names.reserve_exact(name.len() + (len / 4).max(256));
         }
-        self.names.splice(at..at, name.iter().copied());
+        if at == len {
+            // The usual case, a new inode, is much faster this way.
+            self.names.extend_from_slice(name);
+        } else {
+            self.names.splice(at..at, name.iter().copied());
+        }
         self.name_lens[slot as usize] =
             u8::try_from(name.len()).expect("names are at most 255 bytes");
     }
@@ -457,6 +456,9 @@ impl InodePage {
         }
         if self.names.capacity() > self.names.len() {
             self.names = self.names.as_slice().into();
+        }
+        if self.common.capacity() > self.common.len() + 1 {
+            self.common = self.common.as_slice().into();
         }
     }
 
@@ -496,7 +498,8 @@ impl InodePage {
     }
 }
 
-fn text(name: &[u8]) -> &str {
+/// A stored name as text.
+pub(crate) fn text(name: &[u8]) -> &str {
     core::str::from_utf8(name).expect("names are stored as UTF-8")
 }
 

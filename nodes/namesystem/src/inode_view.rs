@@ -124,7 +124,7 @@ impl View {
         InodeView {
             id: entry.id,
             parent: InodeId(inode.parent()),
-            name: entry.name,
+            name: entry.name(),
             permission: inode.permission(),
             owner,
             group,

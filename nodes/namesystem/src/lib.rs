@@ -34,6 +34,7 @@ extern crate alloc;
 
 mod apply;
 mod barrier;
+mod call_index;
 mod caller;
 mod checkpointer;
 mod children;

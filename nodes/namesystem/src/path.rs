@@ -9,7 +9,7 @@ use hadal_types::InodeId;
 use smallvec::SmallVec;
 
 /// The components of a valid absolute path; none for the root.
-pub(crate) type Components<'p> = SmallVec<[&'p str; 16]>;
+pub(crate) type Components<'p> = SmallVec<[&'p str; 11]>;
 
 /// The name under which HDFS shows a directory's snapshots.
 const SNAPSHOTS: &str = ".snapshot";
@@ -45,7 +45,12 @@ pub(crate) fn components(path: &str) -> Result<Components<'_>, Fault> {
     if rest.is_empty() {
         return Ok(components);
     }
-    for name in rest.split('/') {
+    // Names are short, so plain loops over the bytes beat the searches of `str`.
+    let has_colon = rest.bytes().fold(false, |any, byte| any | (byte == b':'));
+    let mut start = 0;
+    for bytes in rest.as_bytes().split(|byte| *byte == b'/') {
+        let name = &rest[start..start + bytes.len()];
+        start += bytes.len() + 1;
         match name {
             "" => {
                 return Err(invalid(
@@ -54,7 +59,7 @@ pub(crate) fn components(path: &str) -> Result<Components<'_>, Fault> {
                 ));
             }
             "." | ".." => return Err(invalid(path, &format!("component {name} is not allowed"))),
-            _ if name.contains(':') => {
+            _ if has_colon && name.contains(':') => {
                 return Err(invalid(
                     path,
                     &format!("component {name} contains a colon, which HDFS does not allow"),
@@ -123,7 +128,7 @@ impl<'t, 'p> Resolved<'t, 'p> {
         let mut id = tree.hints.get(self.parent_path());
         let above = &self.components[..self.components.len() - 1];
         for name in above.iter().rev() {
-            let entry = tree.get(id).filter(|entry| entry.name == *name);
+            let entry = tree.get(id).filter(|entry| entry.is_named(name));
             let Some(entry) = entry else {
                 self.entries.clear();
                 return false;

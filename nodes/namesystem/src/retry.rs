@@ -31,6 +31,7 @@
 //! * The clock is never faster than real time. Clients give up before an outcome expires, so they never miss one.
 //! * In an idle namespace it lags behind. Then at most [`STEPS`] outcomes stay too long.
 
+use crate::call_index::CallIndex;
 use alloc::boxed::Box;
 use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -168,10 +169,9 @@ pub(crate) struct RetryCache {
     skipped: usize,
     /// Number of the first entry in the first chunk. Entries are numbered from the first one ever made.
     base: u64,
-    /// Number of each entry, by client and call. These are trees because a hash table of a million calls is moved as a whole when
-    /// it grows, and every caller would wait for that. Each client has its own because its calls come in about their order, so
-    /// that all work happens at the end of a small tree.
-    index: BTreeMap<ClientId, BTreeMap<CallId, u64>>,
+    /// Number of each entry, by client and call. It is a tree because a large hash table is moved as a whole when it grows, and every
+    /// caller would wait for that.
+    index: BTreeMap<ClientId, CallIndex>,
     clock: EditClock,
 }
 
@@ -222,7 +222,7 @@ impl RetryCache {
 
     /// The outcome of a call, if it ran.
     pub(crate) fn get(&self, client: ClientId, call: CallId) -> Option<&RetryEntry> {
-        let number = *self.index.get(&client)?.get(&call)? - self.base;
+        let number = self.index.get(&client)?.get(call)? - self.base;
         let number = usize::try_from(number).expect("bounded by the cache's size");
         Some(&self.chunks[number / CHUNK][number % CHUNK])
     }
@@ -283,10 +283,7 @@ impl RetryCache {
         let (client, call) = (entry.client, entry.call);
         let number = self.base + self.skipped as u64;
         if let Entry::Occupied(mut calls) = self.index.entry(client) {
-            // The call may have a newer entry.
-            if calls.get().get(&call) == Some(&number) {
-                calls.get_mut().remove(&call);
-            }
+            calls.get_mut().remove_oldest(call, number);
             if calls.get().is_empty() {
                 calls.remove();
             }

@@ -9,7 +9,7 @@ pub(crate) fn file_status(tree: &Tree, entry: Entry<'_>) -> FileStatus {
     let (owner, group) = tree.owner(inode);
     let file = inode.file();
     FileStatus {
-        name: String::from(entry.name),
+        name: String::from(entry.name()),
         inode: entry.id,
         is_dir: inode.is_dir(),
         length: file.map_or(0, |file| file.blocks.length()),

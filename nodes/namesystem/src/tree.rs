@@ -2,7 +2,7 @@
 
 use crate::children::Children;
 use crate::inode::{Body, Inode};
-use crate::inode_page::{InodeMut, InodePage, InodeRef};
+use crate::inode_page::{InodeMut, InodePage, InodeRef, text};
 use crate::owners::Owners;
 use crate::path_hints::PathHints;
 use crate::radix::{Radix, slot};
@@ -47,7 +47,18 @@ pub(crate) struct Tree {
 pub(crate) struct Entry<'a> {
     pub(crate) id: InodeId,
     pub(crate) inode: InodeRef<'a>,
-    pub(crate) name: &'a str,
+    name: &'a [u8],
+}
+
+impl<'a> Entry<'a> {
+    /// Its name. This checks UTF-8, which most users of an entry need not pay for.
+    pub(crate) fn name(self) -> &'a str {
+        text(self.name)
+    }
+
+    pub(crate) fn is_named(self, name: &str) -> bool {
+        self.name == name.as_bytes()
+    }
 }
 
 impl Tree {
@@ -62,7 +73,7 @@ impl Tree {
 
     /// The inode of that id.
     pub(crate) fn get(&self, id: InodeId) -> Option<Entry<'_>> {
-        let (inode, name) = self.inodes.page(id.0)?.get(slot(id.0))?;
+        let (inode, name) = self.inodes.page(id.0)?.raw(slot(id.0))?;
         Some(Entry { id, inode, name })
     }
 
@@ -168,7 +179,7 @@ impl Tree {
                 names.push("(deleted)");
                 break;
             };
-            names.push(entry.name);
+            names.push(entry.name());
             at = InodeId(entry.inode.parent());
         }
         if names.is_empty() {
@@ -237,7 +248,7 @@ impl Tree {
     /// # Panics
     /// If the parent is no directory, or if the name or the id is taken: an impossible edit.
     pub(crate) fn insert(&mut self, parent: InodeId, id: InodeId, name: &str, mut inode: Inode) {
-        assert!(self.get(id).is_none(), "inode {id} exists already");
+        assert!(self.inode(id.0).is_none(), "inode {id} exists already");
         inode.parent = parent.0;
         self.place(id, name, inode);
         self.link(parent, id, name);
@@ -279,11 +290,7 @@ impl Tree {
         let (place, found) = directory
             .inode
             .children()
-            .and_then(|children| {
-                children
-                    .find(entry.name.as_bytes(), |id| self.name_bytes(id))
-                    .ok()
-            })
+            .and_then(|children| children.find(entry.name, |id| self.name_bytes(id)).ok())
             .expect("a parent lists its children");
         assert!(found == id.0, "a parent lists its children");
         let list = self.get_mut(parent).children();
@@ -467,7 +474,7 @@ impl Tree {
             page.iter().map(move |(slot, inode, name)| Entry {
                 id: InodeId(base + u64::from(slot)),
                 inode,
-                name,
+                name: name.as_bytes(),
             })
         })
     }

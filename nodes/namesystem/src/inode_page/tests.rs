@@ -75,7 +75,9 @@ fn seen(inode: InodeRef<'_>, name: &str) -> Model {
 
 fn check(page: &InodePage, model: &BTreeMap<u32, Model>) {
     for slot in 0..PAGE_IDS as u32 {
-        let found = page.get(slot).map(|(inode, name)| seen(inode, name));
+        let found = page
+            .raw(slot)
+            .map(|(inode, name)| seen(inode, super::text(name)));
         assert_eq!(found.as_ref(), model.get(&slot));
         let name = model.get(&slot).map(|it| it.name.as_bytes());
         assert_eq!(page.name(slot), name);
@@ -262,7 +264,7 @@ fn a_built_page_is_the_inserted_one() {
             };
             assert_eq!(all(&built), all(&inserted));
         } else {
-            assert!(built.get(0).is_none() && built.get(1).is_some());
+            assert!(built.raw(0).is_none() && built.raw(1).is_some());
         }
     }
 }

@@ -11,11 +11,11 @@ use crate::walk::{Rights, Walker};
 use crate::walks::{CheckedDelete, Progress};
 use alloc::format;
 use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::InodeId;
+use smallvec::SmallVec;
 
 /// The directories of a path that do not exist yet.
 pub(super) struct Missing {
@@ -24,7 +24,7 @@ pub(super) struct Missing {
     /// The group that new inodes inherit.
     pub(super) group: String,
     /// The names of the missing ones, from the top down.
-    pub(super) names: Vec<String>,
+    pub(super) names: SmallVec<[String; 1]>,
 }
 
 impl Missing {
@@ -36,7 +36,7 @@ impl Missing {
             group: namesystem.state.tree.owner(last.inode).1.to_string(),
             names: resolved.components[(resolved.entries.len() - 1).min(depth)..depth]
                 .iter()
-                .map(ToString::to_string)
+                .map(|name| String::from(*name))
                 .collect(),
         }
     }
@@ -102,7 +102,8 @@ impl Namesystem {
     ) -> InodeId {
         let count = missing.names.len();
         let mut parent = missing.parent;
-        for (at, name) in missing.names.into_iter().enumerate() {
+        let groups = core::iter::repeat_n(missing.group, count);
+        for (at, (name, group)) in missing.names.into_iter().zip(groups).enumerate() {
             let is_last = at + 1 == count;
             let inode = self.next_inode();
             let context = if is_last {
@@ -118,7 +119,7 @@ impl Namesystem {
                     name,
                     permission: PERMISSION_MASK & if is_last { permission } else { above },
                     owner: context.caller.user.clone(),
-                    group: missing.group.clone(),
+                    group,
                 },
             );
             parent = inode;

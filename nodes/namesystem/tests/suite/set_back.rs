@@ -267,3 +267,16 @@ fn safe_mode_counts_from_the_newest_committed_edit_on() {
     let words = "The reported blocks 0 needs additional 9 blocks";
     assert!(fault.message.contains(words), "{}", fault.message);
 }
+
+/// The retry cache goes back with the tree. So no client is told that a lost call was carried out.
+#[test]
+fn a_repeated_call_runs_again_if_the_backup_is_older() {
+    let mut world = World::new();
+    let backup = world.ns.applied();
+    world.send(&root(), 9, 1, mkdirs("/lost"));
+    assert!(world.stat("/lost").is_some());
+    let mut world = restored(&world, backup, 2);
+    assert!(world.stat("/lost").is_none());
+    world.send(&root(), 9, 1, mkdirs("/lost"));
+    assert!(world.stat("/lost").is_some());
+}
