@@ -12,7 +12,7 @@ use hadal_client::Dfs;
 use hadal_daemon::Config;
 use hadal_env::Expect;
 use hadal_proto::admin::{NamenodeStats, Request, Response};
-use hadal_types::Role;
+use hadal_types::{Epoch, Role};
 use serde::Deserialize;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ use tokio::runtime::Runtime;
 
 /// The first port tried for a new cluster, the distance to the next attempt, and the number of attempts.
 const PORT_BASE: u16 = 21_000;
-const PORTS: u16 = 100;
+pub(crate) const PORTS: u16 = 100;
 const PORT_TRIES: u16 = 100;
 /// NameNodes that have not settled their roles and caught up after this time never will.
 const SETTLE_WAIT: Duration = Duration::from_secs(300);
@@ -400,6 +400,22 @@ impl Cluster {
             Response::NamenodeStats { stats } => Ok(*stats),
             other => bail!("{id} answered {} to NamenodeStats", other.name()),
         }
+    }
+
+    /// Checks that a NameNode is still active in this epoch.
+    ///
+    /// # Errors
+    /// When there was a failover. The error quotes the reason from its log.
+    pub async fn ensure_active(&self, dfs: &Dfs, id: &str, epoch: Epoch) -> Result<()> {
+        if self.namenode_stats(dfs, id).await?.epoch == epoch {
+            return Ok(());
+        }
+        let log = self.log(id)?;
+        let reason = log.lines().rfind(|line| line.contains("the active role"));
+        bail!(
+            "{id} is no longer active in epoch {epoch}: {}",
+            reason.unwrap_or("its log has no reason")
+        )
     }
 
     /// Waits until one NameNode is active and another one is a standby that has applied everything and is out of safe

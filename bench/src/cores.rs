@@ -6,17 +6,21 @@
 //! The daemon has one core, and everybody else the rest. So its shards always find work when their turn comes, as they
 //! would with a core each and as many clients as they can serve. On all cores four shards would sleep and wake for
 //! nearly each call.
+//!
+//! The clusters take turns run by run, so that a machine which gets slower or faster changes all figures alike.
 
-use crate::cluster::{Cluster, Shape, one_worker, runtime, use_all_processors};
+use crate::cluster::{Cluster, PORTS, Shape, one_worker, runtime, use_all_processors};
 use crate::cpu::ThreadTimes;
 use crate::large_namespace::LargeNamespace;
 use crate::load::{closed, deal};
 use crate::namespace::{Operation, Paths, load, prepare};
 use crate::report::{Better, Question, Row, Run};
 use crate::settings::Settings;
-use anyhow::{Result, ensure};
+use crate::stats::median;
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs};
+use std::collections::BTreeMap;
 
 /// A number of shards, with the settings for it.
 type Shards = (u16, &'static [(&'static str, &'static str)]);
@@ -63,30 +67,113 @@ const REPORTED_FILES: usize = 500_000;
 const ROOT: &str = "/bench/cores";
 const GIB: f64 = (1u64 << 30) as f64;
 
-/// The runs of a figure, and its busiest thread in the last run.
-#[derive(Default)]
-struct Figure {
-    runs: Vec<Run>,
-    busiest: String,
+/// What is measured.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Work {
+    FileStatus,
+    Mkdirs,
+    Reports,
+    Write,
+    Read,
 }
 
-impl Figure {
-    /// Adds a run: the work done since `before`.
-    fn add(&mut self, pid: i32, before: &ThreadTimes, work: f64) -> Result<()> {
-        let (thread, busiest, all) = ThreadTimes::read(pid)?.since(before);
-        self.busiest = thread;
-        self.runs.push(Run {
-            value: work / busiest,
-            latencies: None,
-            cpu: Some(all / work),
-        });
-        Ok(())
+impl Work {
+    fn name_and_unit(self) -> (&'static str, &'static str) {
+        match self {
+            Self::FileStatus => ("NameNode, getFileInfo", "k ops"),
+            Self::Mkdirs => ("NameNode, mkdirs", "k ops"),
+            Self::Reports => ("NameNode, first block reports", "M replicas"),
+            Self::Write => ("DataNode, write", "GiB"),
+            Self::Read => ("DataNode, remote read", "GiB"),
+        }
+    }
+}
+
+/// One run, and its busiest thread.
+struct Sample {
+    work: Work,
+    busiest: String,
+    /// Work per CPU second of that thread.
+    rate: f64,
+    /// CPU seconds of the process per unit of work.
+    cost: f64,
+}
+
+impl Sample {
+    /// Measures process `pid` while `load` does this `amount` of work.
+    async fn of<T>(
+        work: Work,
+        amount: f64,
+        pid: i32,
+        load: impl Future<Output = Result<T>>,
+    ) -> Result<Self> {
+        let before = ThreadTimes::read(pid)?;
+        load.await?;
+        let (busiest, seconds, all) = ThreadTimes::read(pid)?.since(&before);
+        Ok(Self {
+            work,
+            busiest,
+            rate: amount / seconds,
+            cost: all / amount,
+        })
+    }
+}
+
+/// The samples of each work and number of shards. The first of each is the warm-up.
+#[derive(Default)]
+struct Samples(BTreeMap<(Work, u16), Vec<Sample>>);
+
+impl Samples {
+    fn add(&mut self, shards: u16, samples: impl IntoIterator<Item = Sample>) {
+        for sample in samples {
+            self.0
+                .entry((sample.work, shards))
+                .or_default()
+                .push(sample);
+        }
     }
 
-    fn row(&self, figure: &str, shards: u16, unit: &str) -> Result<Row> {
-        let (unit, per) = (format!("{unit}/CPU-s of the busiest thread"), unit);
-        let load = format!("shards: {shards}, connections: {CONNECTIONS}");
-        Row::new(figure, load, (&unit, Better::Higher), per, &self.runs)
+    fn question(&self) -> Result<Question> {
+        let (mut rows, mut notes) = (Vec::new(), Vec::new());
+        for (&(work, shards), samples) in &self.0 {
+            let (samples, with_one) = (&samples[1..], &self.0[&(work, 1)][1..]);
+            let (name, unit) = work.name_and_unit();
+            let run = |sample: &Sample| Run {
+                value: sample.rate,
+                latencies: None,
+                cpu: Some(sample.cost),
+            };
+            let runs: Vec<Run> = samples.iter().map(run).collect();
+            let load = format!("shards: {shards}, connections: {CONNECTIONS}");
+            rows.push(Row::new(
+                name,
+                load,
+                (&format!("{unit}/CPU-s"), Better::Higher),
+                unit,
+                &runs,
+            )?);
+            let times = |of: fn(&Sample) -> f64| {
+                let pairs = samples.iter().zip(with_one);
+                let ratios: Vec<f64> = pairs.map(|(it, one)| of(it) / of(one)).collect();
+                median(&ratios).context("no run")
+            };
+            if shards > 1 {
+                notes.push(format!(
+                    "{name}, {shards} shards against one: {:.2} times the work, {:.2} times the CPU; busiest was {}",
+                    times(|it| it.rate)?, times(|it| it.cost)?, samples[0].busiest
+                ));
+            }
+        }
+        notes.push(format!(
+            "work per CPU second of the busiest thread; the last column is the CPU of the whole process. Ratios are medians of \
+             paired runs. The daemon has one processor, everybody else the others. One replica of each block; reports: \
+             {REPORTED_FILES} files with three replicas each"
+        ));
+        Ok(Question {
+            name: "cores".into(),
+            notes,
+            rows,
+        })
     }
 }
 
@@ -105,137 +192,131 @@ pub fn run(settings: &Settings) -> Result<Question> {
 }
 
 fn measure(settings: &Settings) -> Result<Question> {
-    let (mut rows, mut notes) = (Vec::new(), Vec::new());
+    let mut clusters = Vec::new();
     for (shards, set) in SHARDS {
-        use_all_processors()?;
         let shape = Shape {
             datanodes: 1,
             set,
             ..Shape::default()
         };
-        let cluster = Cluster::open_shape(settings, shape)?;
-        let [status, mkdirs] = one_worker()?.block_on(calls(&cluster, settings))?;
-        let [written, read] = runtime()?.block_on(blocks(&cluster, settings))?;
-        let reports = reports(&cluster, settings)?;
-        let figures = [
-            ("NameNode, getFileInfo", status, "k ops"),
-            ("NameNode, mkdirs", mkdirs, "k ops"),
-            ("NameNode, first block reports", reports, "M replicas"),
-            ("DataNode, write", written, "GiB"),
-            ("DataNode, remote read", read, "GiB"),
-        ];
-        for (name, figure, unit) in figures {
-            notes.push(format!(
-                "{name}, shards: {shards}: busiest was {}",
-                figure.busiest
-            ));
-            rows.push(figure.row(name, shards, unit)?);
-        }
+        let mut settings = settings.clone();
+        settings.port_base = settings
+            .port_base
+            .map(|base| base.saturating_add((shards - 1) * PORTS));
+        clusters.push((shards, Cluster::open_shape(&settings, shape)?));
     }
-    rows.sort_by(|a, b| a.figure.cmp(&b.figure));
-    notes.push(format!(
-        "the daemon has one processor, everybody else the others. CPU is that of the daemon's whole process. One replica of \
-         each block; reports: {REPORTED_FILES} files with three replicas each"
-    ));
-    Ok(Question {
-        name: "cores".into(),
-        notes,
-        rows,
-    })
-}
-
-/// Measures calls to the NameNode.
-async fn calls(cluster: &Cluster, settings: &Settings) -> Result<[Figure; 2]> {
-    let pid = cluster.isolate("nn1")?;
-    let clients = cluster.clients(CONNECTIONS, true)?;
+    let mut samples = Samples::default();
     let count = settings.files.unwrap_or(OPERATIONS);
-    let mut figures: [Figure; 2] = Default::default();
-    for round in 0..=settings.runs {
-        let paths = Paths::new(CONNECTIONS, round, count);
-        let operations = [Operation::FileStatus, Operation::Mkdirs];
-        prepare(&clients, &paths, &operations).await?;
-        for (operation, figure) in operations.into_iter().zip(&mut figures) {
-            let inputs = deal(paths.inputs(operation, false), CONNECTIONS * CALLERS);
-            let before = ThreadTimes::read(pid)?;
-            let done = load(operation, inputs, &clients).await?;
-            if round > 0 {
-                figure.add(pid, &before, done.operations as f64 / 1e3)?;
-            }
-        }
+    let calls = async |pid, clients: &[Dfs], round| calls(pid, clients, round, count).await;
+    one_worker()?.block_on(in_turn(&clusters, "nn1", settings, &mut samples, calls))?;
+    runtime()?.block_on(in_turn(&clusters, "dn1", settings, &mut samples, blocks))?;
+    for (shards, cluster) in clusters {
+        eprintln!("hadal-bench: cores: block reports, shards: {shards}");
+        samples.add(shards, reports(&cluster, settings)?);
     }
-    Ok(figures)
+    samples.question()
 }
 
-/// Measures blocks of the DataNode.
-async fn blocks(cluster: &Cluster, settings: &Settings) -> Result<[Figure; 2]> {
-    let pid = cluster.isolate("dn1")?;
-    let clients = cluster.clients(CONNECTIONS, true)?;
+/// Measures one daemon of each cluster. `run` gets its process id, clients and the number of the round.
+async fn in_turn(
+    clusters: &[(u16, Cluster)],
+    daemon: &str,
+    settings: &Settings,
+    samples: &mut Samples,
+    run: impl AsyncFn(i32, &[Dfs], usize) -> Result<[Sample; 2]>,
+) -> Result<()> {
+    let mut measured = Vec::new();
+    for (shards, cluster) in clusters {
+        measured.push((
+            *shards,
+            cluster.isolate(daemon)?,
+            cluster.clients(CONNECTIONS, true)?,
+        ));
+    }
+    for round in 0..=settings.runs {
+        eprintln!("hadal-bench: cores: {daemon}, round {round}");
+        for (shards, pid, clients) in &measured {
+            samples.add(*shards, run(*pid, clients, round).await?);
+        }
+    }
+    Ok(())
+}
+
+/// Measures `count` calls of each kind to the NameNode.
+async fn calls(pid: i32, clients: &[Dfs], round: usize, count: usize) -> Result<[Sample; 2]> {
+    let paths = Paths::new(CONNECTIONS, round, count);
+    prepare(clients, &paths, &[Operation::FileStatus]).await?;
+    let sample = |work, operation| {
+        let inputs = deal(paths.inputs(operation, false), CONNECTIONS * CALLERS);
+        Sample::of(
+            work,
+            count as f64 / 1e3,
+            pid,
+            load(operation, inputs, clients),
+        )
+    };
+    Ok([
+        sample(Work::FileStatus, Operation::FileStatus).await?,
+        sample(Work::Mkdirs, Operation::Mkdirs).await?,
+    ])
+}
+
+/// Measures blocks of the DataNode. The files stay: their deletion would fall into the next run.
+async fn blocks(pid: i32, clients: &[Dfs], round: usize) -> Result<[Sample; 2]> {
     let content = Bytes::from(vec![0x5A; FILE_BYTES]);
-    let mut figures: [Figure; 2] = Default::default();
-    for round in 0..=settings.runs {
-        let paths: Vec<String> = (0..FILES)
-            .map(|number| format!("{ROOT}/r{round}/f{number}"))
-            .collect();
-        let client = |caller: usize| (clients[caller].clone(), content.clone());
-        let work = (FILES * FILE_BYTES) as f64 / GIB;
-        let before = ThreadTimes::read(pid)?;
-        closed(
-            deal(paths.clone(), CONNECTIONS),
-            client,
-            |(dfs, content): (Dfs, Bytes), path| async move {
-                let options = CreateOptions {
-                    replication: Some(1),
-                    ..CreateOptions::default()
-                };
-                let mut file = dfs.create(&path, &options).await?;
-                file.write_bytes(content).await?;
-                Ok(file.close().await?)
-            },
+    let paths = (0..FILES).map(|number| format!("{ROOT}/r{round}/f{number}"));
+    let paths = deal(paths.collect(), CONNECTIONS);
+    let client = |caller: usize| (clients[caller].clone(), content.clone());
+    let amount = (FILES * FILE_BYTES) as f64 / GIB;
+    Ok([
+        Sample::of(
+            Work::Write,
+            amount,
+            pid,
+            closed(paths.clone(), client, write),
         )
-        .await?;
-        if round > 0 {
-            figures[0].add(pid, &before, work)?;
-        }
-        let before = ThreadTimes::read(pid)?;
-        closed(
-            deal(paths, CONNECTIONS),
-            client,
-            |(dfs, content): (Dfs, Bytes), path| async move {
-                let (mut file, mut bytes) = (dfs.open(&path).await?, 0);
-                while let Some(chunk) = file.read_chunk().await? {
-                    bytes += chunk.len();
-                }
-                ensure!(bytes == content.len(), "{path} has {bytes} bytes");
-                Ok(())
-            },
-        )
-        .await?;
-        if round > 0 {
-            figures[1].add(pid, &before, work)?;
-        }
-        clients[0].delete(&format!("{ROOT}/r{round}"), true).await?;
-    }
-    Ok(figures)
+        .await?,
+        Sample::of(Work::Read, amount, pid, closed(paths, client, read)).await?,
+    ])
 }
 
-/// Measures the first reports after a start of the NameNode. Replaces the namespace.
-fn reports(cluster: &Cluster, settings: &Settings) -> Result<Figure> {
+async fn write((dfs, content): (Dfs, Bytes), path: String) -> Result<()> {
+    let options = CreateOptions {
+        replication: Some(1),
+        ..CreateOptions::default()
+    };
+    let mut file = dfs.create(&path, &options).await?;
+    file.write_bytes(content).await?;
+    Ok(file.close().await?)
+}
+
+async fn read((dfs, content): (Dfs, Bytes), path: String) -> Result<()> {
+    let (mut file, mut bytes) = (dfs.open(&path).await?, 0);
+    while let Some(chunk) = file.read_chunk().await? {
+        bytes += chunk.len();
+    }
+    ensure!(bytes == content.len(), "{path} has {bytes} bytes");
+    Ok(())
+}
+
+/// Measures the first reports after each of several starts of the NameNode. Replaces the namespace.
+fn reports(cluster: &Cluster, settings: &Settings) -> Result<Vec<Sample>> {
     let runtime = runtime()?;
     let (info, _) = runtime.block_on(cluster.as_datanode("nn1", "dn0"))?;
     let mut namespace = LargeNamespace::install(cluster, info, REPORTED_FILES, CONNECTIONS)?;
-    let work = namespace.replicas() as f64 / 1e6;
-    let mut figure = Figure::default();
-    for round in 0..=settings.runs {
+    let amount = namespace.replicas() as f64 / 1e6;
+    let sample = |_| {
         runtime.block_on(async {
             let clients = namespace.register(cluster).await?;
             let pid = tokio::task::block_in_place(|| cluster.isolate("nn1"))?;
-            let before = ThreadTimes::read(pid)?;
-            namespace.report(cluster, &clients).await?;
-            if round > 0 {
-                figure.add(pid, &before, work)?;
-            }
-            anyhow::Ok(())
-        })?;
-    }
-    Ok(figure)
+            Sample::of(
+                Work::Reports,
+                amount,
+                pid,
+                namespace.report(cluster, &clients),
+            )
+            .await
+        })
+    };
+    (0..=settings.runs).map(sample).collect()
 }

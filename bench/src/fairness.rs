@@ -96,14 +96,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
             beside.add(measure(&cluster, &admin, &active, &base, rate, time).await?);
             work.add(other.end().await?);
         }
-        let stats = cluster.namenode_stats(&admin, &active).await?;
-        ensure!(
-            stats.epoch == epoch,
-            "the active role moved: {active} is {} in epoch {}, not {epoch}",
-            stats.state,
-            stats.epoch
-        );
-        anyhow::Ok(())
+        cluster.ensure_active(&admin, &active, epoch).await
     })?;
     let ratio = |beside: &[Run], quiet: &[Run]| {
         let middle = |runs: &[Run]| median(&runs.iter().map(|run| run.value).collect::<Vec<_>>());

@@ -1,9 +1,11 @@
 //! The benchmarks. Every claim about Hadal's performance is a row in one of their tables.
 //!
-//! There is one module per question (`disk`, `quic`, `edits`, `namespace`, `small_files`, `pipeline`, `block_report`,
-//! `image`, `failover`, `fairness`, `standby`, `flush`, `recovery`, `balancer`, `background`, `tokens`, `watching`, `doors`). Each
-//! returns a [`report::Question`]. [`report`] prints and stores them, [`compare`] compares two results, and [`plot`] draws one.
-//! | Each row has a warm-up and at least three runs; the median and the spread are shown. Latencies come from HDR histograms. Loads are closed loops: a caller sends its next request after the last answer. So a result is the throughput with a certain number of callers, and the latency under exactly that load.
+//! There is one module per question; `README.md` lists them. Each returns a [`report::Question`]. [`report`] prints and stores
+//! them, [`compare`] compares two results, and [`plot`] draws one.
+//!
+//! Each row has a warm-up and at least three runs; the median and the spread are shown. Latencies come from HDR histograms. Loads
+//! are closed loops: a caller sends its next request after the last answer. So a result is the throughput with a certain number of
+//! callers, and the latency under exactly that load.
 #![forbid(unsafe_code)]
 
 pub mod background;
@@ -17,6 +19,7 @@ pub mod curves;
 pub mod disk;
 pub mod doors;
 pub mod edits;
+pub mod endurance;
 pub mod environment;
 pub mod failover;
 pub mod fairness;

@@ -6,9 +6,9 @@ use hadal_bench::environment::Environment;
 use hadal_bench::report::{DOCUMENT_VERSION, Document, Question};
 use hadal_bench::settings::{Settings, normalise, parse_bytes};
 use hadal_bench::{
-    background, balancer, block_report, compare, cores, curves, disk, doors, edits, failover,
-    fairness, flush, goals, image, memory, namespace, pipeline, plot, quic, recovery, restart,
-    small_files, standby, tokens, watching,
+    background, balancer, block_report, compare, cores, curves, disk, doors, edits, endurance,
+    failover, fairness, flush, goals, image, memory, namespace, pipeline, plot, quic, recovery,
+    restart, small_files, standby, tokens, watching,
 };
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -56,6 +56,8 @@ enum Measured {
     Memory,
     /// From the death of the active NameNode to the next write.
     Failover,
+    /// Full load on NameNodes and DataNodes, which must not move the active role.
+    Endurance,
     /// What others feel of a user who counts, lists, renames and deletes very large trees.
     Fairness,
     /// How far a standby is behind, and what its checkpoints cost the active.
@@ -219,6 +221,7 @@ fn measure(question: Measured, settings: &Settings) -> Result<Question> {
         Measured::Restart => restart::run(settings),
         Measured::Memory => memory::run(settings),
         Measured::Failover => failover::run(settings),
+        Measured::Endurance => endurance::run(settings),
         Measured::Fairness => fairness::run(settings),
         Measured::Standby => standby::run(settings),
         Measured::Flush => flush::run(settings),
@@ -233,7 +236,7 @@ fn measure(question: Measured, settings: &Settings) -> Result<Question> {
 }
 
 /// What `all` measures, limits first. `doors` is not part of it, as it also measures another system.
-const ALL: [Measured; 20] = [
+const ALL: [Measured; 21] = [
     Measured::Disk,
     Measured::Quic,
     Measured::Edits,
@@ -245,6 +248,7 @@ const ALL: [Measured; 20] = [
     Measured::Restart,
     Measured::Memory,
     Measured::Failover,
+    Measured::Endurance,
     Measured::Fairness,
     Measured::Standby,
     Measured::Flush,

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use std::path::Path;
 use svg::node::element::{Line, Rectangle, Text};
 
-const WIDTH: f64 = 1000.0;
+const WIDTH: f64 = 1100.0;
 const LABEL: f64 = 430.0;
 const BARS: f64 = 400.0;
 const ROW: f64 = 22.0;

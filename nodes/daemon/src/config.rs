@@ -126,7 +126,7 @@ section! {
         pub min_block_size: Size = Size(MIB),
         /// Data bytes per checksum (Hadal: 4 KiB; HDFS: 512 B).
         pub bytes_per_checksum: Size = Size(4 * KIB),
-        /// Data bytes per packet.
+        /// The packet size that WebHDFS names among the server defaults. Writers use `client.packet_size`.
         pub packet_size: Size = Size(64 * KIB),
         /// Soft limit of a file's lease: after this long without a renewal, another client may take it over.
         pub lease_soft_limit: Duration = Duration(60_000),
@@ -208,7 +208,7 @@ section! {
         /// Threads, each with a UDP port of its own and a share of the blocks. 0: one per processor that this process may
         /// use, at most 16. Changing the number moves no data.
         pub shards: u16 = 0,
-        /// Pin each shard to a processor of its own. For hosts where nothing else needs the processors.
+        /// Pin each shard to a processor of its own. Leave it off where other programs keep the processors busy.
         pub pin_shards: bool = false,
         /// Rack.
         pub rack: String = "/default-rack".into(),

@@ -1,0 +1,118 @@
+//! `endurance`: does the active role stay where it is while clients take all that the cluster can give?
+
+use crate::cluster::{Cluster, Shape, runtime};
+use crate::report::{Better, Question, Row, Run};
+use crate::settings::Settings;
+use crate::standby::Writers;
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use hadal_client::{CreateOptions, Dfs};
+use std::time::Instant;
+
+const ROOT: &str = "/bench/endurance";
+/// Callers of the NameNode.
+const CALLERS: usize = 64;
+/// Callers that write and read files, and the size of those.
+const WRITERS: usize = 2;
+const FILE_BYTES: usize = 4 << 20;
+const SHARDS: &[(&str, &str)] = &[
+    ("HADAL_NAMENODE__SHARDS", "2"),
+    ("HADAL_DATANODE__SHARDS", "2"),
+];
+
+/// Runs the measurement, on its own cluster. Callers delete what they make, so it can go on for hours.
+///
+/// # Errors
+/// When the cluster does not start, a call fails, a file comes back changed, or the active role moves.
+pub fn run(settings: &Settings) -> Result<Question> {
+    ensure!(
+        settings.cluster.is_none(),
+        "endurance starts a cluster of its own, not --cluster"
+    );
+    let shape = Shape {
+        namenodes: 2,
+        set: SHARDS,
+        ..Shape::default()
+    };
+    let cluster = Cluster::open_shape(settings, shape)?;
+    let [calls, files] = runtime()?.block_on(measure(&cluster, settings))?;
+    let row = |figure: &str, load: String, runs: &[Run]| {
+        Row::new(figure, load, ("rounds/s", Better::Higher), "", runs)
+    };
+    let writers = format!("{WRITERS} callers, {} MiB, replication 3", FILE_BYTES >> 20);
+    let seconds = settings.time.as_secs_f64() * settings.runs as f64;
+    Ok(Question {
+        name: "endurance".into(),
+        notes: vec![format!(
+            "both loads at once, without pauses, on nodes of two shards: no failover in {seconds:.0} s"
+        )],
+        rows: vec![
+            row(
+                "mkdirs + getFileInfo + delete",
+                format!("{CALLERS} callers"),
+                &calls,
+            )?,
+            row("write + read + delete", writers, &files)?,
+        ],
+    })
+}
+
+async fn measure(cluster: &Cluster, settings: &Settings) -> Result<[Vec<Run>; 2]> {
+    let admin = cluster.clients(1, true)?.remove(0);
+    let (active, _) = cluster.settled(&admin).await?;
+    let epoch = cluster.namenode_stats(&admin, &active).await?.epoch;
+    let content: Bytes = (0..=250).cycle().take(FILE_BYTES).collect();
+    let file = move |dfs, path| use_file(dfs, path, content.clone());
+    let mut measured: [Vec<Run>; 2] = Default::default();
+    for run in 1..=settings.runs {
+        let begun = Instant::now();
+        let loads = [
+            Writers::start_with(
+                cluster,
+                CALLERS,
+                &format!("{ROOT}/calls"),
+                None,
+                use_directory,
+            )?,
+            Writers::start_with(
+                cluster,
+                WRITERS,
+                &format!("{ROOT}/files"),
+                None,
+                file.clone(),
+            )?,
+        ];
+        tokio::time::sleep(settings.time).await;
+        for (load, runs) in loads.into_iter().zip(&mut measured) {
+            let latencies = load.end().await?;
+            runs.push(Run {
+                value: latencies.count() as f64 / begun.elapsed().as_secs_f64(),
+                latencies: Some(latencies),
+                cpu: None,
+            });
+        }
+        cluster.ensure_active(&admin, &active, epoch).await?;
+        eprintln!(
+            "hadal-bench: endurance: run {run} of {} had no failover",
+            settings.runs
+        );
+    }
+    Ok(measured)
+}
+
+async fn use_directory(dfs: Dfs, path: String) -> Result<()> {
+    dfs.mkdirs(&path, 0o755, true).await?;
+    dfs.file_status(&path).await?;
+    ensure!(dfs.delete(&path, false).await?, "{path} was not there");
+    Ok(())
+}
+
+async fn use_file(dfs: Dfs, path: String, content: Bytes) -> Result<()> {
+    let mut file = dfs.create(&path, &CreateOptions::default()).await?;
+    file.write_bytes(content.clone()).await?;
+    file.close().await?;
+    let read = dfs.open(&path).await?.read_to_end().await?;
+    ensure!(read == content, "{path} came back changed");
+    ensure!(dfs.delete(&path, false).await?, "{path} was not there");
+    Ok(())
+}
