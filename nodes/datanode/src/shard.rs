@@ -213,7 +213,7 @@ impl<E: Env> Shard<E> {
         kind: ChangeKind,
         delete_hint: DatanodeUuid,
     ) {
-        if Planted::LoseJobs.is_on() && self.index > 0 {
+        if Planted::LoseNotices.is_on() && self.index > 0 {
             return;
         }
         self.notices.send(Notice::Changed {

@@ -4,9 +4,9 @@
 use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
 use hadal_env::{Expect, Runtime};
-use hadal_proto::client::LocatedBlock;
+use hadal_proto::client::{LocatedBlock, LocatedBlocks};
 use hadal_proto::transfer::{BlockChecksum, BlockChecksumKind, Request, Response};
-use hadal_proto::{Fault, FaultClass};
+use hadal_proto::{Fault, FaultClass, inode_path};
 use hadal_types::{BlockPoolId, Role};
 use md5::{Digest, Md5};
 use std::fmt;
@@ -81,7 +81,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         let located = self.locations(path, 0, u64::MAX).await?;
         let mut blocks = Vec::with_capacity(located.blocks.len());
         for block in located.blocks.iter().filter(|it| it.block.length > 0) {
-            blocks.push(self.block_checksum(path, &located.pool, block).await?);
+            blocks.push(self.block_checksum(path, &located, block).await?);
         }
         FileChecksum::of(&blocks).ok_or_else(|| {
             let message = format!(
@@ -91,8 +91,28 @@ impl<R: Runtime> DistributedFileSystem<R> {
         })
     }
 
-    /// Asks one DataNode after the other.
+    /// Tries once more with fresh locations if no DataNode answers. In a long file, those that were fetched at the start may
+    /// be outdated, and so may the token.
     async fn block_checksum(
+        &self,
+        path: &str,
+        file: &LocatedBlocks,
+        block: &LocatedBlock,
+    ) -> Result<BlockChecksum, ClientError> {
+        let error = match self.ask_replicas(path, &file.pool, block).await {
+            Ok(checksum) => return Ok(checksum),
+            Err(error) => error,
+        };
+        let same_file = inode_path(file.inode);
+        let fresh = self.locations(&same_file, block.offset, 1).await?;
+        match fresh.blocks.iter().find(|it| it.block == block.block) {
+            Some(block) => self.ask_replicas(path, &file.pool, block).await,
+            None => Err(error),
+        }
+    }
+
+    /// Asks one DataNode after the other.
+    async fn ask_replicas(
         &self,
         path: &str,
         pool: &BlockPoolId,

@@ -25,7 +25,7 @@ pub(crate) struct CallStreams {
 
 /// All peers by address.
 pub(crate) struct Peers<R: Runtime> {
-    /// Whoever dials holds the lock of that address, so that streams which begin together share one connection.
+    /// Whoever opens a call stream holds the lock of that connection, so that calls which begin together share the stream.
     pub(crate) pool: ConnectionPool<R, Arc<AsyncMutex<CallStreams>>>,
     opens: mpsc::Sender<Open<<R::Net as Net>::Conn>>,
 }
@@ -49,9 +49,7 @@ impl<R: Runtime> Peers<R> {
         address: SocketAddr,
         expect: &Expect,
     ) -> Result<<R::Net as Net>::Conn, Attempt> {
-        let slot = self.pool.attachment(address);
-        let mut streams = slot.lock().await;
-        self.live(&mut streams, address, expect).await
+        Ok(self.pool.connect(address, expect).await?)
     }
 
     /// A call stream for the transfer protocol to the DataNode at `address`.
@@ -60,9 +58,9 @@ impl<R: Runtime> Peers<R> {
         address: SocketAddr,
         expect: &Expect,
     ) -> Result<CallClient<TransferProtocol>, Attempt> {
+        let conn = self.connect(address, expect).await?;
         let slot = self.pool.attachment(address);
         let mut streams = slot.lock().await;
-        let conn = self.live(&mut streams, address, expect).await?;
         if let Some(client) = streams
             .transfer
             .as_ref()
@@ -81,27 +79,15 @@ impl<R: Runtime> Peers<R> {
         address: SocketAddr,
         expect: &Expect,
     ) -> Result<CallClient<AdminProtocol>, Attempt> {
+        let conn = self.connect(address, expect).await?;
         let slot = self.pool.attachment(address);
         let mut streams = slot.lock().await;
-        let conn = self.live(&mut streams, address, expect).await?;
         if let Some(client) = streams.admin.as_ref().filter(|client| !client.is_closed()) {
             return Ok(client.clone());
         }
         let client = open(&self.opens, |reply| Open::Admin(conn, reply)).await?;
         streams.admin = Some(client.clone());
         Ok(client)
-    }
-
-    async fn live(
-        &self,
-        streams: &mut CallStreams,
-        address: SocketAddr,
-        expect: &Expect,
-    ) -> Result<<R::Net as Net>::Conn, Attempt> {
-        if !self.pool.has_open(address) {
-            *streams = CallStreams::default();
-        }
-        Ok(self.pool.connect(address, expect).await?)
     }
 }
 

@@ -8,7 +8,7 @@ mod replace;
 use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
-use append_stream::{AppendStream, Failure, FailureKind, OutFrame};
+use append_stream::{AppendStream, Failure, OutFrame};
 use hadal_datastream::{AvoidedNodes, BlockStream, Packet};
 use hadal_env::{Expect, Runtime, until};
 use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget};
@@ -256,10 +256,6 @@ impl<R: Runtime> Pipeline<R> {
     }
 
     /// Opens the append stream to the first node. With `wait`, returns only when the whole pipeline is set up.
-    ///
-    /// A connection that was idle may lead to a process that was killed; its successor then resets the connection.
-    /// The node is not to blame for that. So on a connection that was silent for a while, nothing is sent before the
-    /// node has answered, and if the connection breaks before that, a new one is made.
     async fn set_up(&mut self, stage: WriteStage, wait: bool) -> Result<(), Failure> {
         let Some(first) = self.state.nodes().first().cloned() else {
             return Err(Failure::of_first("no DataNode in the pipeline".into()));
@@ -289,21 +285,7 @@ impl<R: Runtime> Pipeline<R> {
             timeout_ms = timeout_ms.min(RESTART_TRY_MS);
         }
         let deadline = shared.runtime.now().after_ms(timeout_ms);
-        let open = async {
-            let was_idle = shared.peers.pool.may_be_stale(address);
-            let wait_first = wait || was_idle;
-            match self.dial(&header, address, &expect, wait_first).await {
-                Err(failure)
-                    if was_idle
-                        && failure.kind == FailureKind::Lost
-                        && !shared.peers.pool.has_open(address) =>
-                {
-                    tracing::debug!("{}: {}; connecting anew", first.name, failure.reason);
-                    self.dial(&header, address, &expect, wait).await
-                }
-                outcome => outcome,
-            }
-        };
+        let open = self.open_stream(&header, address, &expect, wait);
         let stream = until(&shared.runtime, deadline, open)
             .await
             .unwrap_or_else(|| {
@@ -314,8 +296,8 @@ impl<R: Runtime> Pipeline<R> {
         Ok(())
     }
 
-    /// One attempt to open the stream. With `wait`, returns only when the whole pipeline is set up.
-    async fn dial(
+    /// What [`Self::set_up`] does within its time limit.
+    async fn open_stream(
         &mut self,
         header: &WriteBlock,
         address: SocketAddr,
@@ -323,11 +305,12 @@ impl<R: Runtime> Pipeline<R> {
         wait: bool,
     ) -> Result<AppendStream<R>, Failure> {
         let shared = &self.dfs.shared;
-        let conn = shared.peers.connect(address, expect).await;
-        let conn = conn.map_err(|error| Failure::unknown(error.to_string()))?;
-        let mut stream =
-            AppendStream::open(shared.runtime.clone(), self.silence_ms(), &conn, header).await?;
-        if wait {
+        let opened = shared.peers.pool.open_pipeline(address, expect, header);
+        let opened = opened.await.map_err(|error| Failure::net(&error))?;
+        let has_answered = opened.first_ack.is_some();
+        let (runtime, silence_ms) = (shared.runtime.clone(), self.silence_ms());
+        let mut stream = AppendStream::new(runtime, silence_ms, opened, &mut self.state)?;
+        if wait && !has_answered {
             stream.established(&mut self.state).await?;
             shared.peers.pool.note_answer(address);
         }

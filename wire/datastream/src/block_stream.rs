@@ -20,6 +20,8 @@ use thiserror::Error;
 /// More recoveries than this without a newly acknowledged byte fail the write (HDFS
 /// `dfs.client.pipeline.recovery.max-retries`).
 pub const RECOVERIES_MAX: u32 = 5;
+/// Without a newly acknowledged byte, so many failures are put down to nodes that moved. After that the nodes are blamed.
+const MOVES_MAX: u32 = 10;
 
 /// Why a block stream is given up.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -109,6 +111,8 @@ struct Failures {
     before_progress: usize,
     /// Recoveries since the last progress.
     recoveries: u32,
+    /// Failures since the last progress that were put down to a node that moved.
+    moves: u32,
     /// Acknowledged bytes at the last recovery. More than that is progress.
     acked: u64,
 }
@@ -266,6 +270,7 @@ impl BlockStream {
         if offset > self.acked() {
             self.block.length = offset;
             self.failures.before_progress = self.failures.nodes.len();
+            self.failures.moves = 0;
         }
         self.unacked.handle_acked(self.block.length);
         Ok(())
@@ -309,9 +314,6 @@ impl BlockStream {
         if index < self.nodes.len() {
             self.remove_node(index);
         }
-        if let Phase::Reopening { tried } = &mut self.phase {
-            *tried = true;
-        }
         let acked = self.acked();
         if acked > self.failures.acked {
             self.failures.recoveries = 0;
@@ -345,6 +347,29 @@ impl BlockStream {
         self.handle_failure(bad_node)
     }
 
+    /// Takes the NameNode's word on where the nodes are now. Returns whether one has the block at another address than before.
+    /// That explains a failure whoever was blamed for it: a node that waits for a silent one looks silent itself.
+    pub fn handle_locations(&mut self, current: &[ReplicaTarget]) -> bool {
+        let (id, mut has_moved) = (self.block.id, false);
+        for node in &mut self.nodes {
+            if let Some(now) = current.iter().find(|now| now.datanode == node.datanode) {
+                has_moved |= now.address_for(id) != node.address_for(id);
+                node.clone_from(now);
+            }
+        }
+        has_moved
+    }
+
+    /// The stream failed because a node was asked at an outdated address. All nodes stay, and this does not count as a
+    /// recovery. `None`: that happened too often, and the node is to be treated as failed.
+    pub fn handle_moved(&mut self) -> Option<Recovery> {
+        if self.failures.moves == MOVES_MAX {
+            return None;
+        }
+        self.failures.moves += 1;
+        Some(self.handle_interrupted())
+    }
+
     fn remove_node(&mut self, index: usize) {
         let node = self.nodes.remove(index);
         self.failures.nodes.push(node.datanode);
@@ -355,6 +380,9 @@ impl BlockStream {
     /// not count as a recovery.
     pub fn handle_interrupted(&mut self) -> Recovery {
         self.unacked.handle_lost();
+        if let Phase::Reopening { tried } = &mut self.phase {
+            *tried = true;
+        }
         if self.is_finished() {
             let end = End {
                 length: self.acked(),

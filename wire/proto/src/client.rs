@@ -130,7 +130,8 @@ wire_enum! {
             new: Block,
             nodes: Vec<ReplicaTarget>,
         },
-        /// A replacement for a failed pipeline node.
+        /// A replacement for a failed pipeline node. With `count` 0: the `existing` nodes with the addresses and shards that they
+        /// have now.
         11 => GetAdditionalDatanode {
             path: String,
             inode: InodeId,

@@ -55,7 +55,7 @@ pub use connection_counts::{ConnectionCounts, CountedConnection};
 pub use identity::{Identity, IdentityError};
 pub use incoming::{Incoming, accept, admit, refused_streams};
 pub use pki::{ClusterCa, IssuedCertificate, PkiError, Validity};
-pub use pool::ConnectionPool;
+pub use pool::{ConnectionPool, OpenedPipeline};
 pub use read::{ReadResponder, open_read};
 pub use relay::{Relayed, Requests};
 pub use renewal::holders;

@@ -1,17 +1,25 @@
 //! Connections that are kept and shared by all streams to a node.
 
-use hadal_env::{Conn, Expect, Net, NetError, Runtime};
-use hadal_proto::transfer::CONNECTION_TRUSTED_MS;
+use crate::append::{AckReceiver, AppendSender, open_append};
+use futures_util::lock::Mutex as AsyncMutex;
+use hadal_env::{Conn, Expect, Net, NetError, NetErrorKind, Runtime};
+use hadal_proto::Protocol;
+use hadal_proto::frame::Ack;
+use hadal_proto::transfer::{CONNECTION_TRUSTED_MS, TransferProtocol, WriteBlock};
 use hadal_types::Tick;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Bound;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Whoever asks for a connection so soon after a dial began shares its failure. For later callers the dial proves too little:
+/// the node may have come back meanwhile. They share the next one.
+const TOGETHER_MS: u64 = 500;
 
 type ConnOf<R> = <<R as Runtime>::Net as Net>::Conn;
 type Peers<R, A> = BTreeMap<SocketAddr, Peer<ConnOf<R>, A>>;
 
-/// One connection for each address. `A` is what the owner keeps with each address, such as call streams.
+/// One connection for each address. `A` is what the owner keeps with each connection, such as call streams.
 pub struct ConnectionPool<R: Runtime, A = ()> {
     runtime: R,
     capacity: usize,
@@ -22,6 +30,32 @@ struct Peer<C, A> {
     conn: Option<C>,
     last_answer: Tick,
     attachment: A,
+    /// Whoever dials holds this lock. If that caller gives up, the next one in line dials.
+    dialling: Arc<AsyncMutex<Option<Unanswered>>>,
+}
+
+/// The last dial of an address that reached nobody.
+struct Unanswered {
+    began: Tick,
+    ended: Tick,
+    error: NetError,
+}
+
+impl Unanswered {
+    /// Whether this is also the outcome for a caller that asked at that time.
+    fn covers(&self, asked: Tick) -> bool {
+        asked < self.ended && asked <= self.began.after_ms(TOGETHER_MS)
+    }
+}
+
+/// An append stream from [`ConnectionPool::open_pipeline`].
+pub struct OpenedPipeline<C: Conn> {
+    /// For the frames.
+    pub sender: AppendSender<C>,
+    /// For the acknowledgements after `first_ack`.
+    pub acks: AckReceiver<C>,
+    /// The answer to the set-up, if it was waited for. It may be a refusal.
+    pub first_ack: Option<Ack>,
 }
 
 impl<C: Conn, A> Peer<C, A> {
@@ -61,10 +95,16 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
             conn: None,
             last_answer: self.runtime.now(),
             attachment: A::default(),
+            dialling: Arc::default(),
         }))
     }
 
-    /// The open connection to this address. Dials if there is none.
+    fn kept(&self, address: SocketAddr) -> Option<ConnOf<R>> {
+        self.peers().get(&address).and_then(Peer::open).cloned()
+    }
+
+    /// The open connection to this address. Dials if there is none. Callers that come together share one dial, so a dead
+    /// node costs each of them two handshake time-outs at most, however many they are.
     ///
     /// # Errors
     /// As [`Net::connect`].
@@ -73,19 +113,76 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         address: SocketAddr,
         expect: &Expect,
     ) -> Result<ConnOf<R>, NetError> {
-        let kept = self.peers().get(&address).and_then(Peer::open).cloned();
-        if let Some(conn) = kept {
+        if let Some(conn) = self.kept(address) {
             return Ok(conn);
         }
-        let conn = self.runtime.net().connect(address, expect).await?;
-        self.with_peer(address, |peer| {
-            peer.conn = Some(conn.clone());
-            peer.last_answer = self.runtime.now();
-        });
-        Ok(conn)
+        let asked = self.runtime.now();
+        let dialling = self.with_peer(address, |peer| Arc::clone(&peer.dialling));
+        let mut unanswered = dialling.lock().await;
+        if let Some(conn) = self.kept(address) {
+            return Ok(conn);
+        }
+        if let Some(last) = unanswered.as_ref().filter(|last| last.covers(asked)) {
+            return Err(last.error.clone());
+        }
+        let began = self.runtime.now();
+        let dialled = self.runtime.net().connect(address, expect).await;
+        let ended = self.runtime.now();
+        match &dialled {
+            Ok(conn) => self.with_peer(address, |peer| {
+                peer.conn = Some(conn.clone());
+                peer.last_answer = ended;
+                peer.attachment = A::default();
+            }),
+            Err(error) if error.kind == NetErrorKind::Unreachable => {
+                *unanswered = Some(Unanswered {
+                    began,
+                    ended,
+                    error: error.clone(),
+                });
+            }
+            // Refusals come quickly, and may be about the name that this caller expects.
+            Err(_) => {}
+        }
+        dialled
     }
 
-    /// What the owner keeps with this address. It outlasts a connection.
+    /// Opens the stream of a block to the DataNode at this address.
+    ///
+    /// A connection that was silent for a while may lead to a process that was killed, and the node's new process then resets
+    /// it. The node must not be blamed for that. So on such a connection this waits for the first answer, before any frame is
+    /// sent, and replaces the connection if it breaks until then. The caller limits the time.
+    ///
+    /// # Errors
+    /// The dial's, the connection's or the stream's.
+    pub async fn open_pipeline(
+        &self,
+        address: SocketAddr,
+        expect: &Expect,
+        header: &WriteBlock,
+    ) -> Result<OpenedPipeline<ConnOf<R>>, NetError> {
+        if let Some(conn) = self.doubtful(address) {
+            match open_answered(&conn, header).await {
+                Ok(opened) => {
+                    self.note_answer(address);
+                    return Ok(opened);
+                }
+                Err(error) if conn.is_closed() => {
+                    tracing::debug!("{address}: {error}; connecting again");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let conn = self.connect(address, expect).await?;
+        let (sender, acks) = open_append(&conn, TransferProtocol::ID, header).await?;
+        Ok(OpenedPipeline {
+            sender,
+            acks,
+            first_ack: None,
+        })
+    }
+
+    /// What the owner keeps with the connection to this address. A new connection begins with the default.
     pub fn attachment(&self, address: SocketAddr) -> A {
         self.with_peer(address, |peer| peer.attachment.clone())
     }
@@ -95,13 +192,13 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         self.peers().get(&address).and_then(Peer::open).is_some()
     }
 
-    /// Whether the open connection to this address has been silent for so long that the process at its other end may be gone.
-    /// `false` if there is none.
-    pub fn may_be_stale(&self, address: SocketAddr) -> bool {
-        self.peers().get(&address).is_some_and(|peer| {
-            let silent_ms = self.runtime.now().ms_since(peer.last_answer);
-            peer.open().is_some() && silent_ms >= CONNECTION_TRUSTED_MS
-        })
+    /// The open connection to this address, if it has been silent for so long that the process at its other end may be gone.
+    fn doubtful(&self, address: SocketAddr) -> Option<ConnOf<R>> {
+        let peers = self.peers();
+        let peer = peers.get(&address)?;
+        let silent_ms = self.runtime.now().ms_since(peer.last_answer);
+        let doubtful = peer.open().filter(|_| silent_ms >= CONNECTION_TRUSTED_MS);
+        doubtful.cloned()
     }
 
     /// Notes that the node at this address answered.
@@ -129,4 +226,19 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
             conn.close(code, reason);
         }
     }
+}
+
+/// Opens the stream of a block, and waits for the first answer.
+async fn open_answered<C: Conn>(
+    conn: &C,
+    header: &WriteBlock,
+) -> Result<OpenedPipeline<C>, NetError> {
+    let (sender, mut acks) = open_append(conn, TransferProtocol::ID, header).await?;
+    let ended = || NetError::new(NetErrorKind::Closed, "the stream ended without an answer");
+    let first_ack = Some(acks.next().await?.ok_or_else(ended)?);
+    Ok(OpenedPipeline {
+        sender,
+        acks,
+        first_ack,
+    })
 }

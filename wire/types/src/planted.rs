@@ -107,7 +107,7 @@ faults! {
     /// New replicas are not reported until the next full report.
     ForgetReceived,
     /// Changes of replicas on other shards than the first never reach the first, which reports them.
-    LoseJobs,
+    LoseNotices,
     /// The keys of block tokens are learnt when the DataNode registers, and not with heartbeats.
     ForgetNewKeys,
     /// An unregistered DataNode goes on as if it were registered.

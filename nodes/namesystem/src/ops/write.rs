@@ -563,6 +563,12 @@ impl Namesystem {
     ) -> Result<Response, Fault> {
         let open = self.check_lease(context, path, inode)?;
         let last = self.check_open_block(path, &open, block)?;
+        let offset = open.length - last.length;
+        if count == 0 {
+            let known: Vec<_> = existing.iter().map(|n| (n.datanode, n.storage)).collect();
+            let block = located(last, offset, self.blocks.targets_of(&known));
+            return Ok(Response::LocatedBlock { block: Some(block) });
+        }
         let existing_ids: Vec<_> = existing.iter().map(|target| target.datanode).collect();
         let added = self
             .blocks
@@ -574,9 +580,7 @@ impl Namesystem {
                 exclude,
             })
             .map_err(|error| Fault::new(FaultClass::NoDatanodes, format!("File {path} {error}")))?;
-        let mut locations = existing.to_vec();
-        locations.extend(added);
-        let block = located(last, open.length - last.length, locations);
+        let block = located(last, offset, [existing, &added].concat());
         Ok(Response::LocatedBlock { block: Some(block) })
     }
 }

@@ -1,6 +1,7 @@
 //! Files that are written, flushed, appended to, truncated and read while nodes fail: the real client and the real
 //! daemons over virtual time.
 
+mod dials;
 mod doors;
 mod first_block;
 mod identity;
@@ -44,6 +45,15 @@ struct Cluster {
 
 impl Cluster {
     fn start(seed: u64, datanodes: usize) -> Self {
+        Self::start_with(seed, datanodes, |world, index| {
+            let start = move |env: SimEnv| -> Task { Box::pin(datanode_of_one(env, index)) };
+            let name = datanode_name(index);
+            world.add_node(&name, Role::Datanode, datanode_address(index), start)
+        })
+    }
+
+    /// `add` adds the DataNode with that index.
+    fn start_with(seed: u64, datanodes: usize, add: impl Fn(&World, usize) -> NodeId) -> Self {
         let world = World::new(seed);
         let start = |env: SimEnv| -> Task { Box::pin(only_journalnode(env)) };
         let (name, address) = (journalnode_name(0), journalnode_address(0));
@@ -51,13 +61,7 @@ impl Cluster {
         let start = |env: SimEnv| -> Task { Box::pin(only_namenode(env, BLOCK)) };
         let (name, address) = (namenode_name(0), namenode_address(0));
         world.add_node(&name, Role::Namenode, address, start);
-        let datanodes = (0..datanodes)
-            .map(|index| {
-                let start = move |env: SimEnv| -> Task { Box::pin(datanode_of_one(env, index)) };
-                let name = datanode_name(index);
-                world.add_node(&name, Role::Datanode, datanode_address(index), start)
-            })
-            .collect();
+        let datanodes = (0..datanodes).map(|index| add(&world, index)).collect();
         let address = SocketAddr::from(([10, 0, 3, 1], 40_000));
         let idle = |_: SimEnv| -> Task { Box::pin(std::future::pending()) };
         let client = world.add_node_with(&NodeSpec::new(SUPERUSER, Role::Admin, address), idle);

@@ -1,8 +1,14 @@
-//! DataNodes that leave running pipelines on purpose: announced restarts, evicted writers, slow nodes.
+//! DataNodes that leave running pipelines on purpose: announced restarts, evicted writers, slow nodes. Some come back
+//! with another number of shards.
 
 use super::*;
-use hadal_env::Expect;
+use futures_util::FutureExt;
+use hadal_env::{Env, Expect};
 use hadal_proto::admin::{Request, Response};
+use hadal_types::shard_of;
+use sim::daemons::datanode_config;
+use std::cell::Cell;
+use std::pin::pin;
 
 impl Scene {
     async fn order(&self, name: &str, request: &Request) {
@@ -311,4 +317,178 @@ fn after_a_restart_safe_mode_waits_for_the_blocks_of_every_committed_edit() {
         }
     });
     assert_eq!(stats(&cluster).missing, 0);
+}
+
+/// Shards before and after a restart. At the old port, the first change answers `WrongShard` and the second is silent.
+const SHARD_CHANGES: [(u16, u16); 2] = [(1, 3), (3, 1)];
+
+/// A cluster whose DataNodes begin with `before` shards, and change between that and `after` at each restart.
+fn resharding(seed: u64, datanodes: usize, (before, after): (u16, u16)) -> Cluster {
+    Cluster::start_with(seed, datanodes, |world, index| {
+        let turns = Cell::new((before, after));
+        let start = move |env: SimEnv| -> Task {
+            let (shards, next) = turns.get();
+            turns.set((next, shards));
+            Box::pin(sharded_datanode(env, index, shards))
+        };
+        let mut address = datanode_address(index);
+        let mut spec = NodeSpec::new(datanode_name(index), Role::Datanode, address);
+        for _ in 1..before.max(after) {
+            address.set_port(address.port() + 1);
+            spec.endpoints.push(address);
+        }
+        world.add_node_with(&spec, start)
+    })
+}
+
+async fn sharded_datanode(env: SimEnv, index: usize, shards: u16) {
+    let mut config = datanode_config(index, 1);
+    config.store.small_bytes = 16 << 10;
+    config.shards = shards;
+    let (first, others) = hadal_datanode::shards(config);
+    for other in others {
+        let env = env.shard(other.index().into());
+        env.clone().spawn("datanode shard", other.run(env));
+    }
+    let ended = first.run(env.clone(), None, None).await;
+    env.stop(1, &format!("{ended:?}"));
+}
+
+/// Makes dn1 the first node of new pipelines, and one that is waited for.
+fn beside_dn1(options: &mut ClientOptions) {
+    options.host = Some(datanode_address(0).ip());
+}
+
+impl Scene {
+    /// Creates `/f` with a first block that has another owner among three shards than among one.
+    async fn create_moving(&self, replication: u16) -> DfsOutputStream<SimEnv> {
+        let options = CreateOptions {
+            replication: Some(replication),
+            first_block: true,
+            ..CreateOptions::default()
+        };
+        loop {
+            let mut file = self.dfs.create("/f", &options).await.expect("made");
+            let located = self.dfs.locations("/f", 0, 1).await.expect("found");
+            if shard_of(located.blocks[0].block.id, 3) != 0 {
+                return file;
+            }
+            file.close().await.expect("closed");
+            self.dfs.delete("/f", false).await.expect("deleted");
+        }
+    }
+
+    /// Kills a DataNode, starts it again, and gives it the time to register.
+    async fn kill_and_restart(&self, index: usize) {
+        self.kill(self.datanodes[index]).await;
+        self.env.world().restart(self.datanodes[index]);
+        self.wait(3_000).await;
+    }
+
+    /// Writes the rest of `all` to `/f`, through a pipeline that must have so many nodes, and reads it back.
+    async fn finish_on(&self, nodes: usize, mut file: DfsOutputStream<SimEnv>, all: &[u8]) {
+        let at = file.position() as usize;
+        file.write_all(&all[at..]).await.expect("written");
+        file.hflush().await.expect("flushed");
+        let pipeline = file.pipeline_nodes();
+        assert_eq!(pipeline.len(), nodes, "{pipeline:?}");
+        file.close().await.expect("closed");
+        assert!(self.read("/f").await == all);
+    }
+}
+
+#[test]
+fn the_only_datanode_comes_back_with_other_shards_and_the_write_goes_on() {
+    for change in SHARD_CHANGES {
+        resharding(50, 1, change).run(|scene| async move {
+            let all = content(20_000, 50);
+            let mut file = scene.create_moving(1).await;
+            file.write_all(&all[..9_001]).await.expect("written");
+            file.hflush().await.expect("flushed");
+            scene.upgrade("dn1", Some(0)).await;
+            scene.finish_on(1, file, &all).await;
+        });
+    }
+}
+
+#[test]
+fn the_last_datanode_of_a_pipeline_comes_back_with_other_shards_and_stays() {
+    for change in SHARD_CHANGES {
+        let cluster = resharding(51, 4, change);
+        // The writer is beside dn1 and so waits for it. It gets to the end of the pipeline as a replacement.
+        let dn1 = cluster.datanodes[0];
+        cluster.world.crash(dn1, Crash::Process);
+        cluster.world.run_for(Duration::from_secs(10));
+        cluster.run_with(beside_dn1, move |scene| async move {
+            let all = content(20_000, 51);
+            let mut file = scene.create_moving(3).await;
+            file.write_all(&all[..5_000]).await.expect("written");
+            file.hflush().await.expect("flushed");
+            scene.env.world().restart(dn1);
+            scene.wait(3_000).await;
+            scene.order("dn2", &Request::EvictWriters).await;
+            file.write_all(&all[5_000..9_001]).await.expect("written");
+            file.hflush().await.expect("flushed");
+            assert_eq!(file.pipeline_nodes()[2], "dn1");
+            scene.upgrade("dn1", Some(0)).await;
+            file.write_all(&all[9_001..15_000]).await.expect("written");
+            file.hflush().await.expect("flushed");
+            assert_eq!(file.pipeline_nodes()[2], "dn1");
+            scene.finish_on(3, file, &all).await;
+        });
+    }
+}
+
+#[test]
+fn a_new_block_keeps_a_datanode_that_came_back_with_other_shards() {
+    for change in SHARD_CHANGES {
+        for position in 0..2 {
+            resharding(52, 2, change).run_with(beside_dn1, move |scene| async move {
+                let file = scene.create_moving(2).await;
+                scene.kill_and_restart(position).await;
+                scene.finish_on(2, file, &content(20_000, 52)).await;
+            });
+        }
+    }
+}
+
+#[test]
+fn an_append_keeps_a_datanode_that_came_back_with_other_shards() {
+    for change in SHARD_CHANGES {
+        for position in 0..2 {
+            resharding(53, 2, change).run_with(beside_dn1, move |scene| async move {
+                let all = content(20_000, 53);
+                let file = scene.create_moving(2).await;
+                scene.finish_on(2, file, &all[..9_001]).await;
+                let options = AppendOptions::default();
+                let mut append = pin!(scene.dfs.append("/f", &options));
+                // The writer stands still from the moment the NameNode has named the DataNodes.
+                while scene.dfs.is_file_closed("/f").await.expect("told") {
+                    assert!(append.as_mut().now_or_never().is_none());
+                    scene.wait(100).await;
+                }
+                scene.kill_and_restart(position).await;
+                let file = append.await.expect("opened");
+                scene.finish_on(2, file, &all).await;
+            });
+        }
+    }
+}
+
+#[test]
+fn readers_and_checksums_find_a_datanode_that_came_back_with_other_shards() {
+    resharding(54, 1, (1, 3)).run(|scene| async move {
+        let all = content(20_000, 54);
+        let file = scene.create_moving(1).await;
+        scene.finish_on(1, file, &all).await;
+        let before = scene.dfs.file_checksum("/f").await.expect("computed");
+        let mut reader = scene.dfs.open("/f").await.expect("it opens");
+        let mut checksum = pin!(scene.dfs.file_checksum("/f"));
+        // It asks for the locations, and stands still.
+        assert!(checksum.as_mut().now_or_never().is_none());
+        scene.wait(100).await;
+        scene.kill_and_restart(0).await;
+        assert_eq!(checksum.await.expect("computed"), before);
+        assert!(reader.read_to_end().await.expect("it is read") == all);
+    });
 }

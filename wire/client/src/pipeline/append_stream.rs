@@ -6,10 +6,9 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use hadal_datastream::{BlockStream, Packet};
 use hadal_env::{Conn, Net, NetError, Runtime, until};
+use hadal_proto::FaultClass;
 use hadal_proto::frame::{Ack, FLAG_HSYNC, FrameKind};
-use hadal_proto::transfer::{TransferProtocol, WriteBlock};
-use hadal_proto::{FaultClass, Protocol};
-use hadal_quic::{AckReceiver, AppendSender, open_append};
+use hadal_quic::{AckReceiver, AppendSender, OpenedPipeline};
 use std::pin::pin;
 
 /// How long to wait for the reason that a node may have sent before it stopped taking frames.
@@ -32,8 +31,8 @@ pub(super) enum FailureKind {
     Restarting,
     /// The node does not accept the block token, which may have expired.
     Token,
-    /// The connection broke without any node giving a reason.
-    Lost,
+    /// The node has another number of shards than the writer knows of.
+    WrongShard,
 }
 
 impl Failure {
@@ -53,11 +52,8 @@ impl Failure {
         }
     }
 
-    fn net(error: &NetError) -> Self {
-        Self {
-            kind: FailureKind::Lost,
-            ..Self::unknown(error.to_string())
-        }
+    pub(super) fn net(error: &NetError) -> Self {
+        Self::unknown(error.to_string())
     }
 
     fn silence(timeout_ms: u64) -> Self {
@@ -107,24 +103,26 @@ pub(super) struct AppendStream<R: Runtime> {
 }
 
 impl<R: Runtime> AppendStream<R> {
-    pub(super) async fn open(
+    /// Takes over a stream that was just opened. Fails if the pipeline has refused it already.
+    pub(super) fn new(
         runtime: R,
         silence_ms: u64,
-        conn: &NetConn<R>,
-        header: &WriteBlock,
+        opened: OpenedPipeline<NetConn<R>>,
+        block: &mut BlockStream,
     ) -> Result<Self, Failure> {
-        let protocol = TransferProtocol::ID;
-        let opened = open_append(conn, protocol, header).await;
-        let (sender, receiver) = opened.map_err(|error| Failure::net(&error))?;
+        let mut acks = Acks {
+            receiver: opened.acks,
+            end: None,
+            newest: None,
+        };
+        if let Some(ack) = opened.first_ack {
+            acks.take(block, Ok(Some(ack)))?;
+        }
         Ok(Self {
             runtime,
             silence_ms,
-            sender,
-            acks: Acks {
-                receiver,
-                end: None,
-                newest: None,
-            },
+            sender: opened.sender,
+            acks,
         })
     }
 
@@ -255,6 +253,7 @@ impl<C: Conn> Acks<C> {
                 kind: match fault.class {
                     FaultClass::Restarting => FailureKind::Restarting,
                     FaultClass::InvalidToken => FailureKind::Token,
+                    FaultClass::WrongShard => FailureKind::WrongShard,
                     _ => FailureKind::Usual,
                 },
                 reason: fault.message,

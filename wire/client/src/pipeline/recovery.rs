@@ -18,14 +18,18 @@ impl<R: Runtime> Pipeline<R> {
         self.abort();
         tracing::debug!("pipeline of {}: {}", self.state.block(), failure.reason);
         let next = match self.handle_restarting(&failure) {
-            Some(next) => next,
+            Some(next) => {
+                // In a rolling restart, other nodes may have come back since the last acknowledgement.
+                self.locate_nodes().await?;
+                next
+            }
             // A file's first block may be written long after its token came. The recovery gets a new one, and if a node
             // refuses that, too, it counts as failed.
             None if failure.kind == FailureKind::Token => {
                 self.dfs.shared.runtime.count_event("block tokens renewed");
                 self.state.handle_interrupted()
             }
-            None => self.state.handle_failure(failure.bad_node)?,
+            None => self.handle_failure(&failure).await?,
         };
         self.recover_by(next).await
     }
@@ -43,9 +47,53 @@ impl<R: Runtime> Pipeline<R> {
             tracing::debug!("recovery of {}: {}", self.state.block(), failure.reason);
             self.abort();
             next = match next {
-                Recovery::Abandon => self.state.handle_failure(failure.bad_node)?,
+                Recovery::Abandon => self.handle_failure(&failure).await?,
                 Recovery::Continue => self.handle_recovery_failure(&failure).await?,
             };
+        }
+    }
+
+    /// Drops the node at fault, unless one has only moved.
+    async fn handle_failure(&mut self, failure: &Failure) -> Result<Recovery, ClientError> {
+        match self.handle_moved(failure).await? {
+            Some(next) => Ok(next),
+            None => Ok(self.state.handle_failure(failure.bad_node)?),
+        }
+    }
+
+    /// How to continue if a node has the block at another address by now, as after a restart with another number of
+    /// shards; `None` if none has. The old address may be silent, so only the NameNode can tell.
+    async fn handle_moved(&mut self, failure: &Failure) -> Result<Option<Recovery>, ClientError> {
+        if !self.locate_nodes().await? {
+            if failure.kind != FailureKind::WrongShard {
+                return Ok(None);
+            }
+            // The node answers before it has registered.
+            let runtime = &self.dfs.shared.runtime;
+            let later = runtime.now().after_ms(RESTART_PAUSE_MS);
+            runtime.sleep_until(later).await;
+        }
+        Ok(self.state.handle_moved())
+    }
+
+    /// Asks the NameNode where the nodes are now. Returns what [`hadal_datastream::BlockStream::handle_locations`] does.
+    async fn locate_nodes(&mut self) -> Result<bool, ClientError> {
+        let request = Request::GetAdditionalDatanode {
+            path: self.file.path.clone(),
+            inode: self.file.inode,
+            block: self.state.recorded_block(),
+            existing: self.state.nodes().to_vec(),
+            exclude: Vec::new(),
+            count: 0,
+        };
+        match self.dfs.call(request).await {
+            Ok(Response::LocatedBlock {
+                block: Some(located),
+            }) => Ok(self.state.handle_locations(&located.locations)),
+            Ok(other) => Err(unexpected(&other)),
+            // If the refusal matters, the next step of the recovery meets it, too.
+            Err(ClientError::Fault(fault)) if !fault.is_retriable() => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
@@ -73,6 +121,9 @@ impl<R: Runtime> Pipeline<R> {
         if let Some(next) = self.handle_restarting(failure)
             && !self.state.awaits_restart()
         {
+            return Ok(next);
+        }
+        if let Some(next) = self.handle_moved(failure).await? {
             return Ok(next);
         }
         if !self.state.awaits_restart() {

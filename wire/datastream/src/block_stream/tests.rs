@@ -1,4 +1,4 @@
-use super::{BlockStream, ImpossibleAck, PipelineError, RECOVERIES_MAX, Recovery};
+use super::{BlockStream, ImpossibleAck, MOVES_MAX, PipelineError, RECOVERIES_MAX, Recovery};
 use crate::packet::Packet;
 use crate::replacement::{ReplaceOptions, ReplacePolicy};
 use alloc::string::String;
@@ -432,4 +432,23 @@ fn all_nodes_bad_aborts() {
         stream.handle_recovery_failure(None),
         Err(PipelineError::AllBad { .. })
     ));
+}
+
+#[test]
+fn a_node_that_moved_is_spared_but_not_for_ever() {
+    let block = Block::default();
+    let mut stream = BlockStream::reopen(block, vec![node(1), node(2)]);
+    let mut moved = node(2);
+    moved.address.set_port(9000);
+    let current = [moved, node(1)];
+    assert!(stream.handle_locations(&current));
+    assert!(!stream.handle_locations(&current), "known by now");
+    for _ in 0..MOVES_MAX {
+        assert_eq!(stream.handle_moved(), Some(Recovery::Continue));
+    }
+    assert_eq!(stream.handle_moved(), None);
+    assert_eq!(stream.nodes(), [node(1), current[0].clone()]);
+    // The node before it has opened its replica already.
+    let old = block.generation_stamp;
+    assert_eq!(stream.recovery_stage(), WriteStage::AppendRecovery { old });
 }

@@ -22,7 +22,7 @@ pub(super) const NAMES: [&str; 25] = [
     "accept-stale-replicas",
     "skip-replication",
     "forget-received",
-    "lose-jobs",
+    "lose-notices",
     "lose-arrivals",
     "ignore-register",
     "skip-sync",

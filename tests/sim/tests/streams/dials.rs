@@ -1,0 +1,59 @@
+//! Streams that begin together share one dial.
+
+use super::*;
+use futures_util::future::{join, join_all};
+use hadal_env::{Conn, Expect, within};
+use hadal_quic::ConnectionPool;
+
+fn pool_and_peer(scene: &Scene) -> (ConnectionPool<SimEnv>, SocketAddr, Expect) {
+    let pool = ConnectionPool::new(scene.env.clone(), 8);
+    let expect = Expect::node(Role::Datanode, datanode_name(0));
+    (pool, datanode_address(0), expect)
+}
+
+#[test]
+fn streams_that_begin_together_get_one_connection() {
+    Cluster::start(90, 1).run(|scene| async move {
+        let (pool, address, expect) = pool_and_peer(&scene);
+        let dialled = join_all((0..10).map(|_| pool.connect(address, &expect))).await;
+        let conns: Vec<_> = dialled.into_iter().map(Result::unwrap).collect();
+        conns[0].close(0, "enough");
+        assert!(conns.iter().all(Conn::is_closed));
+    });
+}
+
+#[test]
+fn callers_of_a_dead_node_do_not_wait_one_after_the_other() {
+    Cluster::start(91, 1).run(|scene| async move {
+        let (pool, address, expect) = pool_and_peer(&scene);
+        scene.kill(scene.datanodes[0]).await;
+        let began = scene.env.now();
+        assert!(pool.connect(address, &expect).await.is_err());
+        let alone_ms = scene.env.now().ms_since(began);
+        let (scene, pool, expect) = (&scene, &pool, &expect);
+        let callers = (0..20).map(|number| async move {
+            scene.wait(number * alone_ms / 20).await;
+            let began = scene.env.now();
+            assert!(pool.connect(address, expect).await.is_err());
+            scene.env.now().ms_since(began)
+        });
+        let waits = join_all(callers).await;
+        assert!(waits.iter().all(|ms| *ms <= 2 * alone_ms), "{waits:?}");
+    });
+}
+
+#[test]
+fn a_caller_that_gives_up_leaves_the_dial_to_the_next() {
+    Cluster::start(92, 1).run(|scene| async move {
+        let (pool, address, expect) = pool_and_peer(&scene);
+        let node = scene.datanodes[0];
+        scene.kill(node).await;
+        let impatient = async {
+            let dialled = within(&scene.env, 1_000, pool.connect(address, &expect)).await;
+            assert!(dialled.is_none());
+            scene.env.world().restart(node);
+        };
+        let ((), patient) = join(impatient, pool.connect(address, &expect)).await;
+        assert!(patient.is_ok());
+    });
+}
