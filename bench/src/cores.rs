@@ -21,6 +21,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs};
 use std::collections::BTreeMap;
+use std::fmt::{self, Display, Formatter};
 
 /// A number of shards, with the settings for it.
 type Shards = (u16, &'static [(&'static str, &'static str)]);
@@ -54,15 +55,57 @@ const SHARDS: [Shards; 3] = [
         ],
     ),
 ];
-/// The number of connections, and of callers on each.
-const CONNECTIONS: usize = 32;
-const CALLERS: usize = 8;
-/// Calls to the NameNode in each run.
-const OPERATIONS: usize = 40_000;
+/// Connections, and the callers on each.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Clients {
+    connections: usize,
+    callers: usize,
+}
+
+impl Clients {
+    fn all_callers(self) -> usize {
+        self.connections * self.callers
+    }
+}
+
+impl Display for Clients {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{} x {} callers", self.connections, self.callers)
+    }
+}
+
+/// The loads of a NameNode, each with its number of passes over the files. Tasks make one call at a time, so each call has a
+/// datagram of its own. Services have many under way, which share datagrams and cost much less: it takes several passes to keep
+/// the busiest thread at work for some tenths of a second.
+const TASKS: (Clients, usize) = (
+    Clients {
+        connections: 128,
+        callers: 1,
+    },
+    1,
+);
+const SERVICES: (Clients, usize) = (
+    Clients {
+        connections: 32,
+        callers: 8,
+    },
+    5,
+);
+/// The load of a DataNode. With one file at a time on each connection, four shards would often run out of work.
+const STREAMS: Clients = Clients {
+    connections: 32,
+    callers: 4,
+};
+const REPORTERS: Clients = Clients {
+    connections: 32,
+    callers: 1,
+};
+/// Files that are asked about in each pass. There are as many mkdirs as questions.
+const NAMES: usize = 40_000;
 /// Files of one block each, and their size.
 const FILES: usize = 1_000;
 const FILE_BYTES: usize = 1 << 20;
-/// Files of one block each whose replicas are reported by as many DataNodes as there are connections.
+/// Files of one block each whose replicas are reported.
 const REPORTED_FILES: usize = 500_000;
 const ROOT: &str = "/bench/cores";
 const GIB: f64 = (1u64 << 30) as f64;
@@ -119,15 +162,15 @@ impl Sample {
     }
 }
 
-/// The samples of each work and number of shards. The first of each is the warm-up.
+/// The samples of each work, load and number of shards. The first of each is the warm-up.
 #[derive(Default)]
-struct Samples(BTreeMap<(Work, u16), Vec<Sample>>);
+struct Samples(BTreeMap<(Work, Clients, u16), Vec<Sample>>);
 
 impl Samples {
-    fn add(&mut self, shards: u16, samples: impl IntoIterator<Item = Sample>) {
+    fn add(&mut self, clients: Clients, shards: u16, samples: impl IntoIterator<Item = Sample>) {
         for sample in samples {
             self.0
-                .entry((sample.work, shards))
+                .entry((sample.work, clients, shards))
                 .or_default()
                 .push(sample);
         }
@@ -135,8 +178,8 @@ impl Samples {
 
     fn question(&self) -> Result<Question> {
         let (mut rows, mut notes) = (Vec::new(), Vec::new());
-        for (&(work, shards), samples) in &self.0 {
-            let (samples, with_one) = (&samples[1..], &self.0[&(work, 1)][1..]);
+        for (&(work, clients, shards), samples) in &self.0 {
+            let (samples, with_one) = (&samples[1..], &self.0[&(work, clients, 1)][1..]);
             let (name, unit) = work.name_and_unit();
             let run = |sample: &Sample| Run {
                 value: sample.rate,
@@ -144,7 +187,7 @@ impl Samples {
                 cpu: Some(sample.cost),
             };
             let runs: Vec<Run> = samples.iter().map(run).collect();
-            let load = format!("shards: {shards}, connections: {CONNECTIONS}");
+            let load = format!("{clients}, shards: {shards}");
             rows.push(Row::new(
                 name,
                 load,
@@ -159,13 +202,13 @@ impl Samples {
             };
             if shards > 1 {
                 notes.push(format!(
-                    "{name}, {shards} shards against one: {:.2} times the work, {:.2} times the CPU; busiest was {}",
+                    "{name}, {clients}, {shards} shards against one: {:.2} times the work, {:.2} times the CPU; busiest was {}",
                     times(|it| it.rate)?, times(|it| it.cost)?, samples[0].busiest
                 ));
             }
         }
         notes.push(format!(
-            "work per CPU second of the busiest thread; the last column is the CPU of the whole process. Ratios are medians of \
+            "connections x callers on each; work per CPU second of the busiest thread; the last column is the CPU of the whole process. Ratios are medians of \
              paired runs. The daemon has one processor, everybody else the others. One replica of each block; reports: \
              {REPORTED_FILES} files with three replicas each"
         ));
@@ -206,21 +249,27 @@ fn measure(settings: &Settings) -> Result<Question> {
         clusters.push((shards, Cluster::open_shape(&settings, shape)?));
     }
     let mut samples = Samples::default();
-    let count = settings.files.unwrap_or(OPERATIONS);
-    let calls = async |pid, clients: &[Dfs], round| calls(pid, clients, round, count).await;
-    one_worker()?.block_on(in_turn(&clusters, "nn1", settings, &mut samples, calls))?;
-    runtime()?.block_on(in_turn(&clusters, "dn1", settings, &mut samples, blocks))?;
+    let count = settings.files.unwrap_or(NAMES);
+    for (load, passes) in [TASKS, SERVICES] {
+        let calls = async |pid, clients: &[Dfs], round| {
+            calls(pid, clients, round, load, count, passes).await
+        };
+        let measured = in_turn(&clusters, ("nn1", load), settings, &mut samples, calls);
+        one_worker()?.block_on(measured)?;
+    }
+    let measured = in_turn(&clusters, ("dn1", STREAMS), settings, &mut samples, blocks);
+    runtime()?.block_on(measured)?;
     for (shards, cluster) in clusters {
         eprintln!("hadal-bench: cores: block reports, shards: {shards}");
-        samples.add(shards, reports(&cluster, settings)?);
+        samples.add(REPORTERS, shards, reports(&cluster, settings)?);
     }
     samples.question()
 }
 
-/// Measures one daemon of each cluster. `run` gets its process id, clients and the number of the round.
+/// Measures one daemon of each cluster under a load. `run` gets its process id, clients and the number of the round.
 async fn in_turn(
     clusters: &[(u16, Cluster)],
-    daemon: &str,
+    (daemon, load): (&str, Clients),
     settings: &Settings,
     samples: &mut Samples,
     run: impl AsyncFn(i32, &[Dfs], usize) -> Result<[Sample; 2]>,
@@ -230,34 +279,43 @@ async fn in_turn(
         measured.push((
             *shards,
             cluster.isolate(daemon)?,
-            cluster.clients(CONNECTIONS, true)?,
+            cluster.clients(load.connections, true)?,
         ));
     }
     for round in 0..=settings.runs {
-        eprintln!("hadal-bench: cores: {daemon}, round {round}");
+        eprintln!("hadal-bench: cores: {daemon}, {load}, round {round}");
         for (shards, pid, clients) in &measured {
-            samples.add(*shards, run(*pid, clients, round).await?);
+            samples.add(load, *shards, run(*pid, clients, round).await?);
         }
     }
     Ok(())
 }
 
-/// Measures `count` calls of each kind to the NameNode.
-async fn calls(pid: i32, clients: &[Dfs], round: usize, count: usize) -> Result<[Sample; 2]> {
-    let paths = Paths::new(CONNECTIONS, round, count);
-    prepare(clients, &paths, &[Operation::FileStatus]).await?;
-    let sample = |work, operation| {
-        let inputs = deal(paths.inputs(operation, false), CONNECTIONS * CALLERS);
-        Sample::of(
-            work,
-            count as f64 / 1e3,
-            pid,
-            load(operation, inputs, clients),
-        )
+/// Measures calls to the NameNode: questions about `count` new files, and mkdirs.
+async fn calls(
+    pid: i32,
+    clients: &[Dfs],
+    round: usize,
+    of: Clients,
+    count: usize,
+    passes: usize,
+) -> Result<[Sample; 2]> {
+    let callers = of.all_callers();
+    let files = Paths::new(callers, 2 * round, count);
+    let directories = Paths::new(callers, 2 * round + 1, count * passes);
+    prepare(clients, &files, &[Operation::FileStatus]).await?;
+    prepare(clients, &directories, &[Operation::Mkdirs]).await?;
+    let again = |pass: Vec<_>| std::iter::repeat_n(pass, passes).flatten().collect();
+    let questions = deal(files.inputs(Operation::FileStatus, false), callers);
+    let questions = questions.into_iter().map(again).collect();
+    let mkdirs = deal(directories.inputs(Operation::Mkdirs, false), callers);
+    let sample = |work, operation, inputs| {
+        let amount = (count * passes) as f64 / 1e3;
+        Sample::of(work, amount, pid, load(operation, inputs, clients))
     };
     Ok([
-        sample(Work::FileStatus, Operation::FileStatus).await?,
-        sample(Work::Mkdirs, Operation::Mkdirs).await?,
+        sample(Work::FileStatus, Operation::FileStatus, questions).await?,
+        sample(Work::Mkdirs, Operation::Mkdirs, mkdirs).await?,
     ])
 }
 
@@ -265,8 +323,8 @@ async fn calls(pid: i32, clients: &[Dfs], round: usize, count: usize) -> Result<
 async fn blocks(pid: i32, clients: &[Dfs], round: usize) -> Result<[Sample; 2]> {
     let content = Bytes::from(vec![0x5A; FILE_BYTES]);
     let paths = (0..FILES).map(|number| format!("{ROOT}/r{round}/f{number}"));
-    let paths = deal(paths.collect(), CONNECTIONS);
-    let client = |caller: usize| (clients[caller].clone(), content.clone());
+    let paths = deal(paths.collect(), STREAMS.all_callers());
+    let client = |caller: usize| (clients[caller % clients.len()].clone(), content.clone());
     let amount = (FILES * FILE_BYTES) as f64 / GIB;
     Ok([
         Sample::of(
@@ -303,7 +361,8 @@ async fn read((dfs, content): (Dfs, Bytes), path: String) -> Result<()> {
 fn reports(cluster: &Cluster, settings: &Settings) -> Result<Vec<Sample>> {
     let runtime = runtime()?;
     let (info, _) = runtime.block_on(cluster.as_datanode("nn1", "dn0"))?;
-    let mut namespace = LargeNamespace::install(cluster, info, REPORTED_FILES, CONNECTIONS)?;
+    let mut namespace =
+        LargeNamespace::install(cluster, info, REPORTED_FILES, REPORTERS.connections)?;
     let amount = namespace.replicas() as f64 / 1e6;
     let sample = |_| {
         runtime.block_on(async {

@@ -48,7 +48,7 @@ pub(crate) async fn accept_all(
     gone: async_channel::Receiver<Infallible>,
 ) {
     let options = &shared.options;
-    let mut turn = 0;
+    let mut turn: usize = 0;
     loop {
         let incoming = {
             let mut next = pin!(endpoint.accept());
@@ -79,9 +79,21 @@ pub(crate) async fn accept_all(
             incoming.refuse();
             continue;
         }
-        turn = (turn + 1) % lanes.len();
+        let lane = &lanes[lane_for(turn, lanes.len())];
+        turn = turn.wrapping_add(1);
         // Each lane has room for all hand-shakes that may be unfinished.
-        drop(lanes[turn].try_send(Admitted { incoming, counted }));
+        drop(lane.try_send(Admitted { incoming, counted }));
+    }
+}
+
+/// Which of so many `lanes` gets the connection with this number. The first one also receives the datagrams of all, which is about
+/// a seventh of all lanes' work. So the others take turns, and it gets one connection after as many rounds as they are: half of all
+/// with two lanes, a fifth with three, a tenth with four.
+fn lane_for(number: usize, lanes: usize) -> usize {
+    let others = lanes - 1;
+    match number % (others * others + 1) {
+        0 => 0,
+        turn => 1 + turn % others,
     }
 }
 
@@ -184,4 +196,22 @@ async fn greet(connection: &Connection) -> Result<(), ConnectionError> {
     greeting.write_all(&[GREETING]).await.ok();
     greeting.finish().ok();
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lane_that_receives_for_all_gets_fewer_connections() {
+        let shares = |lanes| {
+            let mut counts = vec![0; lanes];
+            (0..100).for_each(|number| counts[lane_for(number, lanes)] += 1);
+            counts
+        };
+        assert_eq!(shares(1), [100]);
+        assert_eq!(shares(2), [50, 50]);
+        assert_eq!(shares(3), [20, 40, 40]);
+        assert_eq!(shares(4), [10, 30, 30, 30]);
+    }
 }

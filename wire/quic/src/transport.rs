@@ -128,7 +128,7 @@ impl Drop for Socket {
 /// What the endpoint and its listener share.
 pub(crate) struct Shared {
     pub(crate) runtime: Arc<dyn Runtime>,
-    /// The lanes, which take incoming connections in turn.
+    /// The lanes, which share the incoming connections. The first one is on the thread that receives.
     pub(crate) lanes: Mutex<Vec<Lane>>,
     pub(crate) identity: Identity,
     pub(crate) options: TransportOptions,
