@@ -180,9 +180,10 @@ impl World {
     }
 
     fn send(&mut self, datanode: &str, request: Request) -> Result<Response> {
+        let origin = ([10, 0, 0, 1], 9866).into();
         let answer = self
             .manager
-            .handle_request(Self::NOW, datanode, request, TxId(1));
+            .handle_request(Self::NOW, datanode, origin, request, TxId(1));
         answer.with_context(|| format!("a request of {datanode}"))
     }
 

@@ -200,7 +200,8 @@ pub(crate) fn call(
         role: Role::Datanode,
         name: datanode.into(),
     };
-    namesystem.handle_datanode(NOW, WALL_MS, &peer, 1, request);
+    let origin = ([10, 0, 0, 1], 9866).into();
+    namesystem.handle_datanode(NOW, WALL_MS, &peer, origin, 1, request);
     let mut answered = None;
     while let Some(output) = namesystem.poll_output() {
         if let Output::Reply {

@@ -121,6 +121,11 @@ pub trait Env: Runtime + Compute {
     /// Says that this node serves from now on, for the service manager that started it. Does nothing in the simulator.
     fn serves(&self) {}
 
+    /// The name of a shard of this process that has not taken its turn for seconds, if there is one. In the simulator there never is.
+    fn stuck_shard(&self) -> Option<String> {
+        None
+    }
+
     /// Logs the reason and ends the process with this exit code. The simulator crashes the node instead, and there the call
     /// returns: so callers must `return` right after it.
     fn stop(&self, exit_code: i32, reason: &str);

@@ -19,17 +19,14 @@ pub struct Cores;
 /// The processors this process may run on. Asked of its first thread, since a shard's thread may be pinned to one.
 static PROCESSORS: LazyLock<Option<CpuSet>> = LazyLock::new(|| sched_getaffinity(getpid()).ok());
 
-/// The number of [`PROCESSORS`].
+/// How many threads can run at a time: the number of [`PROCESSORS`], or less if a container has a quota.
 static PARALLELISM: LazyLock<usize> = LazyLock::new(|| {
-    let allowed = PROCESSORS.as_ref().map(|set| {
-        (0..CpuSet::count())
-            .filter(|processor| set.is_set(*processor).unwrap_or(false))
-            .count()
+    // The answer depends on the pinning of the thread that asks.
+    let asking = std::thread::spawn(|| {
+        Cores.unpin_thread();
+        std::thread::available_parallelism().map_or(1, usize::from)
     });
-    match allowed {
-        Some(count) if count > 0 => count,
-        _ => std::thread::available_parallelism().map_or(1, usize::from),
-    }
+    asking.join().unwrap_or(1)
 });
 
 /// The number of processors that the machine has, whether or not this process may use them.
@@ -75,7 +72,7 @@ impl Compute for Cores {
     ) -> impl Future<Output = T> + 'static {
         let task = tokio::task::spawn_blocking(move || {
             let _mark = ShardMark::new();
-            UNPINNED.with(|()| ());
+            Self.unpin_thread();
             work()
         });
         async move { task.await.expect("a panic in the work ends the process") }
@@ -94,7 +91,7 @@ impl Compute for Cores {
         let (done, outcome) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
             let _mark = ShardMark::new();
-            UNPINNED.with(|()| ());
+            Self.unpin_thread();
             lower_priority();
             let mut preempted = times_preempted();
             let result = loop {

@@ -1,6 +1,7 @@
 //! Operations on directories. They are rare, and run on tokio's blocking threads, so that a large or
 //! uncached directory does not hold up the shard.
 
+use crate::Cores;
 use hadal_env::{DirEntry, DiskError, DiskOp};
 use std::fs;
 use std::io;
@@ -9,7 +10,11 @@ use std::path::Path;
 
 /// Runs `work` on a blocking thread. A panic in it is continued on this one.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
+    let unpinned = move || {
+        Cores.unpin_thread();
+        work()
+    };
+    match tokio::task::spawn_blocking(unpinned).await {
         Ok(value) => value,
         Err(error) => resume_unwind(error.into_panic()),
     }

@@ -1,8 +1,7 @@
 //! Clock, randomness, network, disk and tasks of one shard, together.
 
 use crate::panic::{guard_task, stop_process};
-use crate::systemd;
-use crate::{Cores, ShardClock, ShardDisk};
+use crate::{Cores, ShardClock, ShardDisk, systemd, watchdog};
 use hadal_env::{Clock, Compute, Env, Net, Random, Runtime};
 use hadal_types::Tick;
 use std::future::Future;
@@ -97,6 +96,10 @@ impl<N: Net> Env for ShardEnv<N> {
 
     fn serves(&self) {
         systemd::tell_ready();
+    }
+
+    fn stuck_shard(&self) -> Option<String> {
+        watchdog::stuck_shard()
     }
 
     fn stop(&self, exit_code: i32, reason: &str) {

@@ -1,7 +1,7 @@
-//! Names shards that are stuck in the log, and tells systemd's watchdog that none is.
+//! Finds shards that are stuck and names them in the log. While none is, it tells systemd's watchdog so.
 
-use crate::systemd;
-use std::sync::{Arc, Mutex, Once, PoisonError, Weak};
+use crate::{Cores, systemd};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 /// Time between two beats of a shard, and between two checks of them.
@@ -35,14 +35,11 @@ enum Report {
 impl Beat {
     /// Checks whether the shard is stuck.
     fn check(&mut self, now: Instant) -> Option<Report> {
-        if !self.is_stuck(now) || std::mem::replace(&mut self.is_reported, true) {
+        let silent = now.saturating_duration_since(self.at);
+        if silent < STUCK || std::mem::replace(&mut self.is_reported, true) {
             return None;
         }
-        Some(Report::Stuck(now.saturating_duration_since(self.at)))
-    }
-
-    fn is_stuck(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.at) >= STUCK
+        Some(Report::Stuck(silent))
     }
 
     /// Records a beat.
@@ -69,14 +66,25 @@ impl Watched {
     }
 
     fn update(&self, act: impl FnOnce(&mut Beat) -> Option<Report>) {
-        let report = act(&mut self.last.lock().unwrap_or_else(PoisonError::into_inner));
+        let report = act(&mut self.last());
         self.log(report);
     }
 
-    fn is_stuck(&self, now: Instant) -> bool {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        last.is_stuck(now)
+    fn last(&self) -> MutexGuard<'_, Beat> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The shards that run. This is a copy, so that the list is not locked while the log is written: a shard that starts needs it, too.
+fn shards() -> Vec<Arc<Watched>> {
+    let shards = SHARDS.lock().unwrap_or_else(PoisonError::into_inner);
+    shards.iter().filter_map(Weak::upgrade).collect()
+}
+
+/// The name of a shard that was found stuck and has not run since.
+pub(crate) fn stuck_shard() -> Option<String> {
+    let stuck = shards().into_iter().find(|shard| shard.last().is_reported);
+    stuck.map(|shard| shard.name.clone())
 }
 
 /// A task of each shard that beats as long as the shard runs. It gets no turn when the shard is stuck.
@@ -105,6 +113,7 @@ pub(crate) async fn beat(name: String) {
 }
 
 fn watch_all() {
+    Cores.unpin_thread();
     loop {
         let before = Instant::now();
         std::thread::sleep(BEAT);
@@ -117,15 +126,10 @@ fn watch_all() {
 }
 
 fn check_all(now: Instant) {
-    // The list is not locked while the log is written: a shard that starts needs it, too.
-    let shards: Vec<Arc<Watched>> = {
-        let shards = SHARDS.lock().unwrap_or_else(PoisonError::into_inner);
-        shards.iter().filter_map(Weak::upgrade).collect()
-    };
-    for shard in &shards {
+    for shard in shards() {
         shard.update(|last| last.check(now));
     }
-    if !shards.iter().any(|shard| shard.is_stuck(now)) {
+    if stuck_shard().is_none() {
         systemd::tell_alive();
     }
 }

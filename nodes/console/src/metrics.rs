@@ -265,9 +265,14 @@ fn numbers(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Res
         "state",
         rows,
     )?;
-    let alive = nodes
-        .iter()
-        .map(|node| (node.name.as_str(), flag(node.state.is_alive())));
+    // A refused clone has the name of its original, and a series must not come twice.
+    let mut alive = BTreeMap::<&str, bool>::new();
+    for node in nodes.iter() {
+        *alive.entry(node.name.as_str()).or_default() |= node.state.is_alive();
+    }
+    let alive = alive
+        .into_iter()
+        .map(|(name, is_alive)| (name, flag(is_alive)));
     let help = "1 for a DataNode that this NameNode hears of, 0 for a dead one";
     out.family("namenode_datanode_up", None, help, "datanode", alive)?;
     let failed = nodes.iter().filter(|node| node.failed_volumes > 0);

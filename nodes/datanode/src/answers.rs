@@ -56,7 +56,8 @@ pub(crate) async fn handle_outcome<E: Env>(
         // The active NameNode has registered this DataNode. Another NameNode may have refused it because it knows a copy of its
         // directories by the same id. The registration now proves which of the two is right, so it can be asked again.
         let now = service.env.now();
-        for slot in service.slots().iter().filter(|slot| !slot.foreign.get()) {
+        let slots = service.slots();
+        for slot in slots.iter().filter(|slot| slot.foreign.borrow().is_none()) {
             slot.actor.borrow_mut().retry_refused(now);
             slot.wake.notify();
         }
@@ -85,6 +86,12 @@ async fn handle_answer<E: Env>(
     outcome: Outcome,
 ) {
     let now = service.env.now();
+    if matches!(outcome, Outcome::Registered(_))
+        && let Some(reason) = slot.foreign.borrow().as_deref()
+    {
+        // Whatever the answer is: the volumes may not be open.
+        return slot.actor.borrow_mut().handle_refused(now, reason);
+    }
     match outcome {
         Outcome::Version(Ok(Response::Version {
             info,
@@ -201,13 +208,14 @@ async fn handle_version<E: Env>(
     let known = service.offer_service.borrow_mut().handle_info(info);
     if let Err(error) = known {
         let reason = format!("{error}; {}", service.identity_remedy());
-        slot.foreign.set(true);
-        service.check_foreign(&reason);
+        slot.foreign.replace(Some(reason));
+        // Either of the two may be the wrong one, so the process stays and asks again. It registers all the same: the NameNode
+        // refuses that, and shows it to the operator.
         let now = service.env.now();
-        slot.actor.borrow_mut().handle_refused(now, reason);
+        slot.actor.borrow_mut().handle_version(now);
         return;
     }
-    slot.foreign.set(false);
+    slot.foreign.replace(None);
     // Nothing is created before the volumes are open. So tokens signed from now on are known to be unused.
     service.common.keys.learn(service.env.now(), &[]);
     match service.open_store(info).await {
@@ -264,7 +272,6 @@ async fn handle_registered<E: Env>(
     }
     service.common.keys.learn(now, keys);
     note_format(service, format).await;
-    service.was_registered.set(true);
     service.env.serves();
     slot.actor.borrow_mut().handle_registered(now);
     tracing::info!("registered with NameNode {}", slot.peer.name);

@@ -42,8 +42,8 @@ pub(crate) struct ActorSlot {
     pub(crate) client: RefCell<Option<CallClient<DatanodeProtocol>>>,
     /// It was removed from the configuration.
     pub(crate) removed: Cell<bool>,
-    /// It belongs to another cluster than the data of this DataNode.
-    pub(crate) foreign: Cell<bool>,
+    /// Set when it belongs to another cluster than the data of this DataNode: a sentence that says so.
+    pub(crate) foreign: RefCell<Option<String>>,
 }
 
 /// The state of a DataNode for one nameservice, as far as it does not belong to a single block.
@@ -65,8 +65,6 @@ pub(crate) struct BlockPoolService<E: Env> {
     next_actor: Cell<usize>,
     /// `None` while a task writes it.
     pub(crate) epoch_record: RefCell<Option<EpochRecord<E::Disk>>>,
-    /// A NameNode accepted the registration of this DataNode since the process started.
-    pub(crate) was_registered: Cell<bool>,
     /// The version in which the namespace is stored, as the data directories say.
     pub(crate) format: Cell<Option<FormatVersion>>,
     /// The last value of [`Self::served_in`].
@@ -130,7 +128,6 @@ impl<E: Env> BlockPoolService<E> {
             actors: RefCell::new(BTreeMap::new()),
             next_actor: Cell::new(0),
             epoch_record: RefCell::new(Some(found.record)),
-            was_registered: Cell::default(),
             format: Cell::default(),
             last_served_in: Cell::default(),
             newest_replica: Cell::default(),
@@ -246,7 +243,7 @@ impl<E: Env> BlockPoolService<E> {
             wake: Notify::new(),
             client: RefCell::new(None),
             removed: Cell::new(false),
-            foreign: Cell::new(false),
+            foreign: RefCell::new(None),
         });
         self.actors.borrow_mut().insert(index, Rc::clone(&slot));
         slot
@@ -319,24 +316,6 @@ impl<E: Env> BlockPoolService<E> {
         let (id, stamp) = self.newest_replica.get();
         let newest = (id.max(block.id), stamp.max(block.generation_stamp));
         self.newest_replica.set(newest);
-    }
-
-    /// Ends the process if it never registered and its data belong to another cluster than every NameNode: its configuration
-    /// names the wrong directories or the wrong NameNodes. A process that was registered before keeps asking, because then the
-    /// NameNodes are wrong. So does one that serves other nameservices, too.
-    pub(crate) fn check_foreign(&self, reason: &str) {
-        if self.all().len() > 1 {
-            return;
-        }
-        if !self.was_registered.get() && self.slots().iter().all(|slot| slot.foreign.get()) {
-            let (name, slots) = (&self.config.name, self.slots());
-            let namenodes: Vec<&str> = slots.iter().map(|slot| &*slot.peer.name).collect();
-            let text = format!(
-                "{name} holds data of another cluster than {}: {reason}",
-                namenodes.join(" and ")
-            );
-            self.env.stop(crate::EXIT_REFUSED, &text);
-        }
     }
 
     /// What an operator can do about a NameNode of another cluster. Continues an identity error.

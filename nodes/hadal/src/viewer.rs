@@ -47,7 +47,7 @@ impl ViewerFiles {
                 outcome
             }
             None => {
-                let outcome = write(&mut Results(console));
+                let outcome = write(&mut WholeCharacters::new(|text| console.text(text)));
                 console.flush();
                 outcome
             }
@@ -57,20 +57,33 @@ impl ViewerFiles {
     }
 }
 
-/// Standard output.
-struct Results<'a>(&'a Console);
+/// Passes bytes on as text, which the console can mask. A buffered writer may end a piece inside a character.
+struct WholeCharacters<F> {
+    print: F,
+    /// The start of a character whose end is still to come.
+    pending: Vec<u8>,
+}
 
-impl Write for Results<'_> {
+impl<F: FnMut(&str)> WholeCharacters<F> {
+    fn new(print: F) -> Self {
+        let pending = Vec::new();
+        Self { print, pending }
+    }
+}
+
+impl<F: FnMut(&str)> Write for WholeCharacters<F> {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        match std::str::from_utf8(bytes) {
-            Ok(text) => self.0.text(text),
-            Err(_) => self.0.bytes(bytes),
-        }
+        self.pending.extend_from_slice(bytes);
+        let whole = match std::str::from_utf8(&self.pending) {
+            Err(error) if error.error_len().is_none() => error.valid_up_to(),
+            _ => self.pending.len(),
+        };
+        (self.print)(&String::from_utf8_lossy(&self.pending[..whole]));
+        self.pending.drain(..whole);
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
-        self.0.flush();
         Ok(())
     }
 }
@@ -122,6 +135,7 @@ pub(crate) fn escaped(text: &str) -> String {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::console::printable;
     use quick_xml::Reader;
     use quick_xml::events::Event;
 
@@ -172,6 +186,19 @@ pub(crate) mod tests {
             out.push_str(rest);
         }
         out
+    }
+
+    #[test]
+    fn escape_codes_are_masked_wherever_a_piece_ends() {
+        let name = "日本\u{1b}[2J🦀\u{9b}é";
+        for piece in 1..=name.len() {
+            let mut shown = String::new();
+            let mut out = WholeCharacters::new(|text| shown.push_str(&printable(text)));
+            for bytes in name.as_bytes().chunks(piece) {
+                out.write_all(bytes).expect("written");
+            }
+            assert_eq!(shown, "日本?[2J🦀?é", "in pieces of {piece}");
+        }
     }
 
     #[test]

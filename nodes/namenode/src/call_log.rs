@@ -17,7 +17,7 @@ pub struct CallNotes {
     number: CallId,
     /// The request's tag on the wire.
     tag: u8,
-    arrived: Tick,
+    pub(crate) arrived: Tick,
     /// When the namespace began with it, and when it was done.
     evaluated: Option<(Tick, Tick)>,
 }

@@ -21,6 +21,7 @@ use hadal_types::{HaState, Principal, Tick, TxId};
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -266,6 +267,7 @@ impl<E: Env> Node<E> {
         &self,
         shard: u16,
         peer: &Principal,
+        origin: SocketAddr,
         request: datanode::Request,
         responder: Responder<DatanodeProtocol>,
     ) {
@@ -281,7 +283,8 @@ impl<E: Env> Node<E> {
         }
         let ticket = self.calls.ticket();
         self.calls.wait(ticket, shard, Waiting::Datanode(responder));
-        namesystem.handle_datanode(self.env.now(), self.env.wall_ms(), peer, ticket, request);
+        let (now, wall_ms) = (self.env.now(), self.env.wall_ms());
+        namesystem.handle_datanode(now, wall_ms, peer, origin, ticket, request);
         self.kick();
     }
 

@@ -1,11 +1,12 @@
 //! Connections to JournalNodes: each thread that talks to them keeps its own.
 
 use crate::config::JournalnodePeer;
-use crate::node::NetConn;
-use hadal_env::{Env, Expect, NetError, pause};
+use hadal_env::{Env, Expect, Net, NetError, Runtime, pause};
 use hadal_proto::Protocol;
 use hadal_quic::CallClient;
 use hadal_types::Role;
+
+pub(crate) type NetConn<E> = <<E as Runtime>::Net as Net>::Conn;
 
 /// Average pause between two attempts to connect to a JournalNode.
 const REDIAL_MS: u64 = 200;

@@ -82,9 +82,7 @@ impl<E: Env> EditLog<E> {
     /// Stops writing, at once.
     pub(crate) fn resign(&self) {
         self.writer.resign();
-        if let Some(directory) = self.directory() {
-            directory.close();
-        }
+        self.members.iter().for_each(Member::release);
     }
 
     /// Notes which JournalNodes are silent while too few answer for a majority; `None` when a majority answers again.

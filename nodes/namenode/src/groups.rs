@@ -4,7 +4,7 @@
 use crate::config::{GroupLookup, NamenodeConfig};
 use crate::node::Node;
 use hadal_daemon::Notify;
-use hadal_env::Env;
+use hadal_env::{Env, until};
 use hadal_namesystem::Caller;
 use hadal_types::Tick;
 use std::cell::{Cell, RefCell};
@@ -15,6 +15,12 @@ use std::sync::Arc;
 /// Age in milliseconds at which the groups of a user are looked up again. The old ones are used until the answer comes. The
 /// lookup may have a cache of its own that keeps answers longer.
 const FRESH_MS: u64 = 1_000;
+/// If a user has not called for so many milliseconds, the next call waits for new groups, but no longer than [`PATIENCE_MS`].
+const IDLE_MS: u64 = 10_000;
+const PATIENCE_MS: u64 = 1_000;
+/// Age in milliseconds at which groups are not used any more, however slow the directory service is. HDFS uses groups for this
+/// long, too (`hadoop.security.groups.cache.secs`).
+const OVERDUE_MS: u64 = 300_000;
 /// Most users remembered. Hadoop's clients can invent names, so those who called lately must not be forgotten for new ones.
 const USERS_MAX: usize = 10_000;
 /// Most look-ups at the same time: each keeps a thread for as long as it takes.
@@ -26,8 +32,30 @@ const WAITING_MAX: usize = 256;
 struct User {
     caller: Rc<Caller>,
     looked_up: Tick,
-    /// A look-up that replaces the groups is under way.
-    is_looked_up: bool,
+    refresh: Refresh,
+}
+
+/// The state of the look-up that replaces a user's groups.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Refresh {
+    /// No call has asked for one.
+    Unasked,
+    /// One has, but too many were under way.
+    Wanted,
+    /// Calls wait for it until this time.
+    UnderWay(Tick),
+}
+
+/// What a call does about the groups of its user.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Next {
+    Use,
+    /// It begins a look-up, and asks again.
+    LookUp,
+    /// It waits for the look-up, and uses the old groups if that has not ended by then.
+    WaitUntil(Tick),
+    /// They are unknown, or too old.
+    Wait,
 }
 
 /// A cache of the groups of users.
@@ -74,6 +102,36 @@ impl Groups {
         self.with(user, |known| Rc::clone(&known.caller))
     }
 
+    /// Decides for a call that arrived at this time. Groups that are too old are forgotten.
+    fn next(&self, user: &str, arrived: Tick) -> Next {
+        let next = self.with(user, |known| {
+            let age_ms = arrived.ms_since(known.looked_up);
+            match known.refresh {
+                _ if age_ms < FRESH_MS => Next::Use,
+                _ if age_ms >= OVERDUE_MS => Next::Wait,
+                Refresh::UnderWay(until) if arrived < until => Next::WaitUntil(until),
+                Refresh::UnderWay(_) => Next::Use,
+                _ if self.under_way.get() >= LOOKUPS_MAX => {
+                    known.refresh = Refresh::Wanted;
+                    Next::Use
+                }
+                refresh => {
+                    let was_idle = refresh == Refresh::Unasked && age_ms >= IDLE_MS;
+                    let patience_ms = if was_idle { PATIENCE_MS } else { 0 };
+                    known.refresh = Refresh::UnderWay(arrived.after_ms(patience_ms));
+                    Next::LookUp
+                }
+            }
+        });
+        if next == Some(Next::Wait) {
+            let forgotten = self.users.borrow_mut().remove(user);
+            if forgotten.is_some_and(|it| matches!(it.refresh, Refresh::UnderWay(_))) {
+                self.new.borrow_mut().push(user.to_owned());
+            }
+        }
+        next.unwrap_or(Next::Wait)
+    }
+
     /// Runs `f` on what is known of a user.
     fn with<T>(&self, user: &str, f: impl FnOnce(&mut User) -> T) -> Option<T> {
         if let Some(known) = self.users.borrow_mut().get_mut(user) {
@@ -110,7 +168,7 @@ impl Groups {
         let known = User {
             caller: Rc::new(caller),
             looked_up: now,
-            is_looked_up: false,
+            refresh: Refresh::Unasked,
         };
         self.earlier.borrow_mut().remove(&user);
         self.remember(user, known);
@@ -137,22 +195,26 @@ impl Drop for Place<'_> {
     }
 }
 
-/// Resolves once the groups of a user are known, which is usually at once, or when too many calls wait already.
-pub(crate) async fn ensure_known<E: Env>(node: &Rc<Node<E>>, user: &str) {
+/// Resolves once the groups of a user are known that were recent when the call `arrived`. That is usually at once. It also resolves
+/// when too many calls wait already.
+pub(crate) async fn ensure_known<E: Env>(node: &Rc<Node<E>>, user: &str, arrived: Tick) {
     let groups = &node.calls.groups;
     let mut place = None;
     loop {
-        let is_due = groups.with(user, |known| {
-            let is_old = node.env.now().ms_since(known.looked_up) >= FRESH_MS;
-            let is_free = groups.under_way.get() < LOOKUPS_MAX;
-            let is_due = is_old && is_free && !known.is_looked_up;
-            known.is_looked_up |= is_due;
-            is_due
-        });
-        match is_due {
-            Some(true) => return look_up(node, user),
-            Some(false) => return,
-            None => {}
+        match groups.next(user, arrived) {
+            Next::Use => return,
+            Next::LookUp => {
+                look_up(node, user);
+                continue;
+            }
+            Next::WaitUntil(deadline) => {
+                let ended = groups.ended.changed(groups.ended.mark());
+                match until(&node.env, deadline, ended).await {
+                    Some(()) => continue,
+                    None => return,
+                }
+            }
+            Next::Wait => {}
         }
         if place.is_none() {
             place = Place::take(&groups.waiting);
@@ -198,7 +260,7 @@ mod tests {
         User {
             caller: Rc::new(caller),
             looked_up: Tick(0),
-            is_looked_up: false,
+            refresh: Refresh::Unasked,
         }
     }
 
@@ -217,6 +279,41 @@ mod tests {
         assert!(groups.caller("gone").is_none());
         let known = groups.users.borrow().len() + groups.earlier.borrow().len();
         assert!(known <= USERS_MAX, "{known}");
+    }
+
+    fn knowing(name: &str) -> Groups {
+        let groups = Groups::with_lookup(Arc::new(|_| Vec::new()), "hdfs", "supergroup");
+        groups.under_way.set(1);
+        groups.learned(name.to_owned(), vec!["supergroup".to_owned()], Tick(0));
+        groups
+    }
+
+    #[test]
+    fn the_first_call_after_a_pause_waits_for_new_groups() {
+        let groups = knowing("ann");
+        let later = Tick::from_ms(IDLE_MS);
+        let deadline = later.after_ms(PATIENCE_MS);
+        assert_eq!(groups.next("ann", later), Next::LookUp);
+        assert_eq!(groups.next("ann", later), Next::WaitUntil(deadline));
+        assert_eq!(groups.next("ann", deadline), Next::Use, "but not for ever");
+        groups.under_way.set(1);
+        groups.learned("ann".to_owned(), Vec::new(), later);
+        assert_eq!(groups.next("ann", later), Next::Use);
+        assert!(!groups.caller("ann").unwrap().superuser);
+    }
+
+    /// Neither for their own look-up, nor when those of others take all threads.
+    #[test]
+    fn who_calls_all_the_time_does_not_wait_for_a_slow_directory_service() {
+        for under_way in [0, LOOKUPS_MAX] {
+            let groups = knowing("ann");
+            groups.under_way.set(under_way);
+            for ms in (0..OVERDUE_MS).step_by(500) {
+                let next = groups.next("ann", Tick::from_ms(ms));
+                assert!(matches!(next, Next::Use | Next::LookUp), "{next:?}");
+            }
+            assert_eq!(groups.next("ann", Tick::from_ms(OVERDUE_MS)), Next::Wait);
+        }
     }
 
     #[test]

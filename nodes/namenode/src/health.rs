@@ -1,5 +1,6 @@
 //! How this NameNode is, for its controller and its peers.
 
+use crate::member::Member;
 use crate::node::Node;
 use hadal_env::Env;
 use hadal_namesystem::Namesystem;
@@ -25,13 +26,14 @@ impl<E: Env> Node<E> {
                 ..Health::default()
             };
         };
-        let reason = match self.edit_log.majority_lost() {
-            Some(fault) if !is_reachable => fault.message,
-            _ => {
-                let directory = self.edit_log.directory();
-                directory.and_then(|it| it.trouble()).unwrap_or_default()
-            }
-        };
+        // The lease is renewed all the same, but no client gets in, or no edit out.
+        let stuck = self.env.stuck_shard();
+        let stuck = stuck.map(|shard| format!("its shard {shard} is stuck"));
+        let cut_off = self.edit_log.majority_lost().filter(|_| !is_reachable);
+        let reason = stuck
+            .or(cut_off.map(|fault| fault.message))
+            .or_else(|| self.edit_log.members.iter().find_map(Member::trouble))
+            .unwrap_or_default();
         let not_ready = if namesystem.in_safe_mode() {
             in_safe_mode(namesystem)
         } else if !namesystem.blocks().ready_to_become_active() {

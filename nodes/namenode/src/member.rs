@@ -1,8 +1,7 @@
 //! Who keeps the journal: a JournalNode, or a directory that all NameNodes see. Both are asked and written in the same way.
 
 use crate::config::{JournalnodePeer, NamenodeConfig};
-use crate::connection::{self, Change};
-use crate::node::NetConn;
+use crate::connection::{self, Change, NetConn};
 use crate::shared::SharedDirectory;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
@@ -94,6 +93,21 @@ impl<E: Env> Member<E> {
             on(change);
         })
         .await;
+    }
+
+    /// Why this process cannot use it, if that is known without a call. JournalNodes are judged by their answers.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        match self {
+            Self::Journalnode(_) => None,
+            Self::Directory(directory) => directory.trouble(),
+        }
+    }
+
+    /// This NameNode writes no more. A directory is left to the next writer; a JournalNode needs no word.
+    pub(crate) fn release(&self) {
+        if let Self::Directory(directory) = self {
+            directory.close();
+        }
     }
 
     /// Makes one call.

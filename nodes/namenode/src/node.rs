@@ -12,7 +12,7 @@ use crate::shared_writer::SharedWriter;
 use crate::upgrade::Upgrade;
 use hadal_blocks::BlockEvent;
 use hadal_daemon::Notify;
-use hadal_env::{Env, Net, Runtime};
+use hadal_env::Env;
 use hadal_failover::Controller;
 use hadal_namesystem::{Event as NamesystemEvent, Namesystem, Output as NamesystemOutput, View};
 use hadal_proto::qjournal::LogDigest;
@@ -21,8 +21,6 @@ use hadal_qjournal::writer::Writer;
 use hadal_types::{HaState, LogLimit, Tick, TxId};
 use std::cell::RefCell;
 use std::rc::Rc;
-
-pub(crate) type NetConn<E> = <<E as Runtime>::Net as Net>::Conn;
 
 /// What all tasks on a NameNode's first shard share. Of this, other threads see only what has locks: the controller, the journal's
 /// writer, and the way out for answers.

@@ -3,11 +3,12 @@
 use crate::active_role::Requester;
 use crate::answers::NetworkShard;
 use crate::checkpoint;
+use crate::connection::NetConn;
 use crate::election;
 use crate::fetch;
 use crate::groups;
 use crate::metasave;
-use crate::node::{NetConn, Node};
+use crate::node::Node;
 use crate::open_call::OpenCall;
 use crate::{upgrade, upload};
 use hadal_env::{Clock, Conn, Env, Net};
@@ -23,7 +24,7 @@ use hadal_quic::{
     Responder, accept,
 };
 use hadal_types::{HaState, Planted, Principal};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -35,7 +36,7 @@ const READS_IN_A_ROW: usize = 16;
 /// A stream that a peer opened, on its way to the shard of the namespace.
 pub struct Arrival<C: Conn> {
     peer: Principal,
-    address: IpAddr,
+    origin: SocketAddr,
     stream: Stream<C>,
     /// Who accepted it, if that was not the shard of the namespace.
     by: Option<Arc<NetworkShard>>,
@@ -182,7 +183,7 @@ async fn next_arrival<E: Env>(
         };
         return Some(Arrival {
             peer: conn.peer().clone(),
-            address: conn.remote_addr().ip(),
+            origin: conn.remote_addr(),
             stream,
             by: by.cloned(),
         });
@@ -228,10 +229,11 @@ fn client_requests<E: Env>(
 fn serve<E: Env>(node: &Rc<Node<E>>, arrival: Arrival<NetConn<E>>) {
     let Arrival {
         peer,
-        address,
+        origin,
         stream,
         by,
     } = arrival;
+    let address = origin.ip();
     let (env, node) = (node.env.clone(), Rc::clone(node));
     let shard = by.map_or(0, |by| {
         node.calls.add_shard(&by, &node.edit_log.writer.outboxes);
@@ -247,7 +249,7 @@ fn serve<E: Env>(node: &Rc<Node<E>>, arrival: Arrival<NetConn<E>>) {
             while let Some((request, responder)) = requests.next().await {
                 count.set(count.get() + 1);
                 let is_long = matches!(request, datanode::Request::BlockReport { .. });
-                node.datanode_call(shard, &peer, request, responder);
+                node.datanode_call(shard, &peer, origin, request, responder);
                 if is_long {
                     // The next part may be there already, and everybody else waits while one is compared with the block map.
                     node.env.yield_now().await;
@@ -299,7 +301,7 @@ async fn client_calls<E: Env>(
         if let Some(audit) = &node.config.audit {
             audit.room().await;
         }
-        groups::ensure_known(&node, open.user()).await;
+        groups::ensure_known(&node, open.user(), open.notes.arrived).await;
         node.calls.share.wait(env, open.user()).await;
         let read = !call.request.is_mutation();
         node.client_call(shard, call, open);

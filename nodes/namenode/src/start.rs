@@ -2,13 +2,14 @@
 
 use crate::checkpointer;
 use crate::config::NamenodeConfig;
+use crate::connection::NetConn;
 use crate::election;
 use crate::error::RunError;
 use crate::identity::{self, Identity};
 use crate::journal_keeper::JournalKeeper;
 use crate::lease_keeper::LeaseKeeper;
 use crate::links;
-use crate::node::{NetConn, Node};
+use crate::node::Node;
 use crate::role::run_roles;
 use crate::rollback::require_finished;
 use crate::serve::{self, Arrival};

@@ -122,8 +122,11 @@ impl Namesystem {
             return;
         }
         let newest = self.blocks.newest();
-        // Every DataNode hears txids from NameNodes, with each heartbeat. Ids of replicas may come from any client.
+        // Every DataNode hears txids from NameNodes, with each heartbeat. Ids of replicas may come from any client. But a DataNode
+        // that restarts forgets the txids, so only replicas that appeared while this NameNode watched are known not to be of newer
+        // metadata.
         let may_be_invented = !self.config.block_tokens
+            && !self.blocks.datanodes_brought_newer()
             && newest.txid <= self.applied()
             && newest.epoch <= self.epoch;
         if may_be_invented {

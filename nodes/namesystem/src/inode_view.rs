@@ -94,8 +94,9 @@ impl View {
     /// All inodes in the order of their ids, without deleted ones that wait for their removal.
     pub fn inodes(&self) -> impl Iterator<Item = InodeView<'_>> {
         let entries = self.tree.entries();
+        let all_there = self.tree.detached().is_empty();
         entries
-            .filter(|entry| !self.tree.is_detached(entry.id))
+            .filter(move |entry| all_there || self.tree.is_within(entry.id, InodeId::ROOT))
             .map(move |entry| self.inode_view(entry))
     }
 
@@ -109,7 +110,7 @@ impl View {
     /// The absolute path of an inode.
     #[must_use]
     pub fn path_of(&self, inode: InodeId) -> String {
-        self.tree.path_of(inode)
+        self.tree.whole_path_of(inode)
     }
 
     fn inode_view<'a>(&'a self, entry: Entry<'a>) -> InodeView<'a> {

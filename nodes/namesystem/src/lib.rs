@@ -32,6 +32,7 @@
 #![forbid(unsafe_code)]
 extern crate alloc;
 
+mod ancestors;
 mod apply;
 mod barrier;
 mod call_index;

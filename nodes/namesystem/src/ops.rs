@@ -31,6 +31,9 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_types::{BlockId, InodeId};
 use read::OpenFiles;
 
+/// Most DataNodes that a call may name. Placement compares them with all that there are.
+const NAMED_DATANODES_MAX: usize = 2_000;
+
 impl Namesystem {
     /// Answers a call, or begins to: large directories are walked elsewhere ([`crate::walks`]).
     pub(crate) fn begin_call(
@@ -39,9 +42,14 @@ impl Namesystem {
         mut request: Request,
         checked: Option<CheckedDelete>,
     ) -> Result<Response, Unanswered> {
-        // HDFS's paths by inode (`/.reserved/.inodes/N`) become ordinary ones.
-        for path in request.paths_mut() {
-            path::resolve_inode_path(&self.state.tree, path)?;
+        check_datanode_lists(&request)?;
+        // HDFS's paths by inode (`/.reserved/.inodes/N`) become ordinary ones. The sources of a concat are too many for that.
+        if let Request::Concat { target, .. } = &mut request {
+            path::resolve_inode_path(&self.state.tree, target)?;
+        } else {
+            for path in request.paths_mut() {
+                path::resolve_inode_path(&self.state.tree, path)?;
+            }
         }
         let progress = match &request {
             Request::GetContentSummary { path } => self.get_content_summary(context.caller, path),
@@ -214,6 +222,7 @@ impl Namesystem {
         outcome: Outcome,
         request: &Request,
     ) -> Result<Response, Fault> {
+        check_datanode_lists(request)?;
         match outcome {
             Outcome::Done if matches!(request, Request::Truncate { .. }) => {
                 Ok(Response::Flag { value: false })
@@ -251,6 +260,24 @@ impl Namesystem {
     pub(crate) fn next_block(&self) -> BlockId {
         BlockId(self.state.counters.block.0 + 1)
     }
+}
+
+fn check_datanode_lists(request: &Request) -> Result<(), Fault> {
+    let named = match request {
+        Request::AddBlock { exclude, .. } => exclude.len(),
+        Request::UpdatePipeline { nodes, .. } => nodes.len(),
+        Request::GetAdditionalDatanode {
+            existing, exclude, ..
+        } => existing.len() + exclude.len(),
+        _ => 0,
+    };
+    if named > NAMED_DATANODES_MAX {
+        return Err(invalid(format!(
+            "{} may name at most {NAMED_DATANODES_MAX} DataNodes, not {named}",
+            request.name()
+        )));
+    }
+    Ok(())
 }
 
 /// A new file's status, from what its edit says.

@@ -239,7 +239,7 @@ impl<'t, 'p> Resolved<'t, 'p> {
 /// If a path names an inode by its number ([`hadal_proto::inode_path`]), replaces it by the inode's current path.
 ///
 /// # Errors
-/// `NotFound` if there is no such inode.
+/// `NotFound` if there is no such inode; `InvalidArgument` if it has no valid path.
 pub(crate) fn resolve_inode_path(tree: &Tree, path: &mut String) -> Result<(), Fault> {
     let Some((inode, below)) = parse_inode_path(path) else {
         return Ok(());
@@ -251,7 +251,12 @@ pub(crate) fn resolve_inode_path(tree: &Tree, path: &mut String) -> Result<(), F
             format!("File for given inode path does not exist: {path}"),
         ));
     }
-    let named = tree.path_of(inode);
+    let Some(named) = tree.valid_path_of(inode) else {
+        let why = format!(
+            "the path of this inode has more than {PATH_LEN_MAX} bytes or {PATH_DEPTH_MAX} components; rename a directory above it"
+        );
+        return Err(invalid(path, &why));
+    };
     *path = match (&*named, below) {
         (_, "") => named,
         ("/", below) => below.into(),

@@ -1,5 +1,6 @@
 //! Permission checks as in HDFS's `FSPermissionChecker`: POSIX bits, sticky bit, superuser.
 
+use crate::ancestors::Whereabouts;
 use crate::caller::Caller;
 use crate::inode::STICKY;
 use crate::inode_page::InodeRef;
@@ -8,6 +9,7 @@ use crate::tree::{Entry, Tree};
 use alloc::format;
 use alloc::string::String;
 use hadal_proto::{Fault, FaultClass};
+use hadal_types::InodeId;
 
 /// Read.
 pub(crate) const READ: u16 = 4;
@@ -143,6 +145,18 @@ impl Checker<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether the caller may read an inode, and search all directories above it.
+    pub(crate) fn may_read(&self, id: InodeId) -> bool {
+        let tree = self.tree;
+        let allows = |at: InodeId| {
+            let access = if at == id { READ } else { EXECUTE };
+            let inode = tree.inode(at.0);
+            inode.is_some_and(|inode| self.allows(inode, access))
+        };
+        tree.whereabouts(id, InodeId::ROOT) == Whereabouts::Within
+            && (self.exempt() || tree.upwards(id).all(allows))
     }
 
     /// Checks that the caller is a superuser.

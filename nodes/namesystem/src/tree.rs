@@ -7,9 +7,9 @@ use crate::owners::Owners;
 use crate::path_hints::PathHints;
 use crate::radix::{Radix, slot};
 use alloc::collections::BTreeSet;
-use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use hadal_proto::client::PATH_DEPTH_MAX;
 use hadal_types::InodeId;
 use smallvec::SmallVec;
 
@@ -170,46 +170,6 @@ impl Tree {
         &self.owners
     }
 
-    /// The absolute path of an inode.
-    pub(crate) fn path_of(&self, id: InodeId) -> String {
-        let mut names = Vec::new();
-        let mut at = id;
-        while at != InodeId::ROOT {
-            let Some(entry) = self.get(at) else {
-                names.push("(deleted)");
-                break;
-            };
-            names.push(entry.name());
-            at = InodeId(entry.inode.parent());
-        }
-        if names.is_empty() {
-            return String::from("/");
-        }
-        let mut path = String::with_capacity(names.iter().map(|name| name.len() + 1).sum());
-        for name in names.into_iter().rev() {
-            path.push('/');
-            path.push_str(name);
-        }
-        path
-    }
-
-    /// Whether `id` is `ancestor` or below it.
-    pub(crate) fn is_within(&self, id: InodeId, ancestor: InodeId) -> bool {
-        let mut at = id;
-        loop {
-            if at == ancestor {
-                return true;
-            }
-            if at == InodeId::ROOT {
-                return false;
-            }
-            let Some(entry) = self.get(at) else {
-                return false;
-            };
-            at = InodeId(entry.inode.parent());
-        }
-    }
-
     /// Stores an inode without adding it to its parent's entries (root, image load).
     pub(crate) fn place(&mut self, id: InodeId, name: &str, inode: Inode) {
         match &inode.body {
@@ -325,7 +285,7 @@ impl Tree {
         removed: impl FnMut(InodeId, InodeRef<'_>),
     ) -> InodeId {
         let parent = self.unlink(id);
-        self.remove_subtree(id.0, &mut { u64::MAX }, removed);
+        self.remove_subtree(id.0, &mut { u64::MAX }, usize::MAX, removed);
         parent
     }
 
@@ -342,7 +302,7 @@ impl Tree {
     pub(crate) fn reclaim(&mut self, most: u64, mut removed: impl FnMut(InodeId, InodeRef<'_>)) {
         let mut left = most;
         while let Some(top) = self.detached.first().copied() {
-            if !self.remove_subtree(top, &mut left, &mut removed) {
+            if !self.remove_subtree(top, &mut left, 2 * PATH_DEPTH_MAX, &mut removed) {
                 return;
             }
             self.detached.remove(&top);
@@ -370,17 +330,16 @@ impl Tree {
         Ok(())
     }
 
-    /// Whether an inode is deleted and only waits for its removal.
-    pub(crate) fn is_detached(&self, id: InodeId) -> bool {
-        !self.detached.is_empty() && !self.is_within(id, InodeId::ROOT)
-    }
-
     /// Removes an unlinked inode with everything below it, from the last entries up. Stops when `left` is used up; then
     /// some inodes stay and it returns `false`. An inode costs one, and so does each of its blocks.
+    ///
+    /// Each call goes down from the top again, and renames can make that way as long as they like. So at `depth_max` it
+    /// stops, too, and detaches the lower half of the way.
     fn remove_subtree(
         &mut self,
         top: u64,
         left: &mut u64,
+        depth_max: usize,
         mut removed: impl FnMut(InodeId, InodeRef<'_>),
     ) -> bool {
         // The directories from the top down. Each is the last entry of the one before.
@@ -388,6 +347,10 @@ impl Tree {
         let mut last_ids = Vec::new();
         while let Some(at) = path.last().copied() {
             if *left == 0 {
+                return false;
+            }
+            if path.len() > depth_max {
+                self.detach(InodeId(path[depth_max / 2]));
                 return false;
             }
             let inode = self.inode(at).expect("children exist");

@@ -1,6 +1,7 @@
 //! Visits everything below a directory: counts it, and checks whether a caller may use all of it. A [`Walker`] can stop
 //! at any point and go on later, on the same tree or on a clone of it.
 
+use crate::ancestors::Whereabouts;
 use crate::caller::Caller;
 use crate::children::Place;
 use crate::inode::{FileRef, STICKY};
@@ -101,7 +102,11 @@ impl Walker {
                 let Some(visit) = self.todo.pop() else {
                     return Ok(true);
                 };
-                *budget -= 1;
+                let cost = match visit.inode == self.top {
+                    true => 1,
+                    false => tree.cost_with_ancestors(visit.inode),
+                };
+                *budget = budget.saturating_sub(cost);
                 self.begin(checker, visit)?;
                 continue;
             };
@@ -151,7 +156,9 @@ impl Walker {
             return Ok(());
         };
         if entry.id != self.top {
-            if !tree.is_within(entry.id, self.top) {
+            // A path led to it when it changed. If it is too deep now, a directory above it was renamed since, and the visit of
+            // that one covers it.
+            if tree.whereabouts(entry.id, self.top) != Whereabouts::Within {
                 return Ok(());
             }
             // The change may have filled an empty directory, which needed no rights before.

@@ -216,14 +216,14 @@ impl Walks {
         (!self.ended.is_empty()).then(Tick::default)
     }
 
-    /// Drops all calls, and returns each with `fault` as its answer.
+    /// Drops all calls, and returns each with `fault` as its answer. Clients whose walk had begun are told so.
     pub(crate) fn abandon(&mut self, fault: &Fault) -> Vec<(u64, Answer)> {
         let Self {
             running, waiting, ..
         } = core::mem::take(self);
         let running = running.into_iter().map(|(ticket, running)| {
             let answer = match running {
-                Running::Client { .. } => Answer::Client(Err(fault.clone())),
+                Running::Client { .. } => Answer::Client(Err(Fault::interrupted(&*fault.message))),
                 Running::Digest { .. } => Answer::Admin(Err(fault.clone())),
             };
             (ticket, answer)

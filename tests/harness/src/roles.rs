@@ -91,10 +91,15 @@ impl TestCluster {
     ///
     /// When it is not running.
     pub fn signal(&self, id: &str, signal: Signal) {
+        kill(self.pid(id), signal).unwrap_or_else(|error| panic!("{id}: {error}"));
+    }
+
+    /// The process of a node that was started.
+    #[must_use]
+    pub fn pid(&self, id: &str) -> Pid {
         let path = self.root().join("run").join(format!("{id}.pid"));
         let text = std::fs::read_to_string(path).expect("a pid file");
-        let pid: i32 = text.trim().parse().expect("a process id");
-        kill(Pid::from_raw(pid), signal).unwrap_or_else(|error| panic!("{id}: {error}"));
+        Pid::from_raw(text.trim().parse().expect("a process id"))
     }
 
     /// What a node has logged so far.

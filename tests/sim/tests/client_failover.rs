@@ -26,6 +26,8 @@ enum Behaviour {
     Mute,
     /// Active, but it never finishes a call.
     Overloaded,
+    /// Active, but it loses that role during every call, and wins it back.
+    Toppled,
     /// Active, but every call takes this many ms.
     Slow(u64),
 }
@@ -85,6 +87,7 @@ impl Fake {
             }
             _ if asks_state => reply(state(HaState::Active, "")),
             Behaviour::Overloaded => return kept.push(responder),
+            Behaviour::Toppled => Err(Fault::interrupted("lost the active role")),
             Behaviour::Failing(class) => Err(Fault::new(class, "jn2 and jn3 do not answer")),
             Behaviour::Active => reply(Response::Flag { value: true }),
             Behaviour::Slow(ms) => {
@@ -241,6 +244,50 @@ fn a_count_of_a_large_tree_is_repeated_once() {
     assert!(error.to_string().contains("/large"), "{error}");
     let calls = scene.fakes.iter().map(|fake| fake.calls.borrow().len());
     assert_eq!(calls.sum::<usize>(), 2);
+}
+
+#[test]
+fn long_calls_that_topple_namenodes_are_given_up() {
+    for behaviour in [Behaviour::Toppled, Behaviour::Overloaded] {
+        let scene = scene(&[behaviour.clone(), behaviour]);
+        let calls = || -> usize {
+            let calls = scene.fakes.iter().map(|fake| fake.calls.borrow().len());
+            calls.sum()
+        };
+        let dfs = scene.dfs.clone();
+        let count = async move { dfs.content_summary("/large").await };
+        assert!(scene.world.block_on(scene.client, count).is_err());
+        assert_eq!(calls(), 2);
+        let dfs = scene.dfs.clone();
+        let delete = async move { dfs.delete("/large", true).await };
+        let error = scene.world.block_on(scene.client, delete).unwrap_err();
+        assert!(error.to_string().contains("/large"), "{error}");
+        assert_eq!(calls(), 2 + 3);
+    }
+}
+
+/// NameNodes that hang did not all fall over this call.
+#[test]
+fn a_recursive_delete_passes_namenodes_that_were_not_active() {
+    let standby = Behaviour::Standby("");
+    let scene = scene(&[Behaviour::Mute, Behaviour::Mute, standby]);
+    for ms in [100, 200, 300, 400] {
+        let (world, client, nodes) = (scene.world.handle(), scene.client, scene.nodes.clone());
+        scene.world.at(Duration::from_millis(ms), move |_| {
+            for node in &nodes[..2] {
+                world.reset_connections(client, *node);
+            }
+        });
+    }
+    let promoted = scene.fakes[2].clone();
+    let promotion = Duration::from_millis(1_000);
+    scene
+        .world
+        .at(promotion, move |_| promoted.set(Behaviour::Active));
+    let dfs = scene.dfs.clone();
+    let delete = async move { dfs.delete("/small", true).await };
+    let deleted = scene.world.block_on(scene.client, delete);
+    assert!(deleted.expect("nn3 is active"));
 }
 
 #[test]

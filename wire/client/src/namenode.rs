@@ -32,16 +32,31 @@ const PROBE_MAX_MS: u64 = 1_000;
 /// long to answer.
 pub(crate) const STILL_THERE_MS: u64 = 1_000;
 
-/// Calls that count a whole tree are repeated only this often after the NameNode was lost: the call itself may be
+/// A count of a whole tree is repeated only this often after the active NameNode was lost over it: the call itself may be
 /// what brings NameNodes down.
 const RECOUNTS_MAX: u32 = 1;
+/// The same for a recursive delete. Most are short, and whoever gives one up does not know its outcome.
+const REDELETES_MAX: u32 = 2;
 
-fn given_up(path: &str) -> ClientError {
+/// The error for a call that may walk a large tree, if it has lost the active NameNode too often.
+fn given_up(request: &Request, lost: u32) -> Option<ClientError> {
+    let (did, path) = match request {
+        Request::GetContentSummary { path } if lost > RECOUNTS_MAX => ("counted", path),
+        Request::Delete { path, .. } if lost > REDELETES_MAX => ("deleted", path),
+        _ => return None,
+    };
     let message = format!(
-        "the active NameNode was lost twice while it counted what is below {path}; it is not asked again, in case that was \
-         the reason"
+        "the active NameNode was lost {lost} times while it {did} what is below {path}; it is not asked again, in case that \
+         was the reason"
     );
-    ClientError::Fault(Fault::new(FaultClass::Retry, message))
+    Some(ClientError::Fault(Fault::new(FaultClass::Retry, message)))
+}
+
+fn may_walk(request: &Request) -> bool {
+    match request {
+        Request::Delete { recursive, .. } => *recursive,
+        other => matches!(other, Request::GetContentSummary { .. }),
+    }
 }
 
 /// The connection to one NameNode.
@@ -151,20 +166,35 @@ impl<R: Runtime> Namenodes<R> {
         loop {
             let asked = failover.current();
             let connected = OnceLock::new();
-            let outcome = self
-                .attempt_or_switch(&call, &mut failover, began, &connected)
-                .await;
-            let is_lost = matches!(
-                outcome,
-                Some(Either::Left(Err(Attempt::Net(_))) | Either::Right(_))
-            );
-            if let Request::GetContentSummary { path } = &call.request
-                && is_lost
-                && connected.into_inner().is_some()
-            {
+            // One failover can cost several attempts, with NameNodes that are dead or not active. So after the first loss only
+            // those count that said they were active.
+            let mut was_active = lost == 0;
+            let outcome = {
+                let attempt = pin!(self.attempt_or_switch(&call, &mut failover, began, &connected));
+                if lost == 0 {
+                    attempt.await
+                } else {
+                    // Boxed, because it is rare and would make every call's future larger.
+                    match select(Box::pin(self.is_active(asked)), attempt).await {
+                        Either::Left((is_active, attempt)) => {
+                            was_active = is_active;
+                            attempt.await
+                        }
+                        Either::Right((outcome, _)) => outcome,
+                    }
+                }
+            };
+            let is_lost = match &outcome {
+                Some(Either::Left(Err(Attempt::Fault(fault)))) => fault.is_interrupted(),
+                Some(Either::Left(Err(Attempt::Net(_))) | Either::Right(_)) => {
+                    was_active && connected.get().is_some()
+                }
+                Some(Either::Left(Ok(_))) | None => false,
+            };
+            if is_lost && may_walk(&call.request) {
                 lost += 1;
-                if lost > RECOUNTS_MAX {
-                    return Err(given_up(path));
+                if let Some(error) = given_up(&call.request, lost) {
+                    return Err(error);
                 }
             }
             // One system call each, so only for attempts that failed.

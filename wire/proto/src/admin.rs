@@ -25,6 +25,9 @@ impl Protocol for AdminProtocol {
     type Response = Response;
 }
 
+/// What the message about safe mode says if the metadata are from a backup. `fsck` looks for it.
+pub const SET_BACK: &str = "The metadata were set back";
+
 wire_enum! {
     /// What an operator may ask. Which node answers which is said per variant; others answer `Unsupported`.
     pub enum Request {

@@ -98,6 +98,9 @@ wire_struct! {
     }
 }
 
+/// The value of a [`FaultClass::Retry`] that [`Fault::interrupted`] makes.
+const INTERRUPTED: u64 = 1;
+
 impl Fault {
     /// A fault of this class.
     #[must_use]
@@ -108,6 +111,19 @@ impl Fault {
             value: 0,
             hint: String::new(),
         }
+    }
+
+    /// The NameNode lost the active role while it worked on a long call. The call may have been the reason, so clients do
+    /// not repeat it often.
+    #[must_use]
+    pub fn interrupted(message: impl Into<String>) -> Self {
+        Self::new(FaultClass::Retry, message).with_value(INTERRUPTED)
+    }
+
+    /// Whether this is [`Self::interrupted`].
+    #[must_use]
+    pub fn is_interrupted(&self) -> bool {
+        self.class == FaultClass::Retry && self.value == INTERRUPTED
     }
 
     /// With the number its class carries.

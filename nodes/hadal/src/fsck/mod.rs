@@ -15,7 +15,9 @@ use check::{FileCheck, Leaving, Tally};
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use hadal_client::{FaultClass, FileStatus, inode_path};
-use hadal_proto::admin::{DatanodeState, DatanodeStatus};
+use hadal_proto::admin::{
+    self as operators, DatanodeState, DatanodeStatus, SET_BACK, SafeModeAction,
+};
 use hadal_proto::client::{Request, Response};
 use indicatif::ProgressBar;
 use serde_json::json;
@@ -114,17 +116,36 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Res
     }
     let named = args.path.as_deref();
     admin::run_on(global, console, named, async |operator| {
-        if !args.block_ids.is_empty() {
-            let (_, nodes) = operator.datanodes().await?;
-            return block::run(&operator, &args.block_ids, &leaving(&nodes)).await;
-        }
         let path = operator.path(args.path.as_deref().unwrap_or("/"))?;
-        if args.list_corruptfileblocks {
-            list_corrupt(&operator, &path).await
+        let code = if !args.block_ids.is_empty() {
+            let (_, nodes) = operator.datanodes().await?;
+            block::run(&operator, &args.block_ids, &leaving(&nodes)).await?
+        } else if args.list_corruptfileblocks {
+            list_corrupt(&operator, &path).await?
         } else {
-            check_all(&operator, &args, &path).await
-        }
+            check_all(&operator, &args, &path).await?
+        };
+        Ok(mind_safe_mode(&operator, code).await)
     })
+}
+
+/// Says so if the NameNode is in safe mode, and returns the exit code. Metadata that were set back are a failure: all files
+/// that they have may be whole, but newer ones are missing.
+async fn mind_safe_mode(operator: &Operator, code: i32) -> i32 {
+    let action = SafeModeAction::Get;
+    let request = operators::Request::SafeMode { action };
+    // Only operators may ask.
+    let answer = operator.ask_active(&request).await;
+    let Ok(operators::Response::SafeMode { on: true, message }) = answer else {
+        return code;
+    };
+    let words = format!("fsck: the NameNode is in safe mode. {message}");
+    if !message.contains(SET_BACK) {
+        operator.console.remark(words);
+        return code;
+    }
+    operator.console.error(words);
+    if code == 0 { 1 } else { code }
 }
 
 async fn list_corrupt(operator: &Operator, path: &str) -> Result<i32> {

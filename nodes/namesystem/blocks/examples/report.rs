@@ -133,8 +133,9 @@ fn pack(blocks: &[Block]) -> bytes::Bytes {
 
 fn call(manager: &mut BlockManager, node: u128, request: Request) {
     let name = format!("dn{node}");
+    let origin = ([10, 0, 0, 1], 9866).into();
     manager
-        .handle_request(Tick(0), &name, request, TxId(1))
+        .handle_request(Tick(0), &name, origin, request, TxId(1))
         .expect("the request is good");
 }
 

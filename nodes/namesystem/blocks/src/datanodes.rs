@@ -8,6 +8,7 @@ use crate::{BlockEvent, BlockManager};
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
+use core::net::SocketAddr;
 use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::{Action, Command, Heartbeat, Request, Response, StorageReport};
 use hadal_proto::{Fault, FaultClass};
@@ -20,8 +21,8 @@ const SUSPECTS_MAX: usize = 1_024;
 
 impl BlockManager {
     /// Answers all calls of DatanodeProtocol but CommitBlockSynchronization: that one makes edits, so the namesystem
-    /// answers it (here it is `Unsupported`). `from` is the name in the caller's certificate. A command leaves only when
-    /// the edit that caused it is at or below `committed`.
+    /// answers it (here it is `Unsupported`). `from` is the name in the caller's certificate, `origin` the address from which it
+    /// calls. A command leaves only when the edit that caused it is at or below `committed`.
     ///
     /// Faults: `UnregisteredNode` (register first), `IdentityMismatch`, `Forbidden` (another
     /// DataNode's name), `Busy` with milliseconds (no report slot), `Retry` (make the report again), `BadRequest`,
@@ -30,10 +31,14 @@ impl BlockManager {
         &mut self,
         now: Tick,
         from: &str,
+        origin: SocketAddr,
         request: Request,
         committed: TxId,
     ) -> Result<Response, Fault> {
         self.advance(now);
+        if !matches!(request, Request::VersionRequest | Request::Register { .. }) {
+            self.check_origin(from, origin)?;
+        }
         match request {
             Request::VersionRequest => Ok(Response::Version {
                 info: self.info.clone(),
@@ -42,7 +47,7 @@ impl BlockManager {
                 rolled_back: self.rolled_back.clone(),
             }),
             Request::Register { registration } => {
-                let outcome = self.register(from, &registration, committed);
+                let outcome = self.register(from, origin, &registration, committed);
                 let fault = outcome.as_ref().err();
                 let refusal = fault.filter(|fault| fault.class != FaultClass::Retry);
                 self.note_refusal(from, &registration, refusal);

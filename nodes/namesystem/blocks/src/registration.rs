@@ -3,24 +3,38 @@
 use crate::datanodes::{NODE_STORAGES_MAX, too_many_storages};
 use crate::decommission::AdminState;
 use crate::departures::Gone;
+use crate::registry::Challenge;
 use crate::{BlockEvent, BlockManager};
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
-use hadal_proto::datanode::{Registration, Response};
+use core::net::SocketAddr;
+use hadal_proto::datanode::{Registration, Response, StorageReport};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Planted, TxId};
+
+/// A refused DataNode asks again within a minute. After twice that time it is taken to be gone.
+const CHALLENGE_MS: u64 = 120_000;
 
 impl BlockManager {
     /// Takes a DataNode in, or takes it in again. It reports all of its storages afterwards.
     pub(crate) fn register(
         &mut self,
         from: &str,
+        origin: SocketAddr,
         registration: &Registration,
         committed: TxId,
     ) -> Result<Response, Fault> {
         self.check_registration(from, registration)?;
+        self.check_rivals(origin, registration)?;
         self.note_newest(&registration.newest);
+        let is_new = |report: &StorageReport| {
+            let known = self.nodes.storage_of(registration.uuid, report.storage);
+            known.is_none()
+        };
+        if registration.storages.iter().any(is_new) {
+            self.note_brought(&registration.newest);
+        }
         self.replace_former(registration);
         let known = self.nodes.find(registration.uuid);
         if let Some(node) = known {
@@ -28,7 +42,9 @@ impl BlockManager {
         }
         let again = known.is_some();
         let was_alive = known.is_some_and(|node| self.nodes.node(node).alive);
-        let node = self.nodes.enter(self.now, registration);
+        let has_moved =
+            known.is_some_and(|node| self.nodes.node(node).address != registration.address);
+        let node = self.nodes.enter(self.now, origin, registration);
         let (epoch, orders_forgotten) = (self.epoch, self.nodes.orders_forgotten);
         let entry = self.nodes.node_mut(node);
         entry.incremental = 0;
@@ -55,6 +71,8 @@ impl BlockManager {
                 entry.digest = None;
                 entry.last_report = None;
                 entry.reported = false;
+                // It may be a clone, which lacks replicas that the original had.
+                entry.content_stale |= has_moved;
                 let listed = registration
                     .storages
                     .iter()
@@ -102,8 +120,7 @@ impl BlockManager {
         }
     }
 
-    /// Refuses a DataNode that is not on the include list, speaks another version, has data of another cluster, or uses the name or
-    /// identity of another one.
+    /// Refuses a DataNode that is not on the include list, speaks another version, or has data of another cluster.
     fn check_registration(&self, from: &str, registration: &Registration) -> Result<(), Fault> {
         let name = &registration.name;
         if name != from {
@@ -136,7 +153,7 @@ impl BlockManager {
         if registration.storages.len() > NODE_STORAGES_MAX {
             return Err(too_many_storages(name));
         }
-        self.check_copy(registration)
+        Ok(())
     }
 
     /// Refuses a DataNode with data of another cluster.
@@ -171,30 +188,87 @@ impl BlockManager {
         }
     }
 
-    /// Refuses a copy of the storage of a live DataNode. Of two copies the active NameNode serves the first that comes, and
-    /// standbys follow its choice.
-    fn check_copy(&self, registration: &Registration) -> Result<(), Fault> {
-        let Some(node) = self.nodes.find(registration.uuid) else {
-            return Ok(());
-        };
-        let (name, known) = (&registration.name, self.nodes.node(node));
-        let silent_ms = self.now.ms_since(known.last_heartbeat);
+    /// Refuses a DataNode that has the identity or the name of a live one. Of two such the active NameNode serves the first that
+    /// comes, and standbys follow its choice.
+    fn check_rivals(
+        &mut self,
+        origin: SocketAddr,
+        registration: &Registration,
+    ) -> Result<(), Fault> {
+        let rivals = [
+            self.nodes.find(registration.uuid),
+            self.nodes.find_name(&registration.name),
+        ];
+        let mut rivals = rivals.into_iter().flatten();
+        rivals.try_for_each(|node| self.check_rival(node, origin, registration))
+    }
+
+    fn check_rival(
+        &mut self,
+        node: u32,
+        origin: SocketAddr,
+        registration: &Registration,
+    ) -> Result<(), Fault> {
+        let (name, address) = (&registration.name, registration.address);
+        let known = self.nodes.node_mut(node);
+        // Two processes on one host cannot listen at one address.
+        let has_restarted =
+            known.name == *name && known.address == address && known.origin.ip() == origin.ip();
+        let is_silent = self.now.ms_since(known.last_heartbeat) >= self.config.stale_interval_ms;
         let is_preferred = registration.served_in > known.served_in;
-        if known.name == *name
-            || !known.alive
-            || silent_ms >= self.config.stale_interval_ms
-            || is_preferred
-        {
+        if has_restarted || !known.alive || is_silent || is_preferred {
             return Ok(());
+        }
+        if known.name != *name {
+            return Err(Fault::new(
+                FaultClass::IdentityMismatch,
+                format!(
+                    "datanode {name} has the identity {} of live datanode {}: its storage is a copy; stop one, or format the \
+                     storage of the other",
+                    registration.uuid, known.name
+                ),
+            ));
+        }
+        // It has moved, or it is a clone. Another heartbeat from the old address tells which.
+        let ongoing = known
+            .challenge
+            .filter(|it| self.now.ms_since(it.last) < CHALLENGE_MS);
+        let first = ongoing.map_or(self.now, |it| it.first);
+        let last = self.now;
+        known.challenge = Some(Challenge { first, last });
+        if known.last_heartbeat <= first {
+            return Err(Fault::new(
+                FaultClass::Retry,
+                format!(
+                    "datanode {name} was at {} a moment ago; it is served at {address} once it has been silent there for {} ms",
+                    known.address, self.config.stale_interval_ms
+                ),
+            ));
         }
         Err(Fault::new(
             FaultClass::IdentityMismatch,
             format!(
-                "datanode {name} has the identity {} of live datanode {}: its storage is a copy; stop one, or format the \
-                 storage of the other",
-                registration.uuid, known.name
+                "datanode {name} at {address} is a clone of the live one at {}; stop one, or give the other an id, a \
+                 certificate and empty directories of its own",
+                known.address
             ),
         ))
+    }
+
+    /// Refuses a call from elsewhere than the registration under this name came from. It may be of a clone that was served
+    /// before; the registration will show that.
+    pub(crate) fn check_origin(&self, from: &str, origin: SocketAddr) -> Result<(), Fault> {
+        let known = self.nodes.find_name(from).map(|node| self.nodes.node(node));
+        match known.filter(|known| known.origin != origin) {
+            None => Ok(()),
+            Some(known) => Err(Fault::new(
+                FaultClass::UnregisteredNode,
+                format!(
+                    "datanode {from} registered from {}, and calls from {origin}; register again",
+                    known.origin
+                ),
+            )),
+        }
     }
 
     /// Refuses a DataNode while the replicas are removed that it had before it died. It tries again soon.

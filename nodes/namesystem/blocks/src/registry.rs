@@ -12,12 +12,23 @@ use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{HttpAddress, Registration, StorageReport};
 use hadal_types::{Block, BlockId, DatanodeUuid, Epoch, FormatVersion, StorageUuid, Tick};
 
+/// When somebody first and last asked to register under the name of a live DataNode.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Challenge {
+    pub(crate) first: Tick,
+    pub(crate) last: Tick,
+}
+
 /// One DataNode.
 #[derive(Debug)]
 pub(crate) struct Datanode {
     pub(crate) uuid: DatanodeUuid,
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
+    /// Where its registration came from. Only this tells its other calls from those of a clone.
+    pub(crate) origin: SocketAddr,
+    /// Somebody else asked to register under its name, since it registered.
+    pub(crate) challenge: Option<Challenge>,
     pub(crate) http_address: HttpAddress,
     pub(crate) software: String,
     /// The newest version that its software speaks.
@@ -227,7 +238,12 @@ impl Registry {
     }
 
     /// Adds a DataNode or replaces address, rack and names of a known one. Storages are not touched.
-    pub(crate) fn enter(&mut self, now: Tick, registration: &Registration) -> u32 {
+    pub(crate) fn enter(
+        &mut self,
+        now: Tick,
+        origin: SocketAddr,
+        registration: &Registration,
+    ) -> u32 {
         let rack = self.rack(&registration.rack);
         let node = match self.find(registration.uuid) {
             Some(node) => {
@@ -243,6 +259,8 @@ impl Registry {
                     uuid: registration.uuid,
                     name: String::new(),
                     address: registration.address,
+                    origin,
+                    challenge: None,
                     http_address: registration.http_address,
                     software: String::new(),
                     newest_format: registration.formats.newest,
@@ -280,6 +298,8 @@ impl Registry {
         let entry = self.node_mut(node);
         entry.name.clone_from(&registration.name);
         entry.address = registration.address;
+        entry.origin = origin;
+        entry.challenge = None;
         entry.http_address = registration.http_address;
         entry.software.clone_from(&registration.software);
         entry.newest_format = registration.formats.newest;

@@ -15,6 +15,7 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use hadal_proto::admin::SET_BACK;
 use hadal_proto::datanode::Newest;
 use hadal_types::{Block, BlockId, Epoch, GenerationStamp, Planted, TxId, U48, mix};
 
@@ -56,6 +57,8 @@ impl GivenUpMetadata {
 pub(crate) struct Newer {
     /// The newest of everything DataNodes reported.
     newest: Newest,
+    /// The highest block id and generation stamp of DataNodes when they came with storages that this NameNode did not know.
+    brought: Newest,
     /// Replicas newer than the namespace: key and storage.
     replicas: BTreeSet<(u64, u32)>,
     /// The namespace was set back, and no operator has decided yet.
@@ -68,17 +71,22 @@ pub(crate) struct Newer {
     pub(crate) kept: Vec<GivenUpMetadata>,
 }
 
+/// Raises block id and generation stamp to those that a DataNode told.
+fn raise_ids(newest: &mut Newest, told: &Newest) {
+    // No NameNode hands out ids this high. A damaged replica must not make the namespace skip nearly all of them.
+    if told.block.0 < U48::MAX / 2 {
+        newest.block = newest.block.max(told.block);
+    }
+    if told.generation_stamp.0 < U48::MAX / 2 {
+        newest.generation_stamp = newest.generation_stamp.max(told.generation_stamp);
+    }
+}
+
 impl Newer {
     fn note(&mut self, told: &Newest) {
         let newest = &mut self.newest;
         newest.epoch = newest.epoch.max(told.epoch);
-        // No NameNode hands out ids this high. A damaged replica must not make the namespace skip nearly all of them.
-        if told.block.0 < U48::MAX / 2 {
-            newest.block = newest.block.max(told.block);
-        }
-        if told.generation_stamp.0 < U48::MAX / 2 {
-            newest.generation_stamp = newest.generation_stamp.max(told.generation_stamp);
-        }
+        raise_ids(newest, told);
         // Txids of metadata that were given up cannot be compared with those of this namespace.
         if told.txid_epoch > self.last_given_up.epoch && told.txid > newest.txid {
             (newest.txid, newest.txid_epoch) = (told.txid, told.txid_epoch);
@@ -150,8 +158,23 @@ impl BlockManager {
             && self.newer.last_given_up.epoch < self.epoch
             && (newest.epoch > self.newer.epoch
                 || newest.txid > self.txid
-                || newest.block >= self.next_block
-                || newest.generation_stamp > self.stamp)
+                || self.has_newer_ids(newest))
+    }
+
+    /// Whether replicas that are newer than the namespace were there before this NameNode knew their storage. After a restore
+    /// they were: the NameNode has started anew, or loaded the namespace again.
+    #[must_use]
+    pub fn datanodes_brought_newer(&self) -> bool {
+        self.has_newer_ids(&self.newer.brought)
+    }
+
+    fn has_newer_ids(&self, newest: &Newest) -> bool {
+        newest.block >= self.next_block || newest.generation_stamp > self.stamp
+    }
+
+    /// A DataNode registers with a storage that this NameNode does not know.
+    pub(crate) fn note_brought(&mut self, newest: &Newest) {
+        raise_ids(&mut self.newer.brought, newest);
     }
 
     /// A DataNode reported the newest things it knows.
@@ -196,7 +219,7 @@ impl BlockManager {
             _ => "",
         };
         format!(
-            "The metadata were set back, as by a restore from a backup: DataNodes know newer ones. {more}{} replicas are \
+            "{SET_BACK}, as by a restore from a backup: DataNodes know newer ones. {more}{} replicas are \
              newer than this namespace; the newest epoch is {}, mine is {}; the newest committed txid is {}, mine is {}. \
              Nothing is changed and no replica is deleted. Bring the newer metadata back, or give them up for good with \
              \"hadal dfsadmin -safemode forceExit\".",

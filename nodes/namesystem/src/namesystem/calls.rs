@@ -8,6 +8,7 @@ use crate::output::{Answer, Event};
 use crate::walks::{CheckedDelete, PendingCall, Unanswered};
 use alloc::format;
 use core::cell::OnceCell;
+use core::net::SocketAddr;
 use hadal_proto::admin::SafeModeAction;
 use hadal_proto::client::{ClientCall, Reply, Request, Response};
 use hadal_proto::{Fault, FaultClass, admin, datanode};
@@ -199,7 +200,7 @@ impl Namesystem {
         })
     }
 
-    /// Takes a DataNode's call. Its answer leaves at once, because the block manager itself holds back commands whose
+    /// Takes a DataNode's call from the address `origin`. Its answer leaves at once, because the block manager itself holds back commands whose
     /// cause is not committed. Only the result of a block recovery makes an edit, and is answered when that is
     /// committed.
     pub fn handle_datanode(
@@ -207,6 +208,7 @@ impl Namesystem {
         now: Tick,
         wall_ms: u64,
         peer: &Principal,
+        origin: SocketAddr,
         ticket: u64,
         request: datanode::Request,
     ) {
@@ -237,7 +239,7 @@ impl Namesystem {
             let committed = self.committed();
             let answer = self
                 .blocks
-                .handle_request(now, &peer.name, request, committed);
+                .handle_request(now, &peer.name, origin, request, committed);
             self.barrier.send(ticket, Answer::Datanode(answer));
             self.journal_newer_history(wall_ms);
         }

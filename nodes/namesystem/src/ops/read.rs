@@ -1,5 +1,6 @@
 //! Reads.
 
+use crate::ancestors::Whereabouts;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
@@ -22,8 +23,10 @@ use hadal_types::{Block, BlockId, InodeId};
 const OPEN_FILES_PAGE: usize = 1000;
 /// Bytes of paths after which a page ends, so that the answer fits a frame.
 const OPEN_FILES_BYTES: usize = 1 << 20;
-/// Most replicas that a client can call corrupt in one call.
-const SUSPECTS_MAX: usize = 1000;
+/// Most replicas that a client can call corrupt in one call. Those of files in deep directories count several times.
+const SUSPECTS_MAX: u64 = 1000;
+/// A page of a listing ends after as many blocks as this number of the largest files have. Each block counts for a length.
+const LARGEST_FILES_PAGE: usize = 25;
 /// Files with missing blocks per page (HDFS: 100).
 const CORRUPT_FILES_PAGE: usize = 100;
 
@@ -73,12 +76,20 @@ impl Namesystem {
         let most = self.config.listing_limit;
         let limit = if limit == 0 { most } else { limit.min(most) } as usize;
         let (left, entries) = tree.children_after(entry.inode, start_after);
-        let entries: Vec<_> = entries
-            .take(limit)
-            .map(|entry| file_status(tree, entry))
-            .collect();
-        let remaining = (left - entries.len()) as u64;
-        Ok(Response::Listing { entries, remaining })
+        let blocks_max = self.config.max_blocks_per_file;
+        let blocks_max = blocks_max.saturating_mul(LARGEST_FILES_PAGE);
+        let (mut page, mut blocks) = (Vec::with_capacity(limit.min(left)), 0);
+        for entry in entries.take(limit) {
+            page.push(file_status(tree, entry));
+            blocks += entry.inode.file().map_or(0, |file| file.blocks.len());
+            if blocks >= blocks_max {
+                break;
+            }
+        }
+        Ok(Response::Listing {
+            remaining: (left - page.len()) as u64,
+            entries: page,
+        })
     }
 
     /// Counts what is below a path. The caller must be allowed to list every directory there.
@@ -201,8 +212,8 @@ impl Namesystem {
                 let blocks = tree.get(inode).and_then(|entry| entry.inode.file());
                 budget = budget.saturating_sub(blocks.map_or(0, |file| file.blocks.len() as u64));
             }
-            budget = budget.saturating_sub(1);
-            if tree.is_within(inode, top)
+            budget = budget.saturating_sub(tree.cost_with_ancestors(inode));
+            if self.may_be_within(inode, top)
                 && (which == OpenFiles::All || self.blocks_decommission(inode))
             {
                 let path = tree.path_of(inode);
@@ -251,7 +262,7 @@ impl Namesystem {
         let cookie = next.map_or(cookie, |next| next.0);
         let paths: Vec<String> = missing
             .iter()
-            .filter(|stored| tree.is_within(stored.inode, top))
+            .filter(|stored| self.may_be_within(stored.inode, top))
             .map(|stored| tree.path_of(stored.inode))
             .collect();
         Ok(Response::CorruptFiles { paths, cookie })
@@ -264,25 +275,24 @@ impl Namesystem {
         context: Context<'_>,
         mut blocks: Vec<BadReplica>,
     ) -> Response {
-        blocks.truncate(SUSPECTS_MAX);
-        blocks.retain(|bad| self.may_read(context.caller, bad.block.id));
+        let checker = self.checker(context.caller);
+        let mut budget = SUSPECTS_MAX;
+        blocks.retain(|bad| {
+            if budget == 0 {
+                return false;
+            }
+            let file = self.blocks.stored(bad.block.id).map(|stored| stored.inode);
+            let cost = file.map_or(1, |file| checker.tree.cost_with_ancestors(file));
+            budget = budget.saturating_sub(cost);
+            file.is_some_and(|file| checker.may_read(file))
+        });
         self.blocks.suspect_blocks(context.now, &blocks);
         Response::Done
     }
 
-    /// Whether the caller may read the file of a block.
-    fn may_read(&self, caller: &Caller, block: BlockId) -> bool {
-        let Some(stored) = self.blocks.stored(block) else {
-            return false;
-        };
-        let tree = &self.state.tree;
-        let path = tree.path_of(stored.inode);
-        let readable = Access {
-            target: READ,
-            ..Access::default()
-        };
-        Resolved::new(tree, &path)
-            .is_ok_and(|resolved| self.checker(caller).check(&resolved, readable).is_ok())
+    /// Whether a file belongs in a list of those below `top`. If it is too deep to tell, the operator had better see it.
+    fn may_be_within(&self, file: InodeId, top: InodeId) -> bool {
+        self.state.tree.whereabouts(file, top) != Whereabouts::Outside
     }
 
     fn filter(&self, path: &str) -> Result<InodeId, Fault> {

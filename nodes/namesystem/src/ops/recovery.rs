@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::lease::{NAMENODE_HOLDER, TRUNCATE_HOLDER, is_namenode};
 use crate::namesystem::Namesystem;
 use crate::output::Event;
-use crate::path::Resolved;
+use crate::path::{Resolved, resolve_inode_path};
 use crate::permission::{Access, WRITE};
 use alloc::format;
 use alloc::string::String;
@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use hadal_blocks::RecoveryError;
 use hadal_proto::client::{RENEWED_FILES_MAX, Response};
 use hadal_proto::edit::EditOp;
-use hadal_proto::{Fault, FaultClass};
+use hadal_proto::{Fault, FaultClass, inode_path};
 use hadal_types::{Block, BlockId, BlockState, ClientId, InodeId, Tick};
 
 /// Shortest wait between two attempts to recover a file (ms). Each further attempt waits twice as long, up to
@@ -122,7 +122,8 @@ impl Namesystem {
             let value = holder.is_none();
             return Ok(Response::Flag { value });
         }
-        let path = self.state.tree.path_of(inode);
+        let mut path = inode_path(inode);
+        resolve_inode_path(&self.state.tree, &mut path)?;
         self.recover_lease(context, &path)
     }
 

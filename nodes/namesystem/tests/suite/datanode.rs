@@ -14,6 +14,7 @@ use hadal_types::{
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 pub(crate) const YES: Response = Response::Flag { value: true };
 pub(crate) const NO: Response = Response::Flag { value: false };
@@ -31,15 +32,19 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    fn address(&self) -> SocketAddr {
+        ([10, 0, 0, self.id as u8], 9866).into()
+    }
+
     pub(crate) fn ask(&self, world: &mut World, request: FromNode) -> Result<ToNode, Fault> {
         let peer = Principal {
             role: Role::Datanode,
             name: format!("dn{}", self.id),
         };
-        let ticket = 1 << 40;
+        let (origin, ticket) = (self.address(), 1 << 40);
         world
             .ns
-            .handle_datanode(world.now, world.wall_ms, &peer, ticket, request);
+            .handle_datanode(world.now, world.wall_ms, &peer, origin, ticket, request);
         world.pump();
         match world.answers.remove(&ticket) {
             Some(Answer::Datanode(answer)) => answer,
@@ -75,11 +80,17 @@ impl Node {
 
     /// Registers without a report.
     pub(crate) fn register_silent(id: u128, world: &mut World) -> Self {
+        Self::register_knowing(id, world, Newest::default())
+    }
+
+    /// Registers without a report, and tells the newest things it knows.
+    pub(crate) fn register_knowing(id: u128, world: &mut World, newest: Newest) -> Self {
         let node = Self::silent(id);
+        node.newest.set(newest);
         let registration = Registration {
             uuid: DatanodeUuid(id),
             name: format!("dn{id}"),
-            address: ([10, 0, 0, id as u8], 9866).into(),
+            address: node.address(),
             http_address: Default::default(),
             shards: 1,
             rack: "/default-rack".into(),

@@ -2,6 +2,7 @@
 
 mod append;
 mod barrier;
+mod bounds;
 mod concat;
 mod datanode;
 mod files;

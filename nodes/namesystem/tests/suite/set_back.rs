@@ -43,7 +43,7 @@ fn newest(world: &World, block: Block) -> Newest {
 
 /// The namespace as it was after `txid`, active in `epoch`.
 fn restored(world: &World, txid: TxId, epoch: u64) -> World {
-    let mut ns = fresh(config());
+    let mut ns = fresh(world.ns.config().clone());
     for (at, edit) in world.journal.iter().filter(|(at, _)| *at <= txid) {
         ns.replay(world.now, *at, edit);
     }
@@ -132,6 +132,14 @@ fn invented_ids_of_replicas_stop_nobody_where_clients_can_invent_them() {
     world.pass(60_000);
     node.beat(&mut world);
     assert!(node.deleted.borrow().is_empty(), "it may be of use");
+    // Nor does one that is made while the DataNode restarts.
+    let later = Block {
+        id: BlockId(next.id.0 + 5_000),
+        ..next
+    };
+    let known = newest(&world, later);
+    let node = Node::register_knowing(1, &mut world, known);
+    assert!(!world.ns.is_set_back());
     // What DataNodes heard from a NameNode is believed all the same.
     node.newest.set(Newest {
         txid: TxId(world.ns.applied().0 + 1_000),
@@ -139,6 +147,37 @@ fn invented_ids_of_replicas_stop_nobody_where_clients_can_invent_them() {
     });
     node.beat(&mut world);
     assert!(world.ns.is_set_back());
+}
+
+/// DataNodes that restarted have forgotten the txids. Only their replicas show that the metadata are old.
+#[test]
+fn a_restore_deletes_nothing_without_block_tokens_although_datanodes_restarted() {
+    let mut world = World::with(NamesystemConfig {
+        block_tokens: false,
+        ..config()
+    });
+    let mut node = Node::register(1, &mut world);
+    write(&mut world, &mut node, "/old");
+    let backup = world.ns.applied();
+    let new = write(&mut world, &mut node, "/new");
+    let known = Newest {
+        txid: TxId(0),
+        txid_epoch: Epoch(0),
+        ..newest(&world, new)
+    };
+    let mut world = restored(&world, backup, 2);
+    // At once, and when the time is over for which replicas are kept.
+    for wait_ms in [0, KEPT_MS, 10_000] {
+        world.pass(wait_ms);
+        let mut node = Node::register_knowing(1, &mut world, known);
+        node.beat(&mut world);
+        node.says(&mut world, ChangeKind::Received, new);
+        node.beat(&mut world);
+        assert!(node.deleted.borrow().is_empty());
+    }
+    let (class, message) = world.fails(mkdirs("/a"));
+    assert_eq!(class, FaultClass::SafeMode);
+    assert!(message.contains("forceExit"), "{message}");
 }
 
 #[test]

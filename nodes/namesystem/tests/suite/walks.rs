@@ -216,9 +216,11 @@ fn calls_that_wait_for_a_long_look_are_told_when_the_role_is_lost() {
     world.ns.handle_admin(now, wall_ms, u64::MAX, digest);
     assert!(!world.ns.become_standby(now));
     world.pump();
-    for ticket in tickets {
+    // Bob's second call only waited, so it cannot have been the reason.
+    for (ticket, had_begun) in tickets.into_iter().zip([true, false, true]) {
         let fault = world.answer(ticket).unwrap().unwrap_err();
         assert_eq!(fault.class, FaultClass::Retry);
+        assert_eq!(fault.is_interrupted(), had_begun);
     }
     assert!(world.answers.remove(&u64::MAX).is_some());
     // The result of a walk that ends later changes nothing.

@@ -20,7 +20,20 @@ fn crc32c(bytes: &[u8]) -> u32 {
     })
 }
 
-/// A DataNode ends with an error when its directory belongs to another cluster or was written by a newer version. The
+/// Starts a DataNode that the NameNode must refuse and show as such, and kills it again. One line of its log must have all `words`.
+fn start_refused(cluster: &TestCluster, id: &str, words: &[&str]) {
+    cluster.start_node(id);
+    eventually("both ends say what is wrong", SOON, || {
+        let log = cluster.log(id);
+        let report = cluster.run(&["dfsadmin", "-report"]).stdout;
+        let has_words = |line: &str| words.iter().all(|word| line.contains(word));
+        let is_told = log.lines().any(has_words) && report.contains("mismatch");
+        is_told.then_some(()).ok_or(log + &report)
+    });
+    cluster.kill_node(id);
+}
+
+/// A DataNode is refused when its directory belongs to another cluster, and ends if that was written by a newer version. The
 /// error names the difference, and the directory stays as it was. A data directory that is no directory is refused,
 /// too.
 #[test]
@@ -50,7 +63,11 @@ fn a_datanode_refuses_the_directory_of_another_cluster_or_version() {
         assert_ne!(changed, body, "{key}");
         let text = format!("{changed}crc32c={:08x}\n", crc32c(changed.as_bytes()));
         std::fs::write(&version, &text).unwrap();
-        daemon("datanode", "dn1", &config).fails(76, &[message, value, &dir]);
+        if key == "format" {
+            daemon("datanode", "dn1", &config).fails(76, &[message, value, &dir]);
+        } else {
+            start_refused(&cluster, "dn1", &[message, value, &dir]);
+        }
         assert_eq!(std::fs::read_to_string(&version).unwrap(), text);
     }
     // Edited, but with the old checksum.
@@ -175,14 +192,12 @@ fn a_directory_of_another_cluster_is_refused_by_name() {
     {
         let _swapped = Swapped::with(&dn1, &other.data("dn1"));
         let dir = dn1.display().to_string();
-        daemon("datanode", "dn1", &cluster.config_file("dn1")).fails(
-            76,
-            &[
-                &dir,
-                "mismatch: previously connected to",
-                "empty directories",
-            ],
-        );
+        let words = [
+            &dir,
+            "mismatch: previously connected to",
+            "empty directories",
+        ];
+        start_refused(&cluster, "dn1", &words);
     }
     cluster.start_node("dn1");
     for id in ["jn1", "jn2"] {

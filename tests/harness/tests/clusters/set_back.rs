@@ -87,6 +87,9 @@ fn an_old_backup_deletes_nothing_and_the_newer_metadata_can_be_brought_back() {
     reads(&cluster, "/old");
     let refused = cluster.dfs(&["-mkdir", "/x"]);
     assert!(refused.stderr.contains("set back"), "{refused:?}");
+    let checked = cluster.run(&["fsck", "/"]);
+    assert!(checked.stderr.contains("set back"), "{checked:?}");
+    assert_eq!(checked.code, 1, "{checked:?}");
     let left = cluster.run(&["dfsadmin", "-safemode", "leave"]);
     assert_eq!(left.code, 1, "{left:?}");
 

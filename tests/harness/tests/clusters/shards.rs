@@ -1,6 +1,8 @@
 //! Nodes with several shards.
 
-use harness::{BUSY, Load, Random, Roles, SOON, TestClient, TestCluster, take_turn};
+use harness::{
+    BUSY, FrozenThread, Load, Random, Roles, SOON, TestClient, TestCluster, eventually, take_turn,
+};
 use std::time::Instant;
 
 /// Sets `shards` in the section of this role for the next start of a node.
@@ -96,4 +98,43 @@ fn failovers_of_namenodes_with_several_shards_fail_no_call() {
     }
     roles.settled();
     roles.await_equal_digests(&["nn1", "nn2"]);
+}
+
+/// The lease is renewed by a thread of its own. So it outlasts seconds in which the namespace's thread is busy. But it does not show
+/// that another thread is stuck: the one that accepts clients, or the one that writes the journal. The log names that thread, and the
+/// other NameNode takes over.
+#[test]
+fn a_stuck_shard_is_named_and_costs_its_namenode_the_role() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start_with(2, 1);
+    let client = TestClient::new(&cluster);
+    let roles = Roles::new(&cluster, &client);
+    for id in ["nn1", "nn2"] {
+        cluster.kill_node(id);
+        set_shards(&cluster, id, "namenode", 2);
+        cluster.start_node(id);
+        roles.settled();
+    }
+    // Stops a thread until the log has named its shard.
+    let freeze = |id: &str, thread: &str, shard: &str| {
+        let frozen = FrozenThread::new(cluster.pid(id), thread)?;
+        eventually("the shard is named", SOON, || {
+            let log = cluster.log(id);
+            let is_named = log.contains(&format!("shard {shard} is stuck"));
+            is_named.then_some(()).ok_or(log)
+        });
+        Some(frozen)
+    };
+    let (active, _) = roles.settled();
+    if freeze(&active, "hadal", &active).is_none() {
+        return eprintln!("NOT tested: this user may not stop a thread (ptrace)");
+    }
+    assert_eq!(roles.settled().0, active);
+    for thread in ["net1", "journal"] {
+        let (active, _) = roles.settled();
+        let shard = format!("{active} {thread}");
+        let _frozen = freeze(&active, &shard, &shard);
+        roles.active_but(&[&active]);
+        cluster.dfs(&["-mkdir", &format!("/{thread}")]).ok();
+    }
 }

@@ -1,7 +1,6 @@
 //! One DataNode and several NameNodes: whom it obeys, whom it reports to, and what makes it give up.
 
 use crate::scene::{Plan, Scene, block, claim, content, info};
-use hadal_datanode::EXIT_REFUSED;
 use hadal_proto::FaultClass;
 use hadal_proto::admin;
 use hadal_proto::datanode::{
@@ -235,38 +234,35 @@ fn a_namenode_of_another_cluster_does_not_keep_a_datanode_from_its_own() {
         reports(0) + reports(1) > 0
     });
     scene.world.run_for(Duration::from_secs(20));
-    let registered: Vec<usize> = (0..2)
-        .filter(|n| scene.namenodes[*n].count("dn1", "Register") > 0)
+    let served: Vec<usize> = (0..2)
+        .filter(|n| scene.namenodes[*n].count("dn1", "Heartbeat") > 0)
         .collect();
-    assert_eq!(registered.len(), 1);
-    let other = &scene.namenodes[1 - registered[0]];
+    assert_eq!(served.len(), 1);
+    let other = &scene.namenodes[1 - served[0]];
     assert_eq!(other.count("dn1", "VersionRequest"), 1, "not asked again");
     assert_eq!(scene.world.status(scene.nodes[0]), Status::Up);
 }
 
-/// The data directory belongs to another cluster than the only NameNode. The process, which never served anyone, ends
-/// and names both clusters.
+/// The only NameNode was started with the wrong directory, and the DataNode starts meanwhile. It tells the NameNode whose data it
+/// has, obeys nothing, and serves without another restart once the mistake is corrected.
 #[test]
-fn a_datanode_started_with_the_data_of_another_cluster_ends() {
+fn a_datanode_that_starts_among_namenodes_of_another_cluster_waits_for_its_own() {
     let scene = Scene::ready(&Plan::new(1));
+    let namenode = &scene.namenodes[0];
     scene.put(block(1, 1, 0), &content(1, 100), &[0]);
-    *scene.namenodes[0].info.borrow_mut() = info("CID-b");
     scene.world.crash(scene.nodes[0], Crash::Process);
+    scene.world.run_for(Duration::from_secs(1));
+    *namenode.info.borrow_mut() = info("CID-b");
+    namenode.heard.borrow_mut().clear();
     scene.world.restart(scene.nodes[0]);
-    let (code, reason) = scene.exit(0);
-    assert_eq!(code, EXIT_REFUSED, "{reason}");
-    for part in [
-        "nn1",
-        "Cluster ID mismatch: previously connected to Cluster ID CID-a but now connected to Cluster ID CID-b",
-    ] {
-        assert!(reason.contains(part), "{reason}");
-    }
-    // With its own cluster back it serves again, and still has all its data.
-    *scene.namenodes[0].info.borrow_mut() = info("CID-a");
-    scene.world.restart(scene.nodes[0]);
-    scene.until("registered again", |scene| {
-        scene.namenodes[0].count("dn1", "Register") >= 2
-    });
+    scene.world.run_for(Duration::from_secs(100));
+    assert_eq!(scene.world.status(scene.nodes[0]), Status::Up);
+    let registration = namenode.registration("dn1").expect("it shows itself");
+    assert_eq!(registration.info.cluster_id, info("CID-a").cluster_id);
+    assert_eq!(namenode.count("dn1", "Heartbeat"), 0);
+    *namenode.info.borrow_mut() = info("CID-a");
+    scene.world.run_for(REFUSED);
+    scene.until("it reports", |_| namenode.count("dn1", "BlockReport") > 0);
     assert!(scene.read(0, 1).is_ok());
 }
 
@@ -276,15 +272,17 @@ fn a_datanode_refused_by_every_namenode_serves_once_they_take_it() {
     let scene = Scene::ready(&Plan::new(1));
     scene.put(block(1, 1, 0), &content(1, 100), &[0]);
     let registrations = || scene.namenodes[0].count("dn1", "Register");
+    let reported = scene.namenodes[0].count("dn1", "BlockReport");
     // Another cluster answers at the address, as when a NameNode was started with the wrong directory.
     *scene.namenodes[0].info.borrow_mut() = info("CID-b");
     scene.namenodes[0].order("dn1", 0, 0, Action::Register);
     scene.world.run_for(Duration::from_secs(100));
     assert_eq!(scene.world.status(scene.nodes[0]), Status::Up);
-    assert_eq!(registrations(), 1);
+    let reports = || scene.namenodes[0].count("dn1", "BlockReport");
+    assert_eq!(reports(), reported);
     *scene.namenodes[0].info.borrow_mut() = info("CID-a");
     scene.world.run_for(REFUSED);
-    scene.until("registered again", |_| registrations() == 2);
+    scene.until("registered again", |_| reports() > reported);
     assert!(scene.read(0, 1).is_ok());
     // The NameNode has another version, or its include list lacks the host.
     for class in [FaultClass::IncorrectVersion, FaultClass::Forbidden] {

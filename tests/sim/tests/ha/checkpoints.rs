@@ -302,11 +302,14 @@ fn no_image_holds_discarded_edits() {
             action: SafeModeAction::Enter,
         },
     );
+    while safe_mode.borrow().is_none() {
+        cluster.world.run_for(Duration::from_millis(1));
+    }
+    assert!(safe_mode.borrow_mut().take().expect("answered").is_ok());
     let saving = cluster.begin_asking(old, Request::SaveNamespace);
     cluster.until("the other one is active", |cluster| {
         cluster.state(1 - old) == Some(HaState::Active)
     });
-    assert!(safe_mode.borrow_mut().take().expect("answered").is_ok());
     for at in 0..5 {
         cluster.mkdirs(&format!("/{at}"));
     }

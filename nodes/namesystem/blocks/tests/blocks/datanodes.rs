@@ -2,9 +2,9 @@
 
 use crate::world::{EPOCH, World, block, class, config, info};
 use hadal_blocks::BlockEvent;
-use hadal_proto::FaultClass;
 use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::{Action, ChangeKind, Heartbeat, IncrementalReport, Request, Response};
+use hadal_proto::{Fault, FaultClass};
 use hadal_types::{
     BlockPoolId, ClusterId, DatanodeUuid, Epoch, FormatRange, FormatVersion, HaState, StorageUuid,
     Tick, TxId,
@@ -68,7 +68,7 @@ fn a_datanode_that_does_not_speak_the_namespaces_version_is_refused() {
 fn the_version_answer_says_who_is_active() {
     let mut w = World::active(config(), &[RACK]);
     w.committed = 55;
-    let answer = w.request("dn9", Request::VersionRequest).unwrap();
+    let answer = w.call(0, Request::VersionRequest).unwrap();
     let Response::Version {
         claim, info: got, ..
     } = answer
@@ -118,10 +118,10 @@ fn a_certificate_speaks_for_its_own_datanode_only() {
     let mut w = World::new(config(), &[RACK, RACK]);
     let registration = w.registration(0);
     let request = Request::Register { registration };
-    assert_eq!(class(w.request("dn1", request)), FaultClass::Forbidden);
+    assert_eq!(class(w.call(1, request)), FaultClass::Forbidden);
     w.register(0);
     let part = w.part(0, 0, 1, bytes::Bytes::new());
-    assert_eq!(class(w.request("dn1", part)), FaultClass::Forbidden);
+    assert_eq!(class(w.call(1, part)), FaultClass::Forbidden);
 }
 
 #[test]
@@ -181,6 +181,34 @@ impl World {
             set_aside: vec![],
         };
         self.call(dn, Request::Heartbeat { heartbeat }).unwrap();
+    }
+
+    fn ask_to_register(&mut self, dn: usize) -> Result<Response, Fault> {
+        let registration = self.registration(dn);
+        self.call(dn, Request::Register { registration })
+    }
+
+    /// Adds a clone of `dn0`, with the same certificate and another address.
+    fn add_clone(&mut self) {
+        let mut clone = self.dns[0].clone();
+        clone.address = ([10, 9, 9, 9], 9866).into();
+        self.dns.push(clone);
+    }
+
+    /// Asserts that one DataNode is served, and that its clone is refused and shown.
+    fn serves_one_clone(&mut self, served: usize, refused: usize) {
+        assert!(self.ask_to_register(refused).is_err());
+        self.round_of(served);
+        let fault = self.ask_to_register(refused).unwrap_err();
+        assert_eq!(fault.class, FaultClass::IdentityMismatch);
+        let report = self.m.datanode_report(self.now);
+        assert_eq!(report.len(), 2);
+        for (dn, state) in [(served, "live"), (refused, "refused")] {
+            let address = self.dns[dn].address;
+            let shown = report.iter().find(|status| status.address == address);
+            assert_eq!(shown.unwrap().state.name(), state);
+            assert!(fault.message.contains(&address.to_string()), "{fault}");
+        }
     }
 
     /// A round in which only one DataNode sends a heartbeat.
@@ -273,6 +301,12 @@ fn re_registration_replaces_the_address_and_keeps_replicas_until_the_report() {
     let mut w = World::active(config(), &[RACK]);
     let (a, b) = (w.stored_on(1, &[0]), w.stored_on(1, &[0]));
     w.dns[0].address = ([10, 9, 9, 9], 1).into();
+    // It could be a clone. It asks again every second, and no operator is bothered.
+    for _ in 0..30 {
+        assert_eq!(class(w.ask_to_register(0)), FaultClass::Retry);
+        assert_eq!(w.m.datanode_report(w.now).len(), 1);
+        w.advance(1_000);
+    }
     w.register(0);
     let target = w.m.locate(a.id, None).unwrap().locations.remove(0);
     assert_eq!(target.address, ([10, 9, 9, 9], 1).into());
@@ -355,6 +389,63 @@ fn a_standby_serves_the_copy_that_the_active_namenode_serves() {
     w.dns[0].uuid = DatanodeUuid(4_711);
     w.register(0);
     assert_eq!(w.state(0), "live");
+}
+
+/// Also if its storage was wiped: then each of the two would take the place of the other, again and again.
+#[test]
+fn a_clone_with_the_same_certificate_is_refused_while_the_original_lives() {
+    for uuid in [None, Some(DatanodeUuid(999))] {
+        let mut w = World::active(config(), &[RACK]);
+        let b = w.stored_on(1, &[0]);
+        w.add_clone();
+        w.dns[1].uuid = uuid.unwrap_or(w.dns[0].uuid);
+        w.serves_one_clone(0, 1);
+        let target = w.m.locate(b.id, None).unwrap().locations.remove(0);
+        assert_eq!(target.address, w.dns[0].address);
+        // The original restarts, with more shards, and does not wait.
+        let mut registration = w.registration(0);
+        registration.shards += 1;
+        w.call(0, Request::Register { registration }).unwrap();
+        // It is stopped for good.
+        w.advance(30_000);
+        w.register(1);
+        assert_eq!(w.m.datanode_report(w.now).len(), 1);
+    }
+}
+
+#[test]
+fn a_datanode_that_moves_long_after_a_clone_was_stopped_is_not_taken_for_one() {
+    let mut w = World::active(config(), &[RACK]);
+    w.add_clone();
+    w.serves_one_clone(0, 1);
+    for _ in 0..50 {
+        w.round_of(0);
+    }
+    w.dns[0].address = ([10, 8, 8, 8], 9866).into();
+    assert_eq!(class(w.ask_to_register(0)), FaultClass::Retry);
+}
+
+#[test]
+fn a_standby_stops_listening_to_the_clone_that_the_active_namenode_does_not_serve() {
+    let mut w = World::active(config(), &[RACK]);
+    let b = w.stored_on(1, &[0]);
+    w.m.become_standby(w.now, HaState::Standby);
+    w.add_clone();
+    w.dns[1].served_in = EPOCH;
+    w.register(1);
+    w.heartbeat(1);
+    w.report(1, &[b]);
+    // The other one does not know of that, and goes on.
+    let heartbeat = Heartbeat {
+        uuid: w.dns[0].uuid,
+        ..Heartbeat::default()
+    };
+    let empty = w.part(0, 0, 1, bytes::Bytes::new());
+    for request in [Request::Heartbeat { heartbeat }, empty] {
+        assert_eq!(class(w.call(0, request)), FaultClass::UnregisteredNode);
+    }
+    assert_eq!(w.live(b.id), 1);
+    w.serves_one_clone(1, 0);
 }
 
 #[test]

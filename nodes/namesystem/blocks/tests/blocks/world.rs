@@ -164,14 +164,10 @@ impl World {
             .collect()
     }
 
-    pub(crate) fn request(&mut self, from: &str, request: Request) -> Result<Response, Fault> {
-        self.m
-            .handle_request(self.now, from, request, TxId(self.committed))
-    }
-
     pub(crate) fn call(&mut self, dn: usize, request: Request) -> Result<Response, Fault> {
-        let name = self.dns[dn].name.clone();
-        self.request(&name, request)
+        let (dn, committed) = (&self.dns[dn], TxId(self.committed));
+        self.m
+            .handle_request(self.now, &dn.name, dn.address, request, committed)
     }
 
     pub(crate) fn register(&mut self, dn: usize) {

@@ -1,6 +1,7 @@
 //! The metadata of one node or of all are restored from an older backup, while the DataNodes keep their newer blocks.
 //!
-//! * What a single NameNode or JournalNode forgot, the others know. The cluster goes on and loses nothing.
+//! * What a single NameNode or JournalNode forgot, the others know. The cluster goes on and loses nothing: a replica may be
+//!   deleted only after it was copied.
 //! * What all JournalNodes forgot, only the DataNodes still know. Whatever happens then, failovers included, no replica
 //!   of an acknowledged file may be deleted without an explicit order of the operator. When the newer metadata are
 //!   brought back, every file must read as it was written (P4). An operator who gives them up can write again (P7), and
@@ -35,6 +36,8 @@ pub(crate) struct SetBack;
 
 /// The planted bug: a NameNode deletes blocks that are newer than its metadata.
 const PLANTED: [&str; 1] = ["ignore-newer"];
+/// Of all files.
+const REPLICATION: u16 = 3;
 /// Time limit for anything that must become possible.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The longest time that the cluster runs with old metadata.
@@ -87,6 +90,7 @@ impl Scenario for SetBack {
     fn floors(&self) -> &'static [&'static str] {
         &[
             "files read back",
+            "replicas found again",
             "metadata of one node set back",
             "metadata of all nodes set back",
             "failovers with old metadata",
@@ -162,6 +166,7 @@ impl Story {
         self.write_acknowledged().await;
         // Lets the DataNodes carry out commands that they already have.
         wait_ms(&self.env, 3_000).await;
+        let acknowledged = self.acknowledged_blocks().await;
         self.stop(&metadata(&self.cluster));
         let newest = self.images(&metadata(&self.cluster));
         wait_ms(&self.env, 2_000).await;
@@ -173,7 +178,8 @@ impl Story {
             _ => "metadata of all nodes set back",
         };
         self.handle.count(count, 1);
-        self.live_with_old_metadata(old_times).await;
+        self.live_with_old_metadata(old_times, &acknowledged, &before)
+            .await;
         if !whose.forgets_edits() {
             self.read_back("what one forgot others know").await;
             return self.must_write("what one forgot others know").await;
@@ -213,6 +219,7 @@ impl Story {
     async fn write(&self, file: u64, length: u64) -> Result<(), ClientError> {
         let options = CreateOptions {
             overwrite: true,
+            replication: Some(REPLICATION),
             ..CreateOptions::default()
         };
         let mut stream = self.dfs.create(&format!("/{file}"), &options).await?;
@@ -241,7 +248,12 @@ impl Story {
     }
 
     /// NameNodes fail over, so that epochs rise; DataNodes restart; clients try to write.
-    async fn live_with_old_metadata(&mut self, time: Duration) {
+    async fn live_with_old_metadata(
+        &mut self,
+        time: Duration,
+        acknowledged: &[Block],
+        before: &Replicas,
+    ) {
         let end = self.handle.now() + time;
         let mut others = 1_000_000;
         while self.handle.now() < end {
@@ -261,6 +273,8 @@ impl Story {
             }
             self.fail_over().await;
             self.handle.count("failovers with old metadata", 1);
+            // Each time, before new copies hide a loss.
+            self.find_enough(acknowledged, before).await;
         }
         make_whole(&self.handle, &self.cluster.daemons());
     }
@@ -288,6 +302,38 @@ impl Story {
             found.extend(finalized.map(|replica| (index, replica.block)));
         }
         found
+    }
+
+    /// The blocks of all acknowledged files.
+    async fn acknowledged_blocks(&self) -> Vec<Block> {
+        let mut blocks = Vec::new();
+        for (file, length) in &self.files {
+            let located = loop {
+                match self.dfs.locations(&format!("/{file}"), 0, *length).await {
+                    Ok(located) => break located,
+                    Err(_) => wait_ms(&self.env, 500).await,
+                }
+            };
+            blocks.extend(located.blocks.iter().map(|located| located.block));
+        }
+        blocks
+    }
+
+    /// Checks that no block has fewer replicas than before, excess ones apart. They may be elsewhere: a cluster that goes on
+    /// copies the replicas of a DataNode that is away, and deletes any one when it is back.
+    async fn find_enough(&self, blocks: &[Block], before: &Replicas) {
+        // DataNodes are asked one after the other, so one pass can miss a replica that moves.
+        let mut now = self.replicas().await;
+        now.extend(self.replicas().await);
+        for block in blocks {
+            let count = |all: &Replicas| all.iter().filter(|(_, it)| it == block).count();
+            let (had, has) = (count(before), count(&now));
+            self.handle.count("replicas found again", has as u64);
+            if has < had.min(usize::from(REPLICATION)) {
+                let detail = format!("{block} was acknowledged, had {had} replicas, and has {has}");
+                return self.handle.violate(Promise::P4, detail);
+            }
+        }
     }
 
     /// Checks that none of the earlier replicas is missing.

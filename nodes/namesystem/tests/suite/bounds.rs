@@ -1,0 +1,180 @@
+//! No call takes long, whatever it lists and however deep renames have made a tree.
+
+use crate::datanode::{Node, YES, add, cluster, complete, open_wide, written};
+use crate::support::{World, config, delete, info, list, mkdirs, reload, rename};
+use hadal_namesystem::{Caller, NamesystemConfig};
+use hadal_proto::client::{BadReplica, Request, Response};
+use hadal_proto::datanode::Action;
+use hadal_proto::{FaultClass, inode_path};
+use hadal_types::{Block, DatanodeUuid, InodeId, StorageUuid};
+
+fn ann() -> Caller {
+    Caller::user("ann", &["staff"])
+}
+
+/// A chain of 900 directories below `top`.
+fn chain(top: &str) -> String {
+    format!("{top}{}", "/d".repeat(900))
+}
+
+/// Ann's `/deep` has 3 600 levels. The superuser has a file open at the bottom.
+fn too_deep() -> (World, InodeId) {
+    let mut world = World::new();
+    world.ok(Request::SetPermission {
+        path: "/".into(),
+        permission: 0o777,
+    });
+    world.call_as(&ann(), 2, mkdirs(&chain("/deep"))).unwrap();
+    let file = world.open(&format!("{}/file", chain("/deep")));
+    for _ in 0..3 {
+        let end = format!("{}/old", chain("/new"));
+        for request in [
+            mkdirs(&chain("/new")),
+            rename("/deep", &end, false),
+            rename("/new", "/deep", false),
+        ] {
+            world.call_as(&ann(), 2, request).unwrap();
+        }
+    }
+    (world, file)
+}
+
+#[test]
+fn a_file_that_is_too_deep_goes_by_its_number_until_it_is_moved_back() {
+    let (mut world, file) = too_deep();
+    let listed = world.ok(Request::ListOpenFiles {
+        after: InodeId(0),
+        path: "/deep".into(),
+    });
+    let Response::OpenFiles { files, .. } = listed else {
+        panic!("no open files: {listed:?}");
+    };
+    assert_eq!(files[0].path, inode_path(file));
+    let (class, message) = world.fails(info(&inode_path(file)));
+    assert_eq!(class, FaultClass::InvalidArgument);
+    assert!(message.contains("rename"), "{message}");
+    // Its writer goes on, also while another directory waits for its removal.
+    world.mkdirs(&chain("/other"));
+    world.ok(delete("/other", true));
+    assert_eq!(world.ok(complete("/file", file, None)), YES);
+
+    let mut top = String::from("/deep");
+    for number in 0..3 {
+        let (end, next) = (format!("{}/old", chain(&top)), format!("/{number}"));
+        let moved = world.call_as(&ann(), 2, rename(&end, &next, false));
+        assert_eq!(moved, Ok(Response::Done));
+        top = next;
+    }
+    assert_eq!(world.stat(&inode_path(file)).unwrap().name, "file");
+}
+
+#[test]
+fn its_owner_deletes_a_tree_that_is_too_deep() {
+    let (mut world, _) = too_deep();
+    assert_eq!(world.call_as(&ann(), 2, delete("/deep", true)), Ok(YES));
+    // The first piece does not go down all the way, so it removes nothing.
+    let before = (world.journal.len(), world.ns.namenode_stats().inodes);
+    while world.journal.len() == before.0 {
+        world.pass(1);
+    }
+    assert_eq!(world.ns.namenode_stats().inodes, before.1);
+    assert_eq!(world.ns.view().inodes().count(), 1);
+
+    world.pass(100);
+    let digest = world.ns.view().digest();
+    assert_eq!(world.replayed().view().digest(), digest);
+    let mut other = World::standby(reload(&world.ns));
+    assert_eq!(other.ns.view().digest(), digest);
+    other.activate(2);
+    other.pass(60_000);
+    let stats = other.ns.namenode_stats();
+    assert_eq!((stats.inodes, stats.open_files), (1, 0));
+}
+
+#[test]
+fn a_report_of_bad_blocks_in_deep_files_is_cut_short() {
+    let (mut world, mut nodes) = cluster();
+    let path = format!("{}/file", chain("/deep"));
+    let (_, blocks) = written(&mut world, &mut nodes, &path, &[100]);
+    let bad = |block: Block, node| BadReplica {
+        block,
+        datanode: DatanodeUuid(node),
+        storage: StorageUuid(node),
+    };
+    let mut report = vec![bad(blocks[0], 1); 999];
+    report.push(bad(blocks[0], 2));
+    let answer = world.call_as(&ann(), 2, Request::ReportBadBlocks { blocks: report });
+    assert_eq!(answer, Ok(Response::Done));
+    let checks = [0, 1].map(|node| {
+        let mut commands = nodes[node].beat(&mut world).into_iter();
+        commands.any(|command| matches!(command.action, Action::Verify { .. }))
+    });
+    assert_eq!(checks, [true, false]);
+}
+
+#[test]
+fn long_lists_are_refused_before_they_are_looked_at() {
+    let (mut world, _nodes) = cluster();
+    let file = open_wide(&mut world, "/file");
+    let mut add_block = add("/file", file, None);
+    if let Request::AddBlock { exclude, .. } = &mut add_block {
+        *exclude = vec![DatanodeUuid(9); 100_000];
+    }
+    let concat = Request::Concat {
+        target: "/file".into(),
+        sources: vec![inode_path(file); 80_000],
+    };
+    for (request, count) in [(add_block, "100000"), (concat, "80000")] {
+        let (class, message) = world.fails(request);
+        assert_eq!(class, FaultClass::InvalidArgument);
+        assert!(message.contains(count), "{message}");
+    }
+}
+
+/// The sources of a concat are not looked up like other paths.
+#[test]
+fn the_sources_of_a_concat_can_be_named_in_every_way() {
+    let (mut world, mut nodes) = cluster();
+    let [_, _, by_number, _, _, elsewhere] = ["d/e/0", "d/e/1", "d/e/2", "d/e/3", "d/e/4", "e/1"]
+        .map(|path| written(&mut world, &mut nodes, &format!("/{path}"), &[10]).0);
+    let [d, e] = ["/d", "/d/e"].map(|path| inode_path(world.stat(path).unwrap().inode));
+    let concat = |sources| Request::Concat {
+        target: "/d/e/0".into(),
+        sources,
+    };
+    for wrong in [
+        "/e/1".into(),
+        "d/e/1".into(),
+        "/d/e//1".into(),
+        inode_path(elsewhere),
+        format!("{d}/1"),
+        format!("{e}/e/1"),
+    ] {
+        assert!(world.call(concat(vec![wrong.clone()])).is_err(), "{wrong}");
+    }
+    world.ok(concat(vec![
+        "/d/e/1".into(),
+        inode_path(by_number),
+        format!("{e}/3"),
+        format!("{d}/e/4"),
+    ]));
+    assert_eq!(world.names("/d/e"), ["0"]);
+    assert_eq!(world.stat("/d/e/0").unwrap().length, 50);
+}
+
+#[test]
+fn a_listing_of_large_files_has_shorter_pages() {
+    let mut world = World::with(NamesystemConfig {
+        max_blocks_per_file: 1,
+        ..config()
+    });
+    let mut nodes: Vec<_> = (1..=3).map(|id| Node::register(id, &mut world)).collect();
+    for number in 10..40 {
+        written(&mut world, &mut nodes, &format!("/{number}"), &[1]);
+    }
+    let pages = ["", "34"].map(|after| match world.ok(list("/", after, 0)) {
+        Response::Listing { entries, remaining } => (entries.len(), remaining),
+        other => panic!("not a listing: {other:?}"),
+    });
+    assert_eq!(pages, [(25, 5), (5, 0)]);
+}
