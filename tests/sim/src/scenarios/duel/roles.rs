@@ -5,9 +5,10 @@ use crate::node::Crash;
 use crate::rng::Rng;
 use std::time::Duration;
 
+const LEASE_MS: u64 = hadal_failover::LEASE_TTL_MS as u64;
 /// How long a candidate hears nothing. This is about the duration of a lease, so that by its last information the lease
 /// is free.
-const DEAF_MS: (u64, u64) = (380, 640);
+const DEAF_MS: (u64, u64) = (LEASE_MS * 63 / 100, LEASE_MS * 107 / 100);
 /// A NameNode that is silent for longer has lost its lease.
 const LAPSE_MS: (u64, u64) = (620, 1_500);
 /// The other NameNode must take over within this time, or the step is skipped.
