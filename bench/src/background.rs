@@ -10,11 +10,10 @@ use crate::stats::Latencies;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// Bytes of all files together, and how many fit. One file is one block.
-const TOTAL_BYTES: u64 = 1 << 30;
-const TOTAL_MAX: u64 = 3 << 30;
+/// Bytes of all files together. More do not fit beside the small files and the room that their writers reserve. One file is one block.
+const TOTAL_BYTES: u64 = 2 << 30;
 const FILE_BYTES: u64 = 16 << 20;
 const CHUNK: usize = 1 << 20;
 const DATANODES: u16 = 3;
@@ -26,6 +25,8 @@ const WRITES: f64 = 50.0;
 const CALLS: f64 = 100.0;
 /// How long the load runs before a run is measured.
 const WARM_UP: Duration = Duration::from_millis(500);
+/// How often a run looks whether the background work is over.
+const LOOK: Duration = Duration::from_millis(100);
 const ROOT: &str = "/bench/background";
 
 /// The default rates of re-replication are meant for thousands of DataNodes, and the balancer's bandwidth is limited. Here the DataNodes
@@ -51,7 +52,7 @@ const SCANNING: &[(&str, &str)] = &[("scan_rate", "\"1TiB\""), ("scan_period", "
 /// Runs the measurement, on its own clusters.
 ///
 /// # Errors
-/// When a cluster does not start, a client fails, or the background work ends before the measurement.
+/// When a cluster does not start, a client fails, or the background work ends before the measurement begins.
 pub fn run(settings: &Settings) -> Result<Question> {
     ensure!(
         settings.cluster.is_none(),
@@ -59,9 +60,9 @@ pub fn run(settings: &Settings) -> Result<Question> {
     );
     let total = settings.bytes.unwrap_or(TOTAL_BYTES);
     ensure!(
-        total <= TOTAL_MAX,
+        total <= TOTAL_BYTES,
         "--bytes: at most {} GiB fit on the DataNodes",
-        TOTAL_MAX >> 30
+        TOTAL_BYTES >> 30
     );
     let files = total.div_ceil(FILE_BYTES);
     let runtime = runtime()?;
@@ -135,26 +136,20 @@ async fn measure_all(
     let paths: Vec<String> = (0..files).map(|file| format!("{ROOT}/f{file}")).collect();
     fill(&dfs, paths.clone()).await?;
     let [mut quiet, mut copies, mut moves, mut scans] = <[Measured; 4]>::default();
+    let time = settings.time;
     for run in 0..settings.runs {
         await_replication(cluster, &dfs, &paths, 1).await?;
-        quiet.add(measure(cluster, &dfs, &format!("{ROOT}/quiet-{run}"), settings.time).await?);
+        let base = format!("{ROOT}/quiet-{run}");
+        quiet.add(measure(cluster, &dfs, &base, time, async || Ok(true)).await?);
         for path in &paths {
             dfs.set_replication(path, DATANODES).await?;
         }
-        copies.add(
-            measure(
-                cluster,
-                &dfs,
-                &format!("{ROOT}/copies-{run}"),
-                settings.time,
-            )
-            .await?,
-        );
-        let stats = cluster.namenode_stats(&dfs, "nn1").await?;
-        ensure!(
-            stats.under_replicated + stats.pending_replication > 0,
-            "all copies were made before the measurement ended: raise --bytes or lower --seconds"
-        );
+        let is_copying = async || {
+            let stats = cluster.namenode_stats(&dfs, "nn1").await?;
+            Ok(stats.under_replicated + stats.pending_replication > 0)
+        };
+        let base = format!("{ROOT}/copies-{run}");
+        copies.add(measure(cluster, &dfs, &base, time, is_copying).await?);
         // No client is there now, so the rest does not take long.
         await_replication(cluster, &dfs, &paths, DATANODES).await?;
     }
@@ -164,11 +159,9 @@ async fn measure_all(
         tokio::task::block_in_place(|| cluster.grow(datanodes))?;
         await_datanodes(cluster, &dfs, datanodes).await?;
         let mut balancer = cluster.start_client(&["balancer", "-threshold", "1"])?;
-        moves.add(measure(cluster, &dfs, &format!("{ROOT}/moves-{run}"), settings.time).await?);
-        ensure!(
-            balancer.try_wait()?.is_none(),
-            "the balancer was done before the measurement ended: raise --bytes or lower --seconds"
-        );
+        let is_balancing = async || Ok(balancer.try_wait()?.is_none());
+        let base = format!("{ROOT}/moves-{run}");
+        moves.add(measure(cluster, &dfs, &base, time, is_balancing).await?);
         tokio::task::block_in_place(|| balancer.wait())?;
     }
     for datanode in 1..=datanodes {
@@ -178,7 +171,7 @@ async fn measure_all(
     await_datanodes(cluster, &dfs, datanodes).await?;
     for run in 0..settings.runs {
         let base = format!("{ROOT}/scans-{run}");
-        scans.add(measure(cluster, &dfs, &base, settings.time).await?);
+        scans.add(measure(cluster, &dfs, &base, time, async || Ok(true)).await?);
     }
     Ok([
         ("quiet", quiet),
@@ -238,12 +231,13 @@ async fn fill(dfs: &Dfs, paths: Vec<String>) -> Result<()> {
     Ok(())
 }
 
-/// Measures small files and mkdirs for a while. Returns their latencies.
+/// Measures small files and mkdirs for this long, or until the background work no longer `goes_on`. Returns their latencies.
 async fn measure(
     cluster: &Cluster,
     dfs: &Dfs,
     base: &str,
     time: Duration,
+    mut goes_on: impl AsyncFnMut() -> Result<bool>,
 ) -> Result<(Latencies, Latencies)> {
     let (files, directories) = (format!("{base}/files"), format!("{base}/directories"));
     for path in [&files, &directories] {
@@ -268,7 +262,14 @@ async fn measure(
     tokio::time::sleep(WARM_UP).await;
     writes.forget();
     calls.forget();
-    tokio::time::sleep(time).await;
+    ensure!(
+        goes_on().await?,
+        "{base}: the background work was over before the measurement began; raise --bytes"
+    );
+    let end = Instant::now() + time;
+    while Instant::now() < end && goes_on().await? {
+        tokio::time::sleep(LOOK).await;
+    }
     let writes = writes.end().await?;
     Ok((writes, calls.end().await?))
 }
