@@ -45,8 +45,8 @@ const WARM_UP: Duration = Duration::from_millis(500);
 const NICENESS: i32 = 10;
 /// How often the statistics are looked at while deleted directories are removed.
 const LOOK: Duration = Duration::from_millis(100);
-/// A tree that is not deleted within this time never will be.
-const GIVE_UP: Duration = Duration::from_secs(120);
+/// A tree that is not deleted within this time never will be. The delete may have to wait for all of the user's content summaries.
+const GIVE_UP: Duration = Duration::from_secs(300);
 
 /// Runs the measurement, on its own cluster.
 ///
@@ -86,14 +86,24 @@ pub fn run(settings: &Settings) -> Result<Question> {
         for run in 0..settings.runs {
             until_removed(&cluster, &admin, &active).await?;
             let base = format!("{QUIET}/{run}");
-            let time = settings.time;
-            quiet.add(measure(&cluster, &admin, &active, &base, rate, time).await?);
-            let other = {
+            let a_while = async || {
+                tokio::time::sleep(settings.time).await;
+                Ok(())
+            };
+            quiet.add(measure(&cluster, &admin, &active, &base, rate, a_while()).await?);
+            let (other, delete) = {
                 let _its_tasks = elsewhere.enter();
-                Other::start(&cluster, run)?
+                let delete = start_delete(&cluster, run)?;
+                (Other::start(&cluster, run)?, delete)
             };
             let base = format!("{QUIET}/{run}-beside");
-            beside.add(measure(&cluster, &admin, &active, &base, rate, time).await?);
+            // The run covers the check of the user's rights, and the beginning of the removal.
+            let deleted = async {
+                let deleted = tokio::time::timeout(GIVE_UP, delete).await;
+                deleted.context("the tree is not deleted")???;
+                a_while().await
+            };
+            beside.add(measure(&cluster, &admin, &active, &base, rate, deleted).await?);
             work.add(other.end().await?);
         }
         cluster.ensure_active(&admin, &active, epoch).await
@@ -113,13 +123,12 @@ pub fn run(settings: &Settings) -> Result<Question> {
         notes: vec![
             format!(
                 "beside a user who is not the superuser: {COUNTS} content summaries of everything at a time, {LISTINGS} listings at a \
-                 time, renames of a tree, a recursive delete of {} directories in each run; {} summaries, {} listings, {} renames and \
-                 {} deletes were answered. No failover",
+                 time, renames of a tree, a recursive delete of {} directories in each run; {} summaries, {} listings and {} renames \
+                 were answered. No failover",
                 directories / (settings.runs + 1),
                 work.counts,
                 work.listings,
-                work.renames,
-                work.deletes
+                work.renames
             ),
             format!(
                 "p99 beside the user, against the quiet runs: {:.2} times for mkdirs, {:.2} times for heartbeats",
@@ -207,21 +216,21 @@ async fn fill(cluster: &Cluster, directories: usize, trees: usize) -> Result<()>
     Ok(())
 }
 
-/// Measures mkdirs and heartbeats for a while. Returns their latencies.
+/// Measures mkdirs and heartbeats until `end`. Returns their latencies.
 async fn measure(
     cluster: &Cluster,
     admin: &Dfs,
     active: &str,
     base: &str,
     rate: f64,
-    time: Duration,
+    end: impl Future<Output = Result<()>>,
 ) -> Result<(Latencies, Latencies)> {
     admin.mkdirs(base, 0o755, true).await?;
     let calls = Writers::start(cluster, CALLERS, base, Some(rate))?;
     tokio::time::sleep(WARM_UP).await;
     calls.forget();
     let heartbeats = Heartbeats::start(cluster, active).await?;
-    tokio::time::sleep(time).await;
+    end.await?;
     let heartbeats = heartbeats.end().await?;
     Ok((calls.end().await?, heartbeats))
 }
@@ -281,7 +290,6 @@ struct Work {
     counts: u64,
     listings: u64,
     renames: u64,
-    deletes: u64,
 }
 
 impl Work {
@@ -289,16 +297,24 @@ impl Work {
         self.counts += other.counts;
         self.listings += other.listings;
         self.renames += other.renames;
-        self.deletes += other.deletes;
     }
 }
 
-/// The calls of the other user.
+/// The other user deletes the tree of this run.
+fn start_delete(cluster: &Cluster, run: usize) -> Result<JoinHandle<Result<()>>> {
+    let dfs = cluster.clients(1, false)?.remove(0);
+    Ok(tokio::spawn(async move {
+        let path = format!("{LARGE}/t{run}");
+        ensure!(dfs.delete(&path, true).await?, "{path} was not there");
+        Ok(())
+    }))
+}
+
+/// The calls that the other user makes again and again.
 struct Other {
     stop: Arc<AtomicBool>,
     done: Arc<[AtomicU64; 3]>,
     tasks: JoinSet<Result<()>>,
-    delete: JoinHandle<Result<()>>,
 }
 
 impl Other {
@@ -335,23 +351,10 @@ impl Other {
                 });
             }
         }
-        let dfs = cluster.clients(1, false)?.remove(0);
-        let delete = tokio::spawn(async move {
-            let path = format!("{LARGE}/t{run}");
-            ensure!(dfs.delete(&path, true).await?, "{path} was not there");
-            Ok(())
-        });
-        Ok(Self {
-            stop,
-            done,
-            tasks,
-            delete,
-        })
+        Ok(Self { stop, done, tasks })
     }
 
     async fn end(mut self) -> Result<Work> {
-        let deleted = tokio::time::timeout(GIVE_UP, self.delete).await;
-        deleted.context("the tree is not deleted")???;
         self.stop.store(true, Ordering::Relaxed);
         while let Some(ended) = self.tasks.join_next().await {
             ended.context("a caller panicked")??;
@@ -361,7 +364,6 @@ impl Other {
             counts: counts.load(Ordering::Relaxed),
             listings: listings.load(Ordering::Relaxed),
             renames: renames.load(Ordering::Relaxed),
-            deletes: 1,
         })
     }
 }

@@ -1,14 +1,13 @@
 //! Long computations outside a shard's thread: on the runtime's blocking threads, which are started on demand and end when
 //! idle.
 
+use crate::gentle;
 use crate::panic::ShardMark;
 use hadal_env::Compute;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
-use nix::sys::resource::{UsageWho, getrusage};
 use nix::unistd::{Pid, SysconfVar, getpid, sysconf};
 use std::future::Future;
 use std::sync::LazyLock;
-use std::time::{Duration, Instant};
 
 /// Runs pure work on the processors of this process. Needs a tokio runtime.
 ///
@@ -92,22 +91,7 @@ impl Compute for Cores {
         std::thread::spawn(move || {
             let _mark = ShardMark::new();
             Self.unpin_thread();
-            lower_priority();
-            let mut preempted = times_preempted();
-            let result = loop {
-                let began = Instant::now();
-                if let Some(result) = step() {
-                    break result;
-                }
-                // A low priority is not enough on a machine with few processors. While this thread takes all that is left of
-                // one, the kernel wakes most others on the other processors, where they wait for each other. And virtual
-                // machines are often stopped for a while when all their processors are busy.
-                let now = times_preempted();
-                if now != preempted {
-                    preempted = now;
-                    std::thread::sleep((began.elapsed() * PAUSE).min(PAUSE_MAX));
-                }
-            };
+            let result = gentle::run(&mut step);
             // What the work holds can be large, and the caller may rely on its end.
             drop(step);
             // The caller may have dropped its future.
@@ -121,62 +105,6 @@ impl Compute for Cores {
 fn runnable(load: &str) -> Option<i64> {
     let threads = load.split(' ').nth(3)?;
     threads.split_once('/')?.0.parse().ok()
-}
-
-/// How often this thread lost its processor to another one.
-fn times_preempted() -> i64 {
-    getrusage(UsageWho::RUSAGE_THREAD).map_or(0, |usage| usage.involuntary_context_switches())
-}
-
-/// A thread with this niceness gets a tenth of the time of a normal thread that wants the same processor. `SCHED_IDLE` would
-/// give it nothing on a busy machine, and somebody waits for its work.
-const NICENESS: i32 = 10;
-/// A thread that wakes up takes the processor at once from one that asked for a longer time slice, since Linux 6.12. Normal
-/// slices have up to 2.8 ms. Without this a shard may wait for the end of the slice each time it wakes up.
-const SLICE_NS: u64 = 5_000_000;
-
-/// How much longer than a step gentle work pauses when others wanted its processor.
-const PAUSE: u32 = 2;
-/// The longest such pause. A step may have taken long because it had no processor, and somebody waits for the work.
-const PAUSE_MAX: Duration = Duration::from_millis(20);
-
-/// The kernel's `struct sched_attr`.
-#[repr(C)]
-struct SchedulerAttributes {
-    size: u32,
-    policy: u32,
-    flags: u64,
-    nice: i32,
-    priority: u32,
-    runtime_ns: u64,
-    deadline_ns: u64,
-    period_ns: u64,
-}
-
-fn lower_priority() {
-    let attributes = SchedulerAttributes {
-        size: size_of::<SchedulerAttributes>() as u32,
-        policy: libc::SCHED_OTHER as u32,
-        flags: 0,
-        nice: NICENESS,
-        priority: 0,
-        runtime_ns: SLICE_NS,
-        deadline_ns: 0,
-        period_ns: 0,
-    };
-    let (this_thread, flags): (libc::pid_t, libc::c_uint) = (0, 0);
-    // SAFETY: the kernel reads `size` bytes of the attributes, during the call.
-    let outcome = unsafe {
-        libc::syscall(
-            libc::SYS_sched_setattr,
-            this_thread,
-            &raw const attributes,
-            flags,
-        )
-    };
-    if outcome != 0 {
-        tracing::debug!("the priority of a thread stays as it is");
-    }
 }
 
 #[cfg(test)]
@@ -209,16 +137,5 @@ mod tests {
         assert_eq!(runnable(""), None);
         let load = std::fs::read_to_string("/proc/loadavg").unwrap();
         assert!(runnable(&load).unwrap() > 0 && *ONLINE > 0);
-    }
-
-    #[test]
-    fn gentle_work_has_a_lower_priority() {
-        let runtime = tokio::runtime::Builder::new_current_thread().build();
-        // SAFETY: it takes numbers only.
-        let priority = || unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
-        let there = runtime
-            .unwrap()
-            .block_on(Cores.compute_gently(move || Some(priority())));
-        assert!(there >= priority() + NICENESS || there == 19, "{there}");
     }
 }

@@ -17,6 +17,7 @@ mod directory;
 mod disk;
 mod env;
 mod file;
+mod gentle;
 mod panic;
 mod pool;
 mod region;

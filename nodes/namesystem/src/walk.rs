@@ -210,8 +210,9 @@ fn add_file(summary: &mut ContentSummary, file: FileRef<'_>) {
     summary.space_consumed += length * u64::from(file.replication);
 }
 
-/// Inodes and blocks visited in one step of a [`TreeWalk`]: some milliseconds.
-const STEP: u64 = 10_000;
+/// Inodes and blocks visited in one step of a [`TreeWalk`]: 0.2 ms if each is a cache miss. Other threads may have to wait
+/// that long for the processor.
+const STEP: u64 = 1_000;
 
 /// A [`Walker`] with all that it needs on another thread.
 pub(crate) struct TreeWalk {

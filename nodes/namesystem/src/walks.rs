@@ -95,8 +95,8 @@ enum Found {
 }
 
 impl Walk {
-    /// Does the next few milliseconds of the walk, and returns what was found once it has ended. Drop the walk on the same thread:
-    /// to free the clone of the namespace can also take long.
+    /// Does the next short part of a client's walk, or all of an operator's digest. Returns what was found once the walk has
+    /// ended. Drop the walk on the same thread: to free the clone of the namespace can also take long.
     #[must_use]
     pub fn step(&mut self) -> Option<Walked> {
         let found = match &mut self.work {
