@@ -101,18 +101,17 @@ impl Calls {
         Some((shard, call))
     }
 
-    /// Adds a network shard, if this is its first stream. Its answers wait for the commits that `outboxes` tell of.
+    /// Adds a network shard. Its answers wait for the commits that `outboxes` tell of.
     pub(crate) fn add_shard(&self, shard: &Arc<NetworkShard>, outboxes: &Outboxes<Answered>) {
+        let first = shard.sender.set(Arc::clone(&self.sender));
+        debug_assert!(first.is_ok(), "a network shard belongs to one NameNode");
+        outboxes.add(Arc::clone(&shard.outbox));
+        let destination = Destination {
+            shard: Arc::clone(shard),
+            answers: Vec::new(),
+        };
         let mut destinations = self.destinations.borrow_mut();
-        destinations.entry(shard.number).or_insert_with(|| {
-            let first = shard.sender.set(Arc::clone(&self.sender));
-            debug_assert!(first.is_ok(), "a network shard belongs to one NameNode");
-            outboxes.add(Arc::clone(&shard.outbox));
-            Destination {
-                shard: Arc::clone(shard),
-                answers: Vec::new(),
-            }
-        });
+        destinations.insert(shard.number, destination);
     }
 
     /// Sends an answer at the end of the turn, but not before the edit `after` is committed.

@@ -82,6 +82,12 @@ impl FairShare {
         }
     }
 
+    /// Whether [`Self::wait`] would return at once.
+    pub(crate) fn has_turn(&self, user: &str) -> bool {
+        let users = self.users.borrow();
+        self.total.get() < ALL && users.get(user).is_none_or(|it| !it.rests && !it.pauses)
+    }
+
     /// Begins rounds, for ever, before the share of a user who calls alone is used up. So they wait only if their calls keep other
     /// tasks from running. Each wait cuts a batch of edits in two.
     pub(crate) async fn begin_rounds<E: Env>(&self, env: &E) {

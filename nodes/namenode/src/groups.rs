@@ -102,6 +102,11 @@ impl Groups {
         self.with(user, |known| Rc::clone(&known.caller))
     }
 
+    /// Whether a call that arrived at this time can use the groups that are known, and need not ask for new ones.
+    pub(crate) fn are_fresh(&self, user: &str, arrived: Tick) -> bool {
+        self.with(user, |known| arrived.ms_since(known.looked_up) < FRESH_MS) == Some(true)
+    }
+
     /// Decides for a call that arrived at this time. Groups that are too old are forgotten.
     fn next(&self, user: &str, arrived: Tick) -> Next {
         let next = self.with(user, |known| {

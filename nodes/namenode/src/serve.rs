@@ -3,47 +3,56 @@
 use crate::active_role::Requester;
 use crate::answers::NetworkShard;
 use crate::checkpoint;
+use crate::client_calls::{self, ClientStream, Opened};
 use crate::connection::NetConn;
 use crate::election;
 use crate::fetch;
-use crate::groups;
+use crate::mailbox::{Batches, Mailbox};
 use crate::metasave;
 use crate::node::Node;
-use crate::open_call::OpenCall;
 use crate::{upgrade, upload};
-use hadal_env::{Clock, Conn, Env, Net};
+use hadal_env::{Conn, Env, Net};
 use hadal_failover::Command;
 use hadal_proto::admin::{AdminProtocol, Request, Response};
-use hadal_proto::client::{ClientCall, ClientProtocol};
 use hadal_proto::datanode::{self, DatanodeProtocol};
 use hadal_proto::ha::{HaProtocol, Health};
 use hadal_proto::image::{self, ImageProtocol};
 use hadal_proto::{FaultClass, Protocol, ProtocolId};
 use hadal_quic::{
-    AppendReceiver, CallRequests, CallStream, Incoming, ReadResponder, Relayed, Requests,
-    Responder, accept,
+    AppendReceiver, CallRequests, CallStream, Incoming, ReadResponder, Requests, Responder, accept,
 };
 use hadal_types::{HaState, Planted, Principal};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Reads of one stream that are evaluated before other tasks run, which then send the answers. So a client that sends many
-/// reads at once gets the first answers while the others are evaluated. Mutations have no such limit: the more of them share a
-/// journal batch the better, since each batch costs a write on every JournalNode.
-const READS_IN_A_ROW: usize = 16;
-
-/// A stream that a peer opened, on its way to the shard of the namespace.
+/// What a network shard hands to the shard of the namespace.
 pub struct Arrival<C: Conn> {
+    by: Arc<NetworkShard>,
+    what: Arrived<C>,
+}
+
+enum Arrived<C: Conn> {
+    /// The calls of all its clients. This comes first, and once.
+    Mailbox(Batches<Opened>),
+    /// Any other stream.
+    Stream(Box<PeerStream<C>>),
+}
+
+/// A stream that a peer opened.
+enum Accepted<C: Conn> {
+    Client(ClientStream<C>),
+    Other(Box<PeerStream<C>>),
+}
+
+/// A stream of a node or an operator.
+struct PeerStream<C: Conn> {
     peer: Principal,
     origin: SocketAddr,
     stream: Stream<C>,
-    /// Who accepted it, if that was not the shard of the namespace.
-    by: Option<Arc<NetworkShard>>,
 }
 
 enum Stream<C: Conn> {
-    Client(ClientCalls<C>),
     Datanode(Requests<DatanodeProtocol, C>),
     Admin(Requests<AdminProtocol, C>),
     Ha(Requests<HaProtocol, C>),
@@ -52,64 +61,38 @@ enum Stream<C: Conn> {
     ImageLeaves(ReadResponder<C>),
 }
 
-/// The calls of a client.
-enum ClientCalls<C: Conn> {
-    /// This thread reads them.
-    Here(CallRequests<ClientProtocol, C>),
-    /// A network shard reads them. It has also noted for the logs what each asks.
-    Relayed(Relayed<(ClientCall, Box<OpenCall>)>),
-}
-
-impl<C: Conn> ClientCalls<C> {
-    async fn next(
-        &mut self,
-        clock: &impl Clock,
-        peer: &Principal,
-        address: IpAddr,
-    ) -> Option<(ClientCall, Box<OpenCall>)> {
-        let requests = match self {
-            Self::Here(requests) => requests,
-            Self::Relayed(requests) => return requests.next().await,
-        };
-        loop {
-            let request = requests.next().await?;
-            if let Some(opened) = opened(clock, peer, address, request) {
-                return Some(opened);
-            }
-        }
-    }
-}
-
-/// A client's call and what its answer needs; `None` if it was refused.
-fn opened(
-    clock: &impl Clock,
-    peer: &Principal,
-    address: IpAddr,
-    (mut call, responder): (ClientCall, Responder<ClientProtocol>),
-) -> Option<(ClientCall, Box<OpenCall>)> {
-    let open = OpenCall::new(clock, peer, address, &mut call, responder)?;
-    Some((call, open))
-}
-
 /// Accepts connections and serves them on this shard.
 pub(crate) async fn accept_connections<E: Env>(node: Rc<Node<E>>) {
     while let Some(conn) = node.env.net().accept().await {
         let node = Rc::clone(&node);
         node.env.clone().spawn("namenode connection", async move {
-            while let Some(arrival) = next_arrival(&node.env, &conn, None).await {
-                serve(&node, arrival);
+            while let Some(accepted) = next_stream(&node.env, &conn, ReadBy::Namespace).await {
+                match accepted {
+                    Accepted::Client(stream) => {
+                        let calls = stream.serve(Rc::clone(&node));
+                        node.env.spawn("namenode client calls", calls);
+                    }
+                    Accepted::Other(stream) => serve(&node, 0, *stream),
+                }
             }
         });
     }
 }
 
-/// Serves the streams that other shards accepted, until all of those shards have ended.
+/// Serves what other shards accepted, until all of those shards have ended.
 pub(crate) async fn take_arrivals<E: Env>(
     node: &Rc<Node<E>>,
     arrivals: async_channel::Receiver<Arrival<NetConn<E>>>,
 ) {
-    while let Ok(arrival) = arrivals.recv().await {
-        serve(node, arrival);
+    while let Ok(Arrival { by, what }) = arrivals.recv().await {
+        match what {
+            Arrived::Mailbox(batches) => {
+                node.calls.add_shard(&by, &node.edit_log.writer.outboxes);
+                let calls = client_calls::serve_posted(Rc::clone(node), by.number, batches);
+                node.env.spawn("namenode client calls", calls);
+            }
+            Arrived::Stream(stream) => serve(node, by.number, *stream),
+        }
     }
 }
 
@@ -123,14 +106,34 @@ pub async fn receive<E: Env>(
     let shard = Arc::new(NetworkShard::new(shard));
     let sending = send_answers(env.clone(), Arc::clone(&shard));
     env.spawn("namenode answers of the namespace", sending);
+    let (mailbox, batches, carrying) = Mailbox::new();
+    env.spawn("namenode mailbox", carrying);
+    let (mailbox, by) = (Rc::new(mailbox), Arc::clone(&shard));
+    let hand_over = move |what| {
+        let (arrivals, by) = (arrivals.clone(), Arc::clone(&by));
+        async move { arrivals.send(Arrival { by, what }).await.is_ok() }
+    };
+    if !hand_over(Arrived::Mailbox(batches)).await {
+        return shard.outbox.end();
+    }
     while let Some(conn) = env.net().accept().await {
-        let (on, arrivals, by) = (env.clone(), arrivals.clone(), Arc::clone(&shard));
+        let (on, mailbox, hand_over) = (env.clone(), Rc::clone(&mailbox), hand_over.clone());
         env.spawn("namenode connection", async move {
-            while let Some(arrival) = next_arrival(&on, &conn, Some(&by)).await {
-                if Planted::LoseArrivals.is_on() && matches!(arrival.stream, Stream::Datanode(_)) {
+            while let Some(accepted) = next_stream(&on, &conn, ReadBy::NetworkShard).await {
+                let other = match accepted {
+                    Accepted::Client(stream) => {
+                        on.spawn(
+                            "namenode requests",
+                            stream.post(on.clone(), mailbox.poster()),
+                        );
+                        continue;
+                    }
+                    Accepted::Other(other) => other,
+                };
+                if Planted::LoseArrivals.is_on() && matches!(other.stream, Stream::Datanode(_)) {
                     continue;
                 }
-                if arrivals.send(arrival).await.is_err() {
+                if !hand_over(Arrived::Stream(other)).await {
                     return;
                 }
             }
@@ -152,12 +155,19 @@ async fn send_answers<E: Env>(env: E, shard: Arc<NetworkShard>) {
     }
 }
 
+/// Who reads a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReadBy {
+    Namespace,
+    NetworkShard,
+}
+
 /// The next stream of a connection; `None` when it has ended.
-async fn next_arrival<E: Env>(
+async fn next_stream<E: Env>(
     env: &E,
     conn: &NetConn<E>,
-    by: Option<&Arc<NetworkShard>>,
-) -> Option<Arrival<NetConn<E>>> {
+    by: ReadBy,
+) -> Option<Accepted<NetConn<E>>> {
     loop {
         let incoming = match accept(conn).await {
             Ok(incoming) => incoming,
@@ -166,9 +176,14 @@ async fn next_arrival<E: Env>(
                 return None;
             }
         };
+        let (peer, origin) = (conn.peer().clone(), conn.remote_addr());
         let stream = match incoming {
             Incoming::Call(ProtocolId::Client, it) => {
-                Stream::Client(client_requests(env, conn, it, by))
+                return Some(Accepted::Client(ClientStream {
+                    peer,
+                    address: origin.ip(),
+                    requests: split(env, it),
+                }));
             }
             Incoming::Call(ProtocolId::Datanode, it) => Stream::Datanode(requests(env, it, by)),
             Incoming::Call(ProtocolId::Admin, it) => Stream::Admin(requests(env, it, by)),
@@ -181,24 +196,32 @@ async fn next_arrival<E: Env>(
                 continue;
             }
         };
-        return Some(Arrival {
-            peer: conn.peer().clone(),
-            origin: conn.remote_addr(),
+        return Some(Accepted::Other(Box::new(PeerStream {
+            peer,
+            origin,
             stream,
-            by: by.cloned(),
-        });
+        })));
     }
 }
 
 /// The requests of a call stream, whose answers this shard sends.
+fn split<E: Env, P: Protocol>(
+    env: &E,
+    stream: CallStream<NetConn<E>>,
+) -> CallRequests<P, NetConn<E>> {
+    let (requests, writer) = stream.split();
+    env.spawn("namenode answers", writer);
+    requests
+}
+
+/// As [`split`], for the shard of the namespace to take them from.
 fn requests<E: Env, P: Protocol>(
     env: &E,
     stream: CallStream<NetConn<E>>,
-    by: Option<&Arc<NetworkShard>>,
+    by: ReadBy,
 ) -> Requests<P, NetConn<E>> {
-    let (requests, writer) = stream.split();
-    env.spawn("namenode answers", writer);
-    if by.is_none() {
+    let requests = split(env, stream);
+    if by == ReadBy::Namespace {
         return Requests::Here(requests);
     }
     let (relayed, reading) = requests.relay();
@@ -206,44 +229,16 @@ fn requests<E: Env, P: Protocol>(
     Requests::Relayed(relayed)
 }
 
-/// As [`requests`], for clients.
-fn client_requests<E: Env>(
-    env: &E,
-    conn: &NetConn<E>,
-    stream: CallStream<NetConn<E>>,
-    by: Option<&Arc<NetworkShard>>,
-) -> ClientCalls<NetConn<E>> {
-    let (requests, writer) = stream.split();
-    env.spawn("namenode answers", writer);
-    if by.is_none() {
-        return ClientCalls::Here(requests);
-    }
-    let (clock, peer, address) = (env.clone(), conn.peer().clone(), conn.remote_addr().ip());
-    let (relayed, reading) =
-        requests.relay_as(move |request| opened(&clock, &peer, address, request));
-    env.spawn("namenode requests", reading);
-    ClientCalls::Relayed(relayed)
-}
-
-/// Serves a stream in a task of its own.
-fn serve<E: Env>(node: &Rc<Node<E>>, arrival: Arrival<NetConn<E>>) {
-    let Arrival {
+/// Serves a stream in a task of its own. `shard` accepted it.
+fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>) {
+    let PeerStream {
         peer,
         origin,
         stream,
-        by,
-    } = arrival;
+    } = stream;
     let address = origin.ip();
     let (env, node) = (node.env.clone(), Rc::clone(node));
-    let shard = by.map_or(0, |by| {
-        node.calls.add_shard(&by, &node.edit_log.writer.outboxes);
-        by.number
-    });
     match stream {
-        Stream::Client(requests) => {
-            let calls = client_calls(node, peer, address, requests, shard);
-            env.spawn("namenode client calls", calls);
-        }
         Stream::Datanode(mut requests) => env.spawn("namenode datanode calls", async move {
             let count = node.calls.requests_of(shard);
             while let Some((request, responder)) = requests.next().await {
@@ -283,32 +278,6 @@ fn serve<E: Env>(node: &Rc<Node<E>>, arrival: Arrival<NetConn<E>>) {
         Stream::ImageLeaves(stream) => {
             let images = Rc::clone(&node.images);
             env.spawn("namenode image leaves", fetch::serve(images, stream));
-        }
-    }
-}
-
-async fn client_calls<E: Env>(
-    node: Rc<Node<E>>,
-    peer: Principal,
-    address: IpAddr,
-    mut requests: ClientCalls<NetConn<E>>,
-    shard: u16,
-) {
-    let (env, count) = (&node.env, node.calls.requests_of(shard));
-    let mut reads = 0;
-    while let Some((call, open)) = requests.next(env, &peer, address).await {
-        count.set(count.get() + 1);
-        if let Some(audit) = &node.config.audit {
-            audit.room().await;
-        }
-        groups::ensure_known(&node, open.user(), open.notes.arrived).await;
-        node.calls.share.wait(env, open.user()).await;
-        let read = !call.request.is_mutation();
-        node.client_call(shard, call, open);
-        reads = if read { reads + 1 } else { 0 };
-        if reads == READS_IN_A_ROW {
-            reads = 0;
-            env.yield_now().await;
         }
     }
 }

@@ -79,7 +79,7 @@ impl<C: Conn> CallStream<C> {
 pub struct CallRequests<P: Protocol, C: Conn> {
     shared: Arc<Shared>,
     reader: Reader<C::Recv>,
-    /// Bytes of the requests that were read. Whoever counts them sets this to 0.
+    /// See [`Self::take_read_bytes`].
     pub(crate) read_bytes: usize,
     protocol: PhantomData<fn() -> P>,
 }
@@ -125,6 +125,11 @@ impl<P: Protocol, C: Conn> CallRequests<P, C> {
                 ))),
             }
         }
+    }
+
+    /// Bytes of the requests that were read since this was last asked.
+    pub fn take_read_bytes(&mut self) -> usize {
+        mem::take(&mut self.read_bytes)
     }
 
     fn refuse(&mut self, class: FaultClass) {

@@ -69,16 +69,7 @@ async fn let_others_read() {
 
 impl<P: Protocol, C: Conn> CallRequests<P, C> {
     /// Hands the requests to another thread. The returned future reads and decodes them: spawn it on this thread.
-    pub fn relay(self) -> (Relayed<Request<P>>, impl Future<Output = ()>) {
-        self.relay_as(Some)
-    }
-
-    /// As [`CallRequests::relay`], but hands over what `prepare` makes of each request on this thread; `None` if that has
-    /// answered it.
-    pub fn relay_as<T>(
-        mut self,
-        mut prepare: impl FnMut(Request<P>) -> Option<T>,
-    ) -> (Relayed<T>, impl Future<Output = ()>) {
+    pub fn relay(mut self) -> (Relayed<Request<P>>, impl Future<Output = ()>) {
         let (sender, bursts) = async_channel::bounded(BURSTS_MAX);
         let relayed = Relayed {
             bursts,
@@ -86,16 +77,16 @@ impl<P: Protocol, C: Conn> CallRequests<P, C> {
         };
         let reading = async move {
             while let Some(first) = self.next().await {
-                let mut burst = Vec::from_iter(prepare(first));
+                let mut burst = vec![first];
                 let_others_read().await;
                 while burst.len() < BURST
                     && self.read_bytes < BURST_BYTES
                     && let Some(Some(next)) = self.next().now_or_never()
                 {
-                    burst.extend(prepare(next));
+                    burst.push(next);
                 }
-                self.read_bytes = 0;
-                if !burst.is_empty() && sender.send(burst).await.is_err() {
+                self.take_read_bytes();
+                if sender.send(burst).await.is_err() {
                     return;
                 }
             }

@@ -138,14 +138,18 @@ impl AuditLog {
         }
     }
 
-    /// With [`OnFull::Wait`]: resolves once there is room.
+    /// Whether calls may go on: the queue is not full, or drops what is too much.
+    pub(crate) fn has_room(&self) -> bool {
+        self.shared.on_full != OnFull::Wait || !self.shared.is_full.load(Ordering::Relaxed)
+    }
+
+    /// Resolves once it [has room](Self::has_room).
     pub(crate) async fn room(&self) {
-        let shared = &*self.shared;
-        while shared.on_full == OnFull::Wait && shared.is_full.load(Ordering::Relaxed) {
-            let mark = shared.emptied.mark();
+        while !self.has_room() {
+            let mark = self.shared.emptied.mark();
             // Again, since the writer may have come before the mark.
-            if shared.is_full.load(Ordering::Relaxed) {
-                shared.emptied.changed(mark).await;
+            if !self.has_room() {
+                self.shared.emptied.changed(mark).await;
             }
         }
     }

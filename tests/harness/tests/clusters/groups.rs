@@ -24,6 +24,16 @@ int getpwnam_r(const char *name, struct passwd *user, char *text, size_t length,
 
 #[test]
 fn a_silent_directory_service_delays_only_whom_it_is_asked_about() {
+    others_are_served_while_bob_waits("1");
+}
+
+/// With one network shard, the calls of all clients come through the same mailbox.
+#[test]
+fn a_call_that_waits_holds_up_no_other_client_of_its_network_shard() {
+    others_are_served_while_bob_waits("2");
+}
+
+fn others_are_served_while_bob_waits(shards: &str) {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.write_local("service.c", DIRECTORY_SERVICE);
@@ -40,6 +50,7 @@ fn a_silent_directory_service_delays_only_whom_it_is_asked_about() {
             ("ASKED", &asked),
             ("ANSWERS", &answers),
         ])
+        .env("HADAL_NAMENODE__SHARDS", shards)
         .args(["dev", "--dir"])
         .arg(cluster.root())
         .args(["start", "nn1"]);
