@@ -67,7 +67,7 @@ impl Namesystem {
 
     fn dispatch(&mut self, context: Context<'_>, request: Request) -> Result<Response, Fault> {
         match request {
-            Request::GetFileInfo { path } => self.get_file_info(context.caller, path),
+            Request::GetFileInfo { path } => self.get_file_info(context.caller, &path),
             Request::GetListing {
                 path,
                 start_after,

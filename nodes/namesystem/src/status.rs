@@ -5,16 +5,11 @@ use alloc::string::String;
 use hadal_proto::client::FileStatus;
 
 pub(crate) fn file_status(tree: &Tree, entry: Entry<'_>) -> FileStatus {
-    named_status(tree, entry, String::from(entry.name()))
-}
-
-/// As [`file_status`], for a caller who has the name already.
-pub(crate) fn named_status(tree: &Tree, entry: Entry<'_>, name: String) -> FileStatus {
     let inode = entry.inode;
     let (owner, group) = tree.owner(inode);
     let file = inode.file();
     FileStatus {
-        name,
+        name: String::from(entry.name()),
         inode: entry.id,
         is_dir: inode.is_dir(),
         length: file.map_or(0, |file| file.blocks.length()),

@@ -57,8 +57,7 @@ impl<'a> Entry<'a> {
     }
 
     pub(crate) fn is_named(self, name: &str) -> bool {
-        // Names are short, so a plain loop beats the call of `memcmp`.
-        self.name.len() == name.len() && self.name.iter().zip(name.bytes()).all(|(a, b)| *a == b)
+        self.name == name.as_bytes()
     }
 }
 

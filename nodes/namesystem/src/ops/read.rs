@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::path::{Resolved, missing};
 use crate::permission::{Access, EXECUTE, READ};
-use crate::status::{file_status, named_status};
+use crate::status::file_status;
 use crate::walk::{Rights, Walker};
 use crate::walks::Progress;
 use alloc::string::String;
@@ -39,21 +39,12 @@ pub(super) enum OpenFiles {
 }
 
 impl Namesystem {
-    pub(super) fn get_file_info(
-        &self,
-        caller: &Caller,
-        mut path: String,
-    ) -> Result<Response, Fault> {
+    pub(super) fn get_file_info(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
         let tree = &self.state.tree;
-        let (target, name_at) = {
-            let resolved = Resolved::new(tree, &path)?;
-            self.checker(caller).traverse(&resolved)?;
-            (resolved.target(), path.len() - resolved.name().len())
-        };
-        // The name keeps the memory of the path, which goes back to the thread that it came from.
-        path.drain(..name_at);
+        let resolved = Resolved::new(tree, path)?;
+        self.checker(caller).traverse(&resolved)?;
         Ok(Response::FileInfo {
-            status: target.map(|entry| named_status(tree, entry, path)),
+            status: resolved.target().map(|entry| file_status(tree, entry)),
         })
     }
 
