@@ -12,7 +12,7 @@ use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs};
 use std::time::{Duration, Instant};
 
-/// Bytes of all files together. More do not fit beside the small files and the room that their writers reserve. One file is one block.
+/// Bytes of all files together, by default and at most: 3 GiB did not fit on the DataNodes. One file is one block.
 const TOTAL_BYTES: u64 = 2 << 30;
 const FILE_BYTES: u64 = 16 << 20;
 const CHUNK: usize = 1 << 20;
@@ -264,7 +264,7 @@ async fn measure(
     calls.forget();
     ensure!(
         goes_on().await?,
-        "{base}: the background work was over before the measurement began; raise --bytes"
+        "{base}: the background work was over before the measurement began: --bytes is too small for this disk"
     );
     let end = Instant::now() + time;
     while Instant::now() < end && goes_on().await? {

@@ -30,7 +30,7 @@ pub trait Compute {
 
     /// As [`Self::compute`], for work that can take seconds and is not urgent. It has a lower priority, and pauses while others
     /// want the processors. `step` does a part of the work, and returns the result when all is done. Pauses come between steps,
-    /// so those should be well below a millisecond.
+    /// so a step should take well below a millisecond.
     fn compute_gently<T: Send + 'static>(
         &self,
         mut step: impl FnMut() -> Option<T> + Send + 'static,

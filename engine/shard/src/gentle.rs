@@ -14,11 +14,11 @@ const NICENESS: i32 = 10;
 /// slices have up to 2.8 ms. Without this a shard may wait for the end of the slice each time it wakes up.
 const SLICE_NS: u64 = 5_000_000;
 
-/// While others want the processor, the work takes one part in so many of the time.
+/// While others want the processor, the work takes at most 1 / `SHARE` of the time.
 const SHARE: u32 = 4;
-/// For how long others count after they preempted the work. Most steps are too short to be preempted even on a busy machine, and
-/// several in a row would be as bad as a long one.
-const WARY: Duration = Duration::from_millis(30);
+/// How long the processor counts as contended after a preemption. Most steps are too short to be preempted even on a busy machine,
+/// and several in a row would be as bad as a long one.
+const CONTENDED_FOR: Duration = Duration::from_millis(30);
 /// Shorter pauses are added up first.
 const PAUSE_MIN: Duration = Duration::from_micros(400);
 /// How far the work may get ahead of its share, or fall behind. A step may have taken long because it had no processor, and a pause
@@ -44,8 +44,8 @@ pub(crate) fn run<T>(mut step: impl FnMut() -> Option<T>) -> T {
 struct Pauses {
     /// How often the thread had been preempted after the last step.
     preempted: i64,
-    /// Until then others count.
-    wary_until: Instant,
+    /// Until then the work keeps to its share.
+    contended_until: Instant,
     /// At this time the steps so far will have taken no more than their share.
     even_at: Instant,
 }
@@ -54,16 +54,16 @@ impl Pauses {
     fn new(now: Instant, preempted: i64) -> Self {
         Self {
             preempted,
-            wary_until: now,
+            contended_until: now,
             even_at: now,
         }
     }
 
     fn after_step(&mut self, began: Instant, now: Instant, preempted: i64) -> Option<Duration> {
         if preempted != self.preempted {
-            (self.preempted, self.wary_until) = (preempted, now + WARY);
+            (self.preempted, self.contended_until) = (preempted, now + CONTENDED_FOR);
         }
-        if now >= self.wary_until {
+        if now >= self.contended_until {
             self.even_at = now;
             return None;
         }

@@ -87,7 +87,7 @@ impl Reads {
         self.0 == READS_IN_A_ROW
     }
 
-    /// Lets other tasks run if they are enough.
+    /// Lets other tasks run if there were [`READS_IN_A_ROW`].
     async fn give_way(&mut self, env: &impl Env) {
         if self.are_enough() {
             self.0 = 0;

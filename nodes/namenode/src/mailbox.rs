@@ -1,7 +1,7 @@
 //! The way from a network shard to the shard of the namespace, for the calls of all its clients.
 //!
-//! Most clients make one call at a time. With a channel and a task for each of them, handing a call over took the namespace longer
-//! than answering it.
+//! Most clients make one call at a time. With a channel and a task for each of them, every call would pay for a hand-over of
+//! its own.
 
 use async_channel::{Receiver, Sender};
 use std::cell::Cell;

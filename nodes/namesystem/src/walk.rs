@@ -210,8 +210,8 @@ fn add_file(summary: &mut ContentSummary, file: FileRef<'_>) {
     summary.space_consumed += length * u64::from(file.replication);
 }
 
-/// Inodes and blocks visited in one step of a [`TreeWalk`]: 0.2 ms if each is a cache miss. Other threads may have to wait
-/// that long for the processor.
+/// Inodes and blocks visited in one step of a [`TreeWalk`]: few, because other threads may have to wait for the
+/// processor until it ends.
 const STEP: u64 = 1_000;
 
 /// A [`Walker`] with all that it needs on another thread.

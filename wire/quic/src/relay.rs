@@ -85,7 +85,7 @@ impl<P: Protocol, C: Conn> CallRequests<P, C> {
                 {
                     burst.push(next);
                 }
-                self.take_read_bytes();
+                self.read_bytes = 0;
                 if sender.send(burst).await.is_err() {
                     return;
                 }
