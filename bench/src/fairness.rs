@@ -3,6 +3,7 @@
 use crate::cluster::{Cluster, Shape, runtime};
 use crate::fake_datanode::FakeDatanode;
 use crate::load::{closed, deal};
+use crate::namespace::until_removed;
 use crate::report::{Better, Question, Row, Run};
 use crate::settings::Settings;
 use crate::standby::Writers;
@@ -43,8 +44,6 @@ const WARM_UP: Duration = Duration::from_millis(500);
 /// How much lower the priority of the other user's program is. Its work would be done on another machine; here it would take
 /// processors from the NameNode.
 const NICENESS: i32 = 10;
-/// How often the statistics are looked at while deleted directories are removed.
-const LOOK: Duration = Duration::from_millis(100);
 /// A tree that is not deleted within this time never will be. The delete may have to wait for all of the user's content summaries.
 const GIVE_UP: Duration = Duration::from_secs(300);
 
@@ -84,7 +83,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
         cluster.settled(&admin).await?;
         let epoch = cluster.namenode_stats(&admin, &active).await?.epoch;
         for run in 0..settings.runs {
-            until_removed(&cluster, &admin, &active).await?;
+            until_removed(&admin).await?;
             let base = format!("{QUIET}/{run}");
             let a_while = async || {
                 tokio::time::sleep(settings.time).await;
@@ -160,19 +159,6 @@ fn elsewhere() -> Result<Runtime> {
         .on_thread_start(lower_priority)
         .enable_all()
         .build()?)
-}
-
-/// Waits until no more inodes are removed: the NameNode removes a deleted tree in pieces, after its answer.
-async fn until_removed(cluster: &Cluster, admin: &Dfs, active: &str) -> Result<()> {
-    let mut last = u64::MAX;
-    loop {
-        let left = cluster.namenode_stats(admin, active).await?.inodes;
-        if left >= last {
-            return Ok(());
-        }
-        last = left;
-        tokio::time::sleep(LOOK).await;
-    }
 }
 
 /// The p99 of each run.

@@ -7,6 +7,7 @@ use crate::report::{Better, Question, Row, Run};
 use crate::settings::{Settings, given_or};
 use anyhow::{Context, Result, bail, ensure};
 use hadal_client::{CreateOptions, Dfs};
+use std::time::Duration;
 
 /// The number of connections that the callers share. One, as the callers in a program share a file system client, and
 /// as HDFS's client also has one per server and user. (HDFS was measured with 64 callers on 16 connections, which was
@@ -21,6 +22,8 @@ const FILES_PER_THREAD: usize = 2_000;
 /// The number of files in a directory.
 const FILES_PER_DIR: usize = 100;
 const ROOT: &str = "/bench";
+/// How often to look whether the NameNode still removes inodes.
+const LOOK: Duration = Duration::from_millis(100);
 
 /// One operation of the NameNode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -216,7 +219,7 @@ fn rows_of(
             let paths = Paths::new(threads, round, count);
             let existing = settings.use_existing;
             if !existing {
-                admin.delete(&paths.base, true).await?;
+                remove(&admin, &paths).await?;
                 prepare(&clients, &paths, operations).await?;
             }
             let mut renamed = false;
@@ -236,7 +239,7 @@ fn rows_of(
                 }
             }
             if !settings.keep_results && !existing {
-                admin.delete(&paths.base, true).await?;
+                remove(&admin, &paths).await?;
             }
         }
         anyhow::Ok(())
@@ -253,6 +256,27 @@ fn rows_of(
         )
     })
     .collect()
+}
+
+/// Deletes what a run made. None of that work falls into the next run.
+async fn remove(admin: &Dfs, paths: &Paths) -> Result<()> {
+    if admin.delete(&paths.base, true).await? {
+        until_removed(admin).await?;
+    }
+    Ok(())
+}
+
+/// Waits until no more inodes are removed: the NameNode removes a deleted tree in pieces, after its answer.
+pub(crate) async fn until_removed(dfs: &Dfs) -> Result<()> {
+    let mut last = u64::MAX;
+    loop {
+        let left = dfs.fs_stats().await?.inodes;
+        if left >= last {
+            return Ok(());
+        }
+        last = left;
+        tokio::time::sleep(LOOK).await;
+    }
 }
 
 /// Creates what the operations need, before anything is measured: directories, and files if no measured operation
