@@ -134,10 +134,12 @@ impl<R: Runtime> Namenodes<R> {
     }
 
     /// Asks the active NameNode, or for reads the one that the options name.
+    ///
+    /// Here and below, what few calls need is boxed. A future is as large as its largest branch, and each call creates and moves it.
     pub(crate) async fn call(&self, request: Request) -> Result<Response, ClientError> {
         if self.options.read_from != ReadFrom::Active
             && request.is_standby_read()
-            && let Some(outcome) = self.read_elsewhere(&request).await
+            && let Some(outcome) = Box::pin(self.read_elsewhere(&request)).await
         {
             return outcome;
         }
@@ -174,7 +176,6 @@ impl<R: Runtime> Namenodes<R> {
                 if lost == 0 {
                     attempt.await
                 } else {
-                    // Boxed, because it is rare and would make every call's future larger.
                     match select(Box::pin(self.is_active(asked)), attempt).await {
                         Either::Left((is_active, attempt)) => {
                             was_active = is_active;
@@ -336,7 +337,7 @@ impl<R: Runtime> Namenodes<R> {
     ) -> Result<Reply, Attempt> {
         let (client, since) = match self.open_client(index) {
             Some(client) => (client, began),
-            None => (self.connection(index).await?, self.runtime.now()),
+            None => (Box::pin(self.connection(index)).await?, self.runtime.now()),
         };
         let _ = connected.set(since);
         Ok(client.call(call).await?)
@@ -367,13 +368,13 @@ impl<R: Runtime> Namenodes<R> {
             }
             if now >= deadline {
                 connected.get()?;
-                while self.is_still_active(asked).await {
+                while Box::pin(self.is_still_active(asked)).await {
                     let next = self.runtime.now().after_ms(STILL_THERE_MS);
                     self.runtime.sleep_until(next).await;
                 }
                 return None;
             }
-            let found = until(&self.runtime, deadline, self.find_active(asked)).await;
+            let found = Box::pin(until(&self.runtime, deadline, self.find_active(asked))).await;
             if let Some(active) = found.flatten() {
                 return Some(active);
             }
