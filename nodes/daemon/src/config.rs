@@ -109,7 +109,7 @@ section! {
         pub dir: PathBuf = "/var/lib/hadal/namenode".into(),
         /// Threads: one for the namespace, and up to 15 more that accept clients and DataNodes for it. With 1, a single
         /// thread does both and writes the journal, which has a thread of its own otherwise. With more, as many threads again help
-        /// with large block reports. The lease of the active role always has one.
+        /// with large block reports. With peers, the lease of the active role always has one.
         pub shards: u16 = 1,
         /// Whether permissions are checked.
         pub permissions_enabled: bool = true,

@@ -7,7 +7,7 @@
 //! * `shard` has what they share, and the replica store.
 //!
 //! The first shard also has the `block_pool_service`: the connections to the NameNodes (`actors`, `answers`), and the volumes. It sends
-//! closures to all shards (`jobs`), and they tell it what happened (`notice`, `handle_notices`). All share a few counters (`common`). No
+//! closures to all shards (`jobs`), and they tell it what happened (`notice`, `handle_notices`). All share counters, budgets and keys (`common`). No
 //! module uses one that is nearer to the network.
 //!
 //! With several nameservices, each has a service and shards of its own, on the same threads, ports and disks (`pools`).
