@@ -7,7 +7,7 @@ use crate::settings::Settings;
 use anyhow::{Context, Result, ensure};
 use hadal_daemon::config::{Audit, OnFull};
 use hadal_env::Clock;
-use hadal_namenode::{AuditLog, CallLog, CallNotes, CallTimes};
+use hadal_namenode::{AuditLog, CallLog, CallNotes, CallTimes, ClientPeer};
 use hadal_namesystem::Namesystem;
 use hadal_process::AuditLines;
 use hadal_proto::client::{ClientCall, Reply, Request, Response};
@@ -151,10 +151,11 @@ fn measure(
         response: Response::Flag { value: true },
     });
     let (clock, address) = (ShardClock::new(), IpAddr::V4(Ipv4Addr::LOCALHOST));
-    let peer = Principal {
+    let user = Principal {
         role: Role::Client,
         name: "somebody".into(),
     };
+    let peer = ClientPeer::new(user, address);
 
     let dir = tempfile::tempdir_in(dir)?;
     let settings = Audit {
@@ -172,9 +173,9 @@ fn measure(
         let audited = Some((namesystem, namesystem.newest_inode()));
         let began = Instant::now();
         for call in &mut calls {
-            let mut notes = CallNotes::new(&clock, &peer, address, call)?;
+            let mut notes = CallNotes::new(&clock, &peer, call)?;
             notes.note_evaluated(evaluated, clock.now(), WALL_MS, audited);
-            log.answered(&clock, notes, &outcome);
+            log.answered(&clock, &mut notes, &outcome);
         }
         handling += began.elapsed();
         // On another thread, as in a NameNode: it reads text that is still in the cache of another core.

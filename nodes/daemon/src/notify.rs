@@ -2,12 +2,14 @@
 
 use event_listener::Event;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 #[derive(Default)]
 struct Inner {
     /// Counts notifications, so that one between two waits is not lost.
     count: AtomicU64,
+    /// Whether a wait began since the last notification. Most notifications find none, and [`Event::notify`] always takes a lock.
+    is_awaited: AtomicBool,
     event: Event,
 }
 
@@ -27,7 +29,9 @@ impl Notify {
     /// Wakes all waiting tasks. The next wait with an older mark returns at once.
     pub fn notify(&self) {
         self.inner.count.fetch_add(1, Ordering::SeqCst);
-        self.inner.event.notify(usize::MAX);
+        if self.inner.is_awaited.swap(false, Ordering::SeqCst) {
+            self.inner.event.notify(usize::MAX);
+        }
     }
 
     /// A mark of this moment, for [`Notify::changed`].
@@ -40,6 +44,7 @@ impl Notify {
     pub async fn changed(&self, mark: u64) {
         while self.mark() == mark {
             let listener = self.inner.event.listen();
+            self.inner.is_awaited.store(true, Ordering::SeqCst);
             // A notification may have come before the listener was there.
             if self.mark() == mark {
                 listener.await;

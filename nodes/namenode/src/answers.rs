@@ -52,15 +52,12 @@ impl AnswerSender {
     /// Sends an answer. It leaves when the returned value is dropped, at the latest.
     pub(crate) fn send<E: Clock + Random>(&self, env: &E, answered: Answered) -> PendingWake {
         match answered {
-            Answered::Client(open, mut outcome) => {
+            Answered::Client(mut open, mut outcome) => {
                 if let Ok(reply) = &mut outcome {
                     self.tokens.sign(env, open.user(), open.block, reply);
                 }
-                let OpenCall {
-                    responder, notes, ..
-                } = *open;
-                self.log.answered(env, notes, &outcome);
-                responder.answer_deferred(outcome)
+                self.log.answered(env, &mut open.notes, &outcome);
+                open.responder.answer_deferred(outcome)
             }
             Answered::Datanode(responder, mut outcome) => {
                 if let Ok(response) = &mut outcome {

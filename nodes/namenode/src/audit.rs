@@ -6,5 +6,5 @@ mod command;
 mod event;
 mod queue;
 
-pub(crate) use event::{AuditEvent, Origin};
+pub(crate) use event::{Asker, AuditEvent, Origin};
 pub use queue::{AuditLog, AuditText};

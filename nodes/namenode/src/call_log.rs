@@ -1,6 +1,6 @@
 //! What metrics and logs say about the calls of clients.
 
-use crate::audit::{AuditEvent, AuditLog, Origin};
+use crate::audit::{Asker, AuditEvent, AuditLog, Origin};
 use crate::call_times::CallTimes;
 use crate::node::Node;
 use hadal_env::{Clock, Env};
@@ -8,7 +8,45 @@ use hadal_namesystem::Namesystem;
 use hadal_proto::client::{ClientCall, ProxiedUser, Reply};
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{CallId, ClientId, InodeId, LogLimit, Principal, Role, Tick};
+use std::borrow::Cow;
 use std::net::IpAddr;
+
+/// The other end of a stream of clients' calls: a user, or a node that calls for users.
+pub struct ClientPeer {
+    principal: Principal,
+    /// `None` for a node.
+    user: Option<Asker>,
+}
+
+impl ClientPeer {
+    /// The peer with this certificate and address.
+    #[must_use]
+    pub fn new(principal: Principal, address: IpAddr) -> Self {
+        let is_user = matches!(principal.role, Role::Client | Role::Admin);
+        let user = is_user.then(|| Asker::new(&principal.name, Origin::Certificate(address)));
+        Self { principal, user }
+    }
+
+    /// The user who makes a call: the peer itself, or the user for whom a node makes it.
+    fn asker(&self, proxied: Option<&ProxiedUser>) -> Result<Cow<'_, Asker>, Fault> {
+        let peer = &self.principal;
+        let forbidden = |message| Err(Fault::new(FaultClass::Forbidden, message));
+        match (&self.user, proxied) {
+            (Some(user), None) => Ok(Cow::Borrowed(user)),
+            (None, Some(user)) => {
+                let origin = user.client.as_ref().map_or(Origin::Node, Origin::Proxied);
+                Ok(Cow::Owned(Asker::new(&user.name, origin)))
+            }
+            (None, None) => forbidden(format!(
+                "{peer} is a node, not a user: present the certificate of a user"
+            )),
+            (Some(_), Some(user)) => forbidden(format!(
+                "{peer} cannot speak for {}: only nodes can",
+                user.name
+            )),
+        }
+    }
+}
 
 /// What is noted of one call until it is answered.
 pub struct CallNotes {
@@ -29,17 +67,12 @@ impl CallNotes {
     /// The peer may not speak for the user it names, or is none.
     pub fn new(
         clock: &impl Clock,
-        peer: &Principal,
-        address: IpAddr,
+        peer: &ClientPeer,
         call: &mut ClientCall,
     ) -> Result<Self, Fault> {
-        let user = asker(peer, call.proxied.as_ref())?;
-        let origin = match &call.proxied {
-            None => Origin::Certificate(address),
-            Some(user) => user.client.as_ref().map_or(Origin::Node, Origin::Proxied),
-        };
+        let asker = peer.asker(call.proxied.as_ref())?;
         Ok(Self {
-            event: AuditEvent::new(user, origin, &mut call.request),
+            event: AuditEvent::new(&asker, &mut call.request),
             client: call.client,
             number: call.call,
             tag: call.request.tag(),
@@ -84,23 +117,6 @@ impl CallNotes {
     }
 }
 
-/// The user who makes a call: the peer itself, or the user for whom a node makes it.
-fn asker<'a>(peer: &'a Principal, proxied: Option<&'a ProxiedUser>) -> Result<&'a str, Fault> {
-    let is_user = matches!(peer.role, Role::Client | Role::Admin);
-    let forbidden = |message| Err(Fault::new(FaultClass::Forbidden, message));
-    match proxied {
-        None if is_user => Ok(&peer.name),
-        Some(user) if !is_user => Ok(&user.name),
-        None => forbidden(format!(
-            "{peer} is a node, not a user: present the certificate of a user"
-        )),
-        Some(user) => forbidden(format!(
-            "{peer} cannot speak for {}: only nodes can",
-            user.name
-        )),
-    }
-}
-
 /// Where a NameNode tells of answered calls: histograms, the log of slow calls, the audit log. All threads that send answers
 /// share it.
 pub struct CallLog {
@@ -124,15 +140,20 @@ impl CallLog {
     }
 
     /// A call has this outcome, and its answer leaves now.
-    pub fn answered(&self, clock: &impl Clock, notes: CallNotes, outcome: &Result<Reply, Fault>) {
+    pub fn answered(
+        &self,
+        clock: &impl Clock,
+        notes: &mut CallNotes,
+        outcome: &Result<Reply, Fault>,
+    ) {
         let CallNotes {
-            mut event,
+            ref mut event,
             client,
             number,
             tag,
             arrived,
             evaluated,
-        } = notes;
+        } = *notes;
         let now = clock.now();
         match evaluated {
             Some((began, _)) => {
@@ -164,7 +185,7 @@ impl CallLog {
         if let Some(audit) = &self.audit
             && is_audited
         {
-            audit.push(&event);
+            audit.push(event);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The calls of clients on their way to the namespace. Each may have to wait: for room in the audit log, for the groups of its user,
 //! and for that user's share of the time. Then the later calls of its stream wait behind it, and no others.
 
+use crate::call_log::ClientPeer;
 use crate::groups;
 use crate::mailbox::{Batches, Posted, Poster, StreamNumber};
 use crate::node::Node;
@@ -8,10 +9,9 @@ use crate::open_call::OpenCall;
 use hadal_env::{Clock, Conn, Env};
 use hadal_proto::client::{ClientCall, ClientProtocol};
 use hadal_quic::CallRequests;
-use hadal_types::Principal;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
-use std::net::IpAddr;
+use std::hint::black_box;
 use std::rc::Rc;
 
 /// Reads of one stream that are evaluated before other tasks run, which then send the answers. So a client that sends many
@@ -26,8 +26,7 @@ pub(crate) type Opened = (ClientCall, Box<OpenCall>);
 
 /// A client's stream of calls.
 pub(crate) struct ClientStream<C: Conn> {
-    pub(crate) peer: Principal,
-    pub(crate) address: IpAddr,
+    pub(crate) peer: ClientPeer,
     pub(crate) requests: CallRequests<ClientProtocol, C>,
 }
 
@@ -36,7 +35,7 @@ impl<C: Conn> ClientStream<C> {
     async fn next(&mut self, clock: &impl Clock) -> Option<Opened> {
         loop {
             let (mut call, responder) = self.requests.next().await?;
-            let open = OpenCall::new(clock, &self.peer, self.address, &mut call, responder);
+            let open = OpenCall::new(clock, &self.peer, &mut call, responder);
             if let Some(open) = open {
                 return Some((call, open));
             }
@@ -125,7 +124,7 @@ pub(crate) async fn serve_posted<E: Env>(node: Rc<Node<E>>, shard: u16, batches:
     while let Ok(first) = batches.recv().await {
         let more = (0..batches.len()).map_while(|_| batches.try_recv().ok());
         let (mut last, mut reads) = (None, Reads::default());
-        for posted in std::iter::once(first).chain(more).flatten() {
+        for posted in std::iter::once(first).chain(more).flat_map(prefetched) {
             count.set(count.get() + 1);
             let stream = posted.stream;
             if last.replace(stream) != Some(stream) {
@@ -150,6 +149,21 @@ pub(crate) async fn serve_posted<E: Env>(node: Rc<Node<E>>, shard: u16, batches:
             node.env.yield_now().await;
         }
     }
+}
+
+/// Reads the first byte of each call's user and path. Another thread wrote them, and in one loop the processor fetches many at a time.
+fn prefetched(mut batch: Vec<Posted<Opened>>) -> Vec<Posted<Opened>> {
+    for Posted {
+        call: (call, open), ..
+    } in &mut batch
+    {
+        let path = call.request.paths_mut().next();
+        black_box((
+            open.user().bytes().next(),
+            path.and_then(|path| path.bytes().next()),
+        ));
+    }
+    batch
 }
 
 /// Serves the calls of a stream, each in its turn, until none is left. `reads` are those that it has just had.

@@ -62,7 +62,7 @@ mod upload;
 
 pub use audit::{AuditLog, AuditText};
 pub use bootstrap::{Bootstrapped, bootstrap_standby};
-pub use call_log::{CallLog, CallNotes};
+pub use call_log::{CallLog, CallNotes, ClientPeer};
 pub use call_times::CallTimes;
 pub use checkpoint::{ImageContents, read_image};
 pub use config::{

@@ -1,12 +1,11 @@
 //! A client's call that is not answered yet.
 
-use crate::call_log::CallNotes;
+use crate::call_log::{CallNotes, ClientPeer};
 use hadal_env::Clock;
 use hadal_proto::Fault;
 use hadal_proto::client::{ClientCall, ClientProtocol, Reply, Request};
 use hadal_quic::Responder;
-use hadal_types::{BlockId, Principal};
-use std::net::IpAddr;
+use hadal_types::BlockId;
 
 /// A client's call that is not answered yet. It changes hands often, and is always boxed for that.
 pub(crate) struct OpenCall {
@@ -20,12 +19,11 @@ impl OpenCall {
     /// A call that arrived from this peer. `None` if it was refused: the peer may not speak for the user it names, or is none.
     pub(crate) fn new(
         clock: &impl Clock,
-        peer: &Principal,
-        address: IpAddr,
+        peer: &ClientPeer,
         call: &mut ClientCall,
         responder: Responder<ClientProtocol>,
     ) -> Option<Box<Self>> {
-        let notes = match CallNotes::new(clock, peer, address, call) {
+        let notes = match CallNotes::new(clock, peer, call) {
             Ok(notes) => notes,
             Err(fault) => {
                 responder.answer(Err(fault));

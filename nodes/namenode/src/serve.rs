@@ -2,6 +2,7 @@
 
 use crate::active_role::Requester;
 use crate::answers::NetworkShard;
+use crate::call_log::ClientPeer;
 use crate::checkpoint;
 use crate::client_calls::{self, ClientStream, Opened};
 use crate::connection::NetConn;
@@ -180,8 +181,7 @@ async fn next_stream<E: Env>(
         let stream = match incoming {
             Incoming::Call(ProtocolId::Client, it) => {
                 return Some(Accepted::Client(ClientStream {
-                    peer,
-                    address: origin.ip(),
+                    peer: ClientPeer::new(peer, origin.ip()),
                     requests: split(env, it),
                 }));
             }

@@ -14,6 +14,7 @@ use crate::inode::{BlockList, BlocksRef, Body, FileBody, FileRef, Inode, REPLICA
 use crate::packed::PackedBlock;
 use crate::radix::{PAGE_IDS, Page, rank};
 use alloc::vec::Vec;
+use core::hint::black_box;
 use hadal_types::{Block, BlockId, GenerationStamp, U48};
 
 const SLOTS: usize = PAGE_IDS as usize;
@@ -287,6 +288,14 @@ impl InodePage {
     /// The bytes of an inode's name alone.
     pub(crate) fn name(&self, slot: u32) -> Option<&[u8]> {
         (self.present >> slot & 1 == 1).then(|| self.name_of(slot))
+    }
+
+    /// As [`Self::name`], for a caller who will most likely read the inode next. Its parts lie apart, and each is found through the
+    /// one before. Reading them all now lets the processor wait for memory once instead of three times.
+    pub(crate) fn name_before_inode(&self, slot: u32) -> Option<&[u8]> {
+        let at = self.at(slot)?;
+        black_box((self.records[at].common, self.common[0].owner));
+        Some(self.name_of(slot))
     }
 
     /// An inode, to change.

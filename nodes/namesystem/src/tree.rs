@@ -57,7 +57,8 @@ impl<'a> Entry<'a> {
     }
 
     pub(crate) fn is_named(self, name: &str) -> bool {
-        self.name == name.as_bytes()
+        // Names are short, so a plain loop beats the call of `memcmp`.
+        self.name.len() == name.len() && self.name.iter().zip(name.bytes()).all(|(a, b)| *a == b)
     }
 }
 
@@ -107,9 +108,12 @@ impl Tree {
 
     /// The entry of that name in a directory.
     pub(crate) fn child(&self, directory: InodeRef<'_>, name: &str) -> Option<Entry<'_>> {
-        let id = directory
-            .children()?
-            .get(name.as_bytes(), |id| self.name_bytes(id))?;
+        let name_of = |id| {
+            let page = self.inodes.page(id);
+            let name = page.and_then(|page| page.name_before_inode(slot(id)));
+            name.expect("children exist")
+        };
+        let id = directory.children()?.get(name.as_bytes(), name_of)?;
         self.get(InodeId(id))
     }
 

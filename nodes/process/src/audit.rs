@@ -182,13 +182,15 @@ impl Files {
     }
 
     fn open(&self) -> io::Result<(File, u64)> {
-        if let Some(dir) = self.path.parent() {
-            create_dir_all(dir)?;
-        }
-        let file = OpenOptions::new()
-            .append(true)
-            .create(true)
-            .open(&self.path)?;
+        let mut options = OpenOptions::new();
+        options.append(true).create(true);
+        let file = match (options.open(&self.path), self.path.parent()) {
+            (Err(error), Some(dir)) if error.kind() == ErrorKind::NotFound => {
+                create_dir_all(dir)?;
+                options.open(&self.path)?
+            }
+            (opened, _) => opened?,
+        };
         let length = file.metadata()?.len();
         Ok((file, length))
     }
@@ -217,7 +219,7 @@ impl Files {
 mod tests {
     use super::*;
     use hadal_daemon::config::OnFull;
-    use hadal_namenode::{CallLog, CallNotes};
+    use hadal_namenode::{CallLog, CallNotes, ClientPeer};
     use hadal_proto::client::{ClientCall, Reply, Request, Response};
     use hadal_shard::ShardClock;
     use hadal_types::{CallId, ClientId, Principal, Role, TxId};
@@ -277,12 +279,12 @@ mod tests {
             proxied: None,
             request: Request::GetFileInfo { path: "/a".into() },
         };
-        let notes = CallNotes::new(&clock, &ann, address, &mut call).unwrap();
+        let mut notes = CallNotes::new(&clock, &ClientPeer::new(ann, address), &mut call).unwrap();
         let outcome = Ok(Reply {
             txid: TxId(1),
             response: Response::Flag { value: true },
         });
-        CallLog::new(0, Some(log.clone())).answered(&clock, notes, &outcome);
+        CallLog::new(0, Some(log.clone())).answered(&clock, &mut notes, &outcome);
     }
 
     #[test]

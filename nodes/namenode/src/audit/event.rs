@@ -20,70 +20,20 @@ pub(crate) enum Origin<'a> {
     Node,
 }
 
-/// An operation of a user. It is displayed as HDFS writes it, with tabs between the fields.
-///
-/// Every call pays for it. So its text is written as soon as it is known, without formatting macros and into one allocation.
-#[derive(Debug)]
-pub(crate) struct AuditEvent {
-    /// When it was answered, in milliseconds since 1970.
-    pub(crate) at_ms: u64,
-    /// Whether the user had the permission.
-    allowed: bool,
-    command: Command,
-    is_of_node: bool,
-    protocol: &'static str,
-    /// Four parts: the user; the file whose owner and permission the line shows, if any; the line from `ugi` to `perm`; owner and
-    /// permission, once they are known.
+/// A user, and how their lines begin. A connection of a user has one for all its calls.
+#[derive(Clone)]
+pub(crate) struct Asker {
+    /// Two parts: the user; the line from `ugi` to `cmd`.
     text: String,
-    file_at: usize,
     line_at: usize,
-    ownership_at: usize,
+    is_node: bool,
+    protocol: &'static str,
 }
 
-impl AuditEvent {
-    /// A call of `user`. The line shows the paths as the caller wrote them. The request stays as it is.
-    pub(crate) fn new(user: &str, origin: Origin<'_>, request: &mut Request) -> Self {
-        let command = Command::of(request);
-        let file = match &mut *request {
-            _ if !command.shows_ownership => None,
-            Request::Concat { target, .. } => Some(target),
-            other => other.paths_mut().last(),
-        };
-        let mut event = Self::begin(user, origin, command, file.map_or("", |path| path));
-        if let Request::Concat { target, sources } = request {
-            let sources = format!("[{}]", sources.join(", "));
-            event.put_paths(Some(&sources), Some(target));
-        } else {
-            let mut paths = request.paths_mut().map(|path| &**path);
-            event.put_paths(paths.next(), paths.next());
-        }
-        event
-    }
-
-    /// What an operator asks; `None` if the audit log does not show it.
-    pub(crate) fn of_operator(
-        at_ms: u64,
-        user: &str,
-        address: IpAddr,
-        request: &admin::Request,
-    ) -> Option<Self> {
-        let command = Command::of_operator(request);
-        if !command.is_logged() {
-            return None;
-        }
-        let mut event = Self::begin(user, Origin::Certificate(address), command, "");
-        event.put_paths(None, None);
-        event.at_ms = at_ms;
-        Some(event)
-    }
-
-    /// Writes the line up to the operation.
-    fn begin(user: &str, origin: Origin<'_>, command: Command, file: &str) -> Self {
+impl Asker {
+    pub(crate) fn new(user: &str, origin: Origin<'_>) -> Self {
         let mut text = String::with_capacity(TEXT_LEN);
         text.push_str(user);
-        let file_at = text.len();
-        text.push_str(file);
-        let line_at = text.len();
         text.push_str("\tugi=");
         put_escaped(&mut text, user);
         let (address, protocol) = match origin {
@@ -111,6 +61,78 @@ impl AuditEvent {
             None => text.push_str("null"),
         }
         text.push_str("\tcmd=");
+        Self {
+            text,
+            line_at: user.len(),
+            is_node: origin == Origin::Node,
+            protocol,
+        }
+    }
+}
+
+/// An operation of a user. It is displayed as HDFS writes it, with tabs between the fields.
+///
+/// Every call pays for it. So its text is written as soon as it is known, without formatting macros and into one allocation.
+#[derive(Debug)]
+pub(crate) struct AuditEvent {
+    /// When it was answered, in milliseconds since 1970.
+    pub(crate) at_ms: u64,
+    /// Whether the user had the permission.
+    allowed: bool,
+    command: Command,
+    is_of_node: bool,
+    protocol: &'static str,
+    /// Four parts: the file whose owner and permission the line shows, if any; the user; the line from `ugi` to `perm`; owner and
+    /// permission, once they are known.
+    text: String,
+    user_at: usize,
+    line_at: usize,
+    ownership_at: usize,
+}
+
+impl AuditEvent {
+    /// A call. The line shows the paths as the caller wrote them. The request stays as it is.
+    pub(crate) fn new(asker: &Asker, request: &mut Request) -> Self {
+        let command = Command::of(request);
+        let file = match &mut *request {
+            _ if !command.shows_ownership => None,
+            Request::Concat { target, .. } => Some(target),
+            other => other.paths_mut().last(),
+        };
+        let mut event = Self::begin(asker, command, file.map_or("", |path| path));
+        if let Request::Concat { target, sources } = request {
+            let sources = format!("[{}]", sources.join(", "));
+            event.put_paths(Some(&sources), Some(target));
+        } else {
+            let mut paths = request.paths_mut().map(|path| &**path);
+            event.put_paths(paths.next(), paths.next());
+        }
+        event
+    }
+
+    /// What an operator asks; `None` if the audit log does not show it.
+    pub(crate) fn of_operator(
+        at_ms: u64,
+        user: &str,
+        address: IpAddr,
+        request: &admin::Request,
+    ) -> Option<Self> {
+        let command = Command::of_operator(request);
+        if !command.is_logged() {
+            return None;
+        }
+        let asker = Asker::new(user, Origin::Certificate(address));
+        let mut event = Self::begin(&asker, command, "");
+        event.put_paths(None, None);
+        event.at_ms = at_ms;
+        Some(event)
+    }
+
+    /// Writes the line up to the operation.
+    fn begin(asker: &Asker, command: Command, file: &str) -> Self {
+        let mut text = String::with_capacity(TEXT_LEN);
+        text.push_str(file);
+        text.push_str(&asker.text);
         // HDFS names its methods like Hadal the requests, but in lower case at the start.
         let mut letters = command.name.chars();
         if let Some(first) = letters.next() {
@@ -121,10 +143,10 @@ impl AuditEvent {
             at_ms: 0,
             allowed: true,
             command,
-            is_of_node: origin == Origin::Node,
-            protocol,
-            file_at,
-            line_at,
+            is_of_node: asker.is_node,
+            protocol: asker.protocol,
+            user_at: file.len(),
+            line_at: file.len() + asker.line_at,
             ownership_at: text.len(),
             text,
         }
@@ -141,12 +163,12 @@ impl AuditEvent {
     }
 
     pub(crate) fn user(&self) -> &str {
-        &self.text[..self.file_at]
+        &self.text[self.user_at..self.line_at]
     }
 
     /// The file that the operation creates or changes, if the line shows its owner and permission.
     pub(crate) fn file(&self) -> Option<&str> {
-        let file = &self.text[self.file_at..self.line_at];
+        let file = &self.text[..self.user_at];
         (!file.is_empty()).then_some(file)
     }
 
@@ -286,7 +308,7 @@ mod tests {
     fn lines_are_those_of_hdfs() {
         let rpc = |address| client(address, HadoopProtocol::Rpc, None);
         let event = |user, client: &ProxiedClient, mut request| {
-            AuditEvent::new(user, Origin::Proxied(client), &mut request)
+            AuditEvent::new(&Asker::new(user, Origin::Proxied(client)), &mut request)
         };
         let path = |path: &str| path.to_owned();
         let status = event(
@@ -358,14 +380,14 @@ mod tests {
         };
         let origin = Origin::Certificate("2001:db8::1".parse().unwrap());
         assert_eq!(
-            AuditEvent::new("ann", origin, &mut concat).to_string(),
+            AuditEvent::new(&Asker::new("ann", origin), &mut concat).to_string(),
             "allowed=true\tugi=ann (auth:CERTIFICATE)\tip=/2001:db8:0:0:0:0:0:1\tcmd=concat\tsrc=[/a, /b]\tdst=/c\tperm=null\tproto=hadal"
         );
     }
 
     #[test]
     fn owner_and_permission_are_those_of_what_was_changed() {
-        let new = |mut request| AuditEvent::new("ann", Origin::Node, &mut request);
+        let new = |mut request| AuditEvent::new(&Asker::new("ann", Origin::Node), &mut request);
         let rename = new(Request::Rename {
             from: "/a".into(),
             to: "/b".into(),

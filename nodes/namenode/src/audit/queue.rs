@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// How long the writer lets events gather. The thread of the namespace then wakes it once for many of them, since that takes much
-/// longer than noting one.
+/// How long the writer lets events gather between two writes. So on a busy NameNode nobody has to wake it, which takes much longer
+/// than noting an event.
 const GATHERING: Duration = Duration::from_millis(10);
 
 /// The most text for which a queue keeps memory.
@@ -92,6 +92,8 @@ struct Queue {
     lines: AuditText,
     /// Dropped since the writer last came.
     dropped: u64,
+    /// The writer found nothing, and waits for the next event.
+    is_awaited: bool,
     has_ended: bool,
 }
 
@@ -132,8 +134,9 @@ impl AuditLog {
         if length + 1 == shared.most {
             shared.is_full.store(true, Ordering::Relaxed);
         }
+        let is_awaited = std::mem::take(&mut queue.is_awaited);
         drop(queue);
-        if length == 0 || length == shared.most / 2 {
+        if is_awaited || length == shared.most / 2 {
             shared.filled.notify_one();
         }
     }
@@ -159,13 +162,17 @@ impl AuditLog {
     pub fn take(&self, written: &mut AuditText) -> Option<u64> {
         written.clear();
         let shared = &*self.shared;
-        let is_empty = |queue: &mut Queue| queue.lines.count() == 0 && !queue.has_ended;
-        let queue = shared.filled.wait_while(self.queue(), is_empty);
-        let queue = queue.unwrap_or_else(PoisonError::into_inner);
         let gathers =
             |queue: &mut Queue| queue.lines.count() <= shared.most / 2 && !queue.has_ended;
-        let waited = shared.filled.wait_timeout_while(queue, GATHERING, gathers);
-        let (mut queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let waited = shared
+            .filled
+            .wait_timeout_while(self.queue(), GATHERING, gathers);
+        let (queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let waited = shared.filled.wait_while(queue, |queue| {
+            queue.is_awaited = queue.lines.count() == 0 && !queue.has_ended;
+            queue.is_awaited
+        });
+        let mut queue = waited.unwrap_or_else(PoisonError::into_inner);
         if queue.lines.count() == 0 {
             return None;
         }

@@ -59,7 +59,11 @@ impl Namesystem {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
         self.state.leases.set_now(now);
-        let known = self.holders.get(&caller.user, call.client);
+        // Plain reads do not ask for the holder.
+        let known = match call.request.is_standby_read() {
+            true => None,
+            false => self.holders.get(&caller.user, call.client),
+        };
         let holder = known.map_or_else(OnceCell::new, OnceCell::from);
         let context = Context::new(now, wall_ms, caller, call.client, call.call, &holder);
         let skip_barrier = Planted::SkipCommitBarrier.is_on()
