@@ -7,20 +7,22 @@
 //! would with a core each and as many clients as they can serve. On all cores four shards would sleep and wake for
 //! nearly each call.
 //!
-//! The clusters take turns run by run, so that a machine which gets slower or faster changes all figures alike.
+//! The clusters take turns, for calls several times in each run, so that a machine which gets slower or faster changes all figures alike.
 
 use crate::cluster::{Cluster, PORTS, Shape, one_worker, runtime, use_all_processors};
 use crate::cpu::ThreadTimes;
 use crate::large_namespace::LargeNamespace;
-use crate::load::{closed, deal};
+use crate::load::{Measured, closed, deal};
 use crate::namespace::{Operation, Paths, load, prepare};
 use crate::report::{Better, Question, Row, Run};
 use crate::settings::Settings;
 use crate::stats::median;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
 use hadal_client::{CreateOptions, Dfs};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Display, Formatter};
 
 /// A number of shards, with the settings for it.
@@ -102,6 +104,8 @@ const REPORTERS: Clients = Clients {
 };
 /// Files that are asked about in each pass. There are as many mkdirs as questions.
 const NAMES: usize = 40_000;
+/// The turns that a cluster takes for one run of calls.
+const PARTS: usize = 8;
 /// Files of one block each, and their size.
 const FILES: usize = 1_000;
 const FILE_BYTES: usize = 1 << 20;
@@ -143,16 +147,9 @@ struct Sample {
 }
 
 impl Sample {
-    /// Measures process `pid` while `load` does this `amount` of work.
-    async fn of<T>(
-        work: Work,
-        amount: f64,
-        pid: i32,
-        load: impl Future<Output = Result<T>>,
-    ) -> Result<Self> {
-        let before = ThreadTimes::read(pid)?;
-        load.await?;
-        let (busiest, seconds, all) = ThreadTimes::read(pid)?.since(&before);
+    /// Process `pid` did this `amount` of work since its threads had these times.
+    fn since(before: &ThreadTimes, pid: i32, work: Work, amount: f64) -> Result<Self> {
+        let (busiest, seconds, all) = ThreadTimes::read(pid)?.since(before);
         Ok(Self {
             work,
             busiest,
@@ -160,6 +157,14 @@ impl Sample {
             cost: all / amount,
         })
     }
+}
+
+/// A run on one cluster that is ready to begin.
+struct Job {
+    work: Work,
+    amount: f64,
+    /// The other clusters have their turn after each part.
+    parts: VecDeque<LocalBoxFuture<'static, Result<Measured>>>,
 }
 
 /// The samples of each work, load and number of shards. The first of each is the warm-up.
@@ -251,9 +256,7 @@ fn measure(settings: &Settings) -> Result<Question> {
     let mut samples = Samples::default();
     let count = settings.files.unwrap_or(NAMES);
     for (load, passes) in [TASKS, SERVICES] {
-        let calls = async |pid, clients: &[Dfs], round| {
-            calls(pid, clients, round, load, count, passes).await
-        };
+        let calls = async |clients: &[Dfs], round| calls(clients, round, load, count, passes).await;
         let measured = in_turn(&clusters, ("nn1", load), settings, &mut samples, calls);
         one_worker()?.block_on(measured)?;
     }
@@ -266,13 +269,13 @@ fn measure(settings: &Settings) -> Result<Question> {
     samples.question()
 }
 
-/// Measures one daemon of each cluster under a load. `run` gets its process id, clients and the number of the round.
+/// Measures one daemon of each cluster under a load. `prepare` gets clients and the number of the round.
 async fn in_turn(
     clusters: &[(u16, Cluster)],
     (daemon, load): (&str, Clients),
     settings: &Settings,
     samples: &mut Samples,
-    run: impl AsyncFn(i32, &[Dfs], usize) -> Result<[Sample; 2]>,
+    prepare: impl AsyncFn(&[Dfs], usize) -> Result<[Job; 2]>,
 ) -> Result<()> {
     let mut measured = Vec::new();
     for (shards, cluster) in clusters {
@@ -284,22 +287,40 @@ async fn in_turn(
     }
     for round in 0..=settings.runs {
         eprintln!("hadal-bench: cores: {daemon}, {load}, round {round}");
+        let (mut first, mut second) = (Vec::new(), Vec::new());
         for (shards, pid, clients) in &measured {
-            samples.add(load, *shards, run(*pid, clients, round).await?);
+            let [one, other] = prepare(clients, round).await?;
+            first.push((*shards, *pid, one));
+            second.push((*shards, *pid, other));
+        }
+        for mut jobs in [first, second] {
+            let before = jobs.iter().map(|(_, pid, _)| ThreadTimes::read(*pid));
+            let before: Vec<_> = before.collect::<Result<_>>()?;
+            // All have the same number of parts.
+            for turn in (0..jobs.len()).cycle() {
+                let (.., job) = &mut jobs[turn];
+                let Some(part) = job.parts.pop_front() else {
+                    break;
+                };
+                part.await?;
+            }
+            for ((shards, pid, job), before) in jobs.iter().zip(&before) {
+                let sample = Sample::since(before, *pid, job.work, job.amount)?;
+                samples.add(load, *shards, [sample]);
+            }
         }
     }
     Ok(())
 }
 
-/// Measures calls to the NameNode: questions about `count` new files, and mkdirs.
+/// Prepares calls to the NameNode: questions about `count` new files, and mkdirs.
 async fn calls(
-    pid: i32,
     clients: &[Dfs],
     round: usize,
     of: Clients,
     count: usize,
     passes: usize,
-) -> Result<[Sample; 2]> {
+) -> Result<[Job; 2]> {
     let callers = of.all_callers();
     let files = Paths::new(callers, 2 * round, count);
     let directories = Paths::new(callers, 2 * round + 1, count * passes);
@@ -309,32 +330,46 @@ async fn calls(
     let questions = deal(files.inputs(Operation::FileStatus, false), callers);
     let questions = questions.into_iter().map(again).collect();
     let mkdirs = deal(directories.inputs(Operation::Mkdirs, false), callers);
-    let sample = |work, operation, inputs| {
-        let amount = (count * passes) as f64 / 1e3;
-        Sample::of(work, amount, pid, load(operation, inputs, clients))
+    let job = |work, operation, inputs: Vec<Vec<_>>| {
+        let mut parts = vec![Vec::new(); PARTS];
+        for of_caller in inputs {
+            for (part, share) in parts.iter_mut().zip(deal(of_caller, PARTS)) {
+                part.push(share);
+            }
+        }
+        let start = |part| {
+            let clients = clients.to_vec();
+            async move { load(operation, part, &clients).await }.boxed_local()
+        };
+        Job {
+            work,
+            amount: (count * passes) as f64 / 1e3,
+            parts: parts.into_iter().map(start).collect(),
+        }
     };
     Ok([
-        sample(Work::FileStatus, Operation::FileStatus, questions).await?,
-        sample(Work::Mkdirs, Operation::Mkdirs, mkdirs).await?,
+        job(Work::FileStatus, Operation::FileStatus, questions),
+        job(Work::Mkdirs, Operation::Mkdirs, mkdirs),
     ])
 }
 
-/// Measures blocks of the DataNode. The files stay: their deletion would fall into the next run.
-async fn blocks(pid: i32, clients: &[Dfs], round: usize) -> Result<[Sample; 2]> {
+/// Prepares writes and reads of the DataNode's blocks. The files stay: their deletion would fall into the next run. A caller has too
+/// few of them for several parts.
+async fn blocks(clients: &[Dfs], round: usize) -> Result<[Job; 2]> {
     let content = Bytes::from(vec![0x5A; FILE_BYTES]);
     let paths = (0..FILES).map(|number| format!("{ROOT}/r{round}/f{number}"));
     let paths = deal(paths.collect(), STREAMS.all_callers());
-    let client = |caller: usize| (clients[caller % clients.len()].clone(), content.clone());
-    let amount = (FILES * FILE_BYTES) as f64 / GIB;
+    let clients = clients.to_vec();
+    let client = move |caller: usize| (clients[caller % clients.len()].clone(), content.clone());
+    let job = |work, part| Job {
+        work,
+        amount: (FILES * FILE_BYTES) as f64 / GIB,
+        parts: [part].into(),
+    };
+    let writes = closed(paths.clone(), client.clone(), write);
     Ok([
-        Sample::of(
-            Work::Write,
-            amount,
-            pid,
-            closed(paths.clone(), client, write),
-        )
-        .await?,
-        Sample::of(Work::Read, amount, pid, closed(paths, client, read)).await?,
+        job(Work::Write, writes.boxed_local()),
+        job(Work::Read, closed(paths, client, read).boxed_local()),
     ])
 }
 
@@ -368,13 +403,9 @@ fn reports(cluster: &Cluster, settings: &Settings) -> Result<Vec<Sample>> {
         runtime.block_on(async {
             let clients = namespace.register(cluster).await?;
             let pid = tokio::task::block_in_place(|| cluster.isolate("nn1"))?;
-            Sample::of(
-                Work::Reports,
-                amount,
-                pid,
-                namespace.report(cluster, &clients),
-            )
-            .await
+            let before = ThreadTimes::read(pid)?;
+            namespace.report(cluster, &clients).await?;
+            Sample::since(&before, pid, Work::Reports, amount)
         })
     };
     (0..=settings.runs).map(sample).collect()

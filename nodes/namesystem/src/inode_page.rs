@@ -294,7 +294,9 @@ impl InodePage {
     /// one before. Reading them all now lets the processor wait for memory once instead of three times.
     pub(crate) fn name_before_inode(&self, slot: u32) -> Option<&[u8]> {
         let at = self.at(slot)?;
-        black_box((self.records[at].common, self.common[0].owner));
+        // A guess: mostly a page has one entry of common attributes, or one for each inode.
+        let common = &self.common[at.min(self.common.len() - 1)];
+        black_box((self.records[at].common, common.owner));
         Some(self.name_of(slot))
     }
 
