@@ -11,7 +11,6 @@ use hadal_proto::client::{ClientCall, ClientProtocol};
 use hadal_quic::CallRequests;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
-use std::hint::black_box;
 use std::rc::Rc;
 
 /// Reads of one stream that are evaluated before other tasks run, which then send the answers. So a client that sends many
@@ -124,7 +123,7 @@ pub(crate) async fn serve_posted<E: Env>(node: Rc<Node<E>>, shard: u16, batches:
     while let Ok(first) = batches.recv().await {
         let more = (0..batches.len()).map_while(|_| batches.try_recv().ok());
         let (mut last, mut reads) = (None, Reads::default());
-        for posted in std::iter::once(first).chain(more).flat_map(prefetched) {
+        for posted in std::iter::once(first).chain(more).flatten() {
             count.set(count.get() + 1);
             let stream = posted.stream;
             if last.replace(stream) != Some(stream) {
@@ -149,21 +148,6 @@ pub(crate) async fn serve_posted<E: Env>(node: Rc<Node<E>>, shard: u16, batches:
             node.env.yield_now().await;
         }
     }
-}
-
-/// Reads the first byte of each call's user and path. Another thread wrote them, and in one loop the processor fetches many at a time.
-fn prefetched(mut batch: Vec<Posted<Opened>>) -> Vec<Posted<Opened>> {
-    for Posted {
-        call: (call, open), ..
-    } in &mut batch
-    {
-        let path = call.request.paths_mut().next();
-        black_box((
-            open.user().bytes().next(),
-            path.and_then(|path| path.bytes().next()),
-        ));
-    }
-    batch
 }
 
 /// Serves the calls of a stream, each in its turn, until none is left. `reads` are those that it has just had.
