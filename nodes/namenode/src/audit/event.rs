@@ -72,7 +72,7 @@ impl Asker {
 
 /// An operation of a user. It is displayed as HDFS writes it, with tabs between the fields.
 ///
-/// Every call pays for it. So its text is written as soon as it is known, without formatting macros and into one allocation.
+/// Every call pays for it. So its text is written as soon as it is known, without formatting macros and into one string.
 #[derive(Debug)]
 pub(crate) struct AuditEvent {
     /// When it was answered, in milliseconds since 1970.
