@@ -20,7 +20,7 @@ pub(crate) enum Origin<'a> {
     Node,
 }
 
-/// A user, and how their lines begin. A connection of a user has one for all its calls.
+/// A user, and the beginning of their audit lines. It is written once for a user's stream, and for each call that a node relays.
 #[derive(Clone)]
 pub(crate) struct Asker {
     /// Two parts: the user; the line from `ugi` to `cmd`.
