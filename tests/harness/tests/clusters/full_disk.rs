@@ -1,11 +1,11 @@
 //! Nodes with a full disk: their directories are on small file systems in memory. Mounting these needs root, so the
 //! tests fail for other users, and say why.
 
-use harness::{Random, SOON, SmallDisk, TestCluster, eventually, take_turn};
+use harness::{Random, SOON, SmallDisk, TestClient, TestCluster, eventually, take_turn};
+use std::collections::HashSet;
 
 /// More edits than fit into the space that the journal has already reserved.
-const EDIT_RUNS: usize = 100;
-const EDITS_PER_RUN: usize = 400;
+const EDITS: usize = 40_000;
 
 /// A `get` to a full disk fails with the reason, and leaves no file that looks complete.
 #[test]
@@ -85,21 +85,19 @@ fn journalnodes_on_full_disks_refuse_edits_and_lose_nothing() {
     let mut acknowledged = vec!["/before".to_owned()];
     let fillers = disks.each_ref().map(SmallDisk::fill);
     // Segments reserve their space in advance, so it takes many edits until none is left.
-    let refused = (0..EDIT_RUNS).find_map(|run| {
-        let paths: Vec<String> = (0..EDITS_PER_RUN)
-            .map(|edit| format!("/{run}-{edit}-{}", "x".repeat(200)))
-            .collect();
-        let mut args = vec!["-D", "client.retry_window=5s", "dfs", "-mkdir"];
-        args.extend(paths.iter().map(String::as_str));
-        let output = cluster.run(&args);
-        if output.code == 0 {
-            acknowledged.extend(paths);
-            return None;
+    // One shell command for many of them would wait for its whole retry window at each path that is left.
+    let client = TestClient::new(&cluster);
+    let dfs = client.dfs_with(|_| true, |options| options.failover.window_ms = 5_000);
+    for edit in 0.. {
+        assert!(edit < EDITS, "a full majority refuses edits in the end");
+        let path = format!("/{edit}-{}", "x".repeat(200));
+        if client.block_on(dfs.mkdirs(&path, 0o755, false)).is_err() {
+            break;
         }
-        Some(output.stderr)
-    });
-    let refused = refused.expect("a full majority refuses edits in the end");
-    assert!(refused.starts_with("mkdir: "), "{refused}");
+        acknowledged.push(path);
+    }
+    let refused = cluster.run(&["-D", "client.retry_window=5s", "dfs", "-mkdir", "/refused"]);
+    refused.fails(1, &["mkdir: ", "no majority of JournalNodes"]);
     for filler in fillers {
         std::fs::remove_file(filler).unwrap();
     }
@@ -113,8 +111,9 @@ fn journalnodes_on_full_disks_refuse_edits_and_lose_nothing() {
         (output.code == 0).then_some(()).ok_or(output.stderr)
     });
     let names = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;
+    let names: HashSet<&str> = names.lines().collect();
     for name in &acknowledged {
-        assert!(names.lines().any(|line| line == name), "{name}: {names}");
+        assert!(names.contains(&**name), "{name} is lost");
     }
     cluster.dev(&["down"]).ok();
 }
