@@ -7,7 +7,7 @@
 //! would with a core each and as many clients as they can serve. On all cores four shards would sleep and wake for
 //! nearly each call.
 //!
-//! The clusters take turns, for calls several times in each run, so that a machine which gets slower or faster changes all figures alike.
+//! The clusters take turns, for calls and reads several times in each run, so that a machine which gets slower or faster changes all figures alike.
 
 use crate::cluster::{Cluster, PORTS, Shape, one_worker, runtime, use_all_processors};
 use crate::cpu::ThreadTimes;
@@ -109,6 +109,9 @@ const PARTS: usize = 8;
 /// Files of one block each, and their size.
 const FILES: usize = 1_000;
 const FILE_BYTES: usize = 1 << 20;
+/// Times that they are read. One pass keeps a shard of four at work for a quarter of a second. Then the busiest of them is mostly
+/// the one that the machine disturbed most.
+const READ_PASSES: usize = 4;
 /// Files of one block each whose replicas are reported.
 const REPORTED_FILES: usize = 500_000;
 const ROOT: &str = "/bench/cores";
@@ -354,22 +357,23 @@ async fn calls(
 }
 
 /// Prepares writes and reads of the DataNode's blocks. The files stay: their deletion would fall into the next run. A caller has too
-/// few of them for several parts.
+/// few of them to write them in several parts.
 async fn blocks(clients: &[Dfs], round: usize) -> Result<[Job; 2]> {
     let content = Bytes::from(vec![0x5A; FILE_BYTES]);
     let paths = (0..FILES).map(|number| format!("{ROOT}/r{round}/f{number}"));
     let paths = deal(paths.collect(), STREAMS.all_callers());
     let clients = clients.to_vec();
     let client = move |caller: usize| (clients[caller % clients.len()].clone(), content.clone());
-    let job = |work, part| Job {
+    let job = |work, passes: VecDeque<_>| Job {
         work,
-        amount: (FILES * FILE_BYTES) as f64 / GIB,
-        parts: [part].into(),
+        amount: (passes.len() * FILES * FILE_BYTES) as f64 / GIB,
+        parts: passes,
     };
-    let writes = closed(paths.clone(), client.clone(), write);
+    let writes = closed(paths.clone(), client.clone(), write).boxed_local();
+    let reads = (0..READ_PASSES).map(|_| closed(paths.clone(), client.clone(), read).boxed_local());
     Ok([
-        job(Work::Write, writes.boxed_local()),
-        job(Work::Read, closed(paths, client, read).boxed_local()),
+        job(Work::Write, [writes].into()),
+        job(Work::Read, reads.collect()),
     ])
 }
 
