@@ -101,6 +101,12 @@ impl Expect {
             name: Some(name.into()),
         }
     }
+
+    /// Whether this is the expected peer.
+    #[must_use]
+    pub fn is_met_by(&self, peer: &Principal) -> bool {
+        peer.role == self.role && self.name.as_ref().is_none_or(|name| *name == peer.name)
+    }
 }
 
 /// One endpoint: dials and, in daemons, listens.

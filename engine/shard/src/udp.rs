@@ -5,6 +5,7 @@ use quinn::{Runtime, TokioRuntime};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
+use std::num::NonZeroU8;
 use std::sync::Arc;
 
 /// Socket buffer size to ask for, in bytes. On loopback the kernel's default loses 1 300 to 2 100
@@ -35,7 +36,74 @@ impl Bound {
 /// where the process may (`CAP_NET_ADMIN`), up to it otherwise. Getting less is no error: look at
 /// what was granted, and log it. An IPv6 wildcard address takes IPv4 as well.
 pub fn bind(addr: SocketAddr, buffer_bytes: usize) -> io::Result<Bound> {
-    let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
+    bind_socket(new_socket(addr)?, addr, buffer_bytes)
+}
+
+/// As [`bind`], but `count` sockets on one port, for as many threads. A QUIC datagram goes to the socket whose index is the first byte
+/// of its destination connection id, modulo `count`. The sockets must stay open together: closing one changes the indexes.
+pub fn bind_lanes(
+    addr: SocketAddr,
+    buffer_bytes: usize,
+    count: NonZeroU8,
+) -> io::Result<Vec<Bound>> {
+    let first = bind(addr, buffer_bytes)?;
+    if count == NonZeroU8::MIN {
+        // The kernel takes no program for a socket that shares its port with none.
+        return Ok(vec![first]);
+    }
+    // The port is shared only after it is bound. So a second node gets an error, and not half of the datagrams.
+    setsockopt(&first.socket, sockopt::ReusePort, &true)?;
+    let addr = first.socket.local_addr()?;
+    let mut lanes = vec![first];
+    for _ in 1..count.get() {
+        let socket = new_socket(addr)?;
+        socket.set_reuse_port(true)?;
+        lanes.push(bind_socket(socket, addr, buffer_bytes)?);
+    }
+    let mut program = lane_of_datagram(count);
+    let program = libc::sock_fprog {
+        len: program.len() as u16,
+        filter: program.as_mut_ptr(),
+    };
+    setsockopt(&lanes[0].socket, sockopt::AttachReusePortCbpf, &program)?;
+    Ok(lanes)
+}
+
+/// A classic BPF program, which needs no privileges. It sees the payload of a datagram, and returns the index of a socket.
+fn lane_of_datagram(count: NonZeroU8) -> [libc::sock_filter; 7] {
+    use libc::{
+        BPF_A, BPF_ABS, BPF_ALU, BPF_B, BPF_JA, BPF_JMP, BPF_JSET, BPF_LD, BPF_MOD, BPF_RET,
+    };
+    // The two forms of a packet's header: RFC 8999, 5.
+    const IS_LONG: u32 = 0x80;
+    const ID_IN_LONG: u32 = 6;
+    const ID_IN_SHORT: u32 = 1;
+    let instruction = |code: u32, k| libc::sock_filter {
+        code: code as u16,
+        jt: 0,
+        jf: 0,
+        k,
+    };
+    let load_byte = |at| instruction(BPF_LD | BPF_B | BPF_ABS, at);
+    [
+        load_byte(0),
+        libc::sock_filter {
+            jf: 2,
+            ..instruction(BPF_JMP | BPF_JSET, IS_LONG)
+        },
+        load_byte(ID_IN_LONG),
+        instruction(BPF_JMP | BPF_JA, 1),
+        load_byte(ID_IN_SHORT),
+        instruction(BPF_ALU | BPF_MOD, count.get().into()),
+        instruction(BPF_RET | BPF_A, 0),
+    ]
+}
+
+fn new_socket(addr: SocketAddr) -> io::Result<Socket> {
+    Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))
+}
+
+fn bind_socket(socket: Socket, addr: SocketAddr, buffer_bytes: usize) -> io::Result<Bound> {
     if addr.is_ipv6() && addr.ip().is_unspecified() {
         socket.set_only_v6(false)?;
     }

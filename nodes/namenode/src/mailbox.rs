@@ -4,8 +4,12 @@
 //! its own.
 
 use async_channel::{Receiver, Sender};
-use std::cell::Cell;
+use event_listener::Event;
+use hadal_daemon::Notify;
+use hadal_types::Planted;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
+use std::rc::Rc;
 
 /// Most calls handed over at once: each hand-over may wake a thread.
 const BATCH: usize = 128;
@@ -32,34 +36,62 @@ pub(crate) type Batches<T> = Receiver<Vec<Posted<T>>>;
 
 /// The end of a mailbox at its network shard.
 pub(crate) struct Mailbox<T> {
-    gathering: Sender<Posted<T>>,
+    gathering: Rc<Gathering<T>>,
     streams: Cell<u64>,
+}
+
+/// The next batch. Only one thread touches it, so a call pays for no lock until the batch leaves.
+struct Gathering<T> {
+    calls: RefCell<Vec<Posted<T>>>,
+    /// The batch got its first call.
+    begun: Notify,
+    /// Streams wait here while it is full, and are woken in that order.
+    room: Event,
+    to: Sender<Vec<Posted<T>>>,
+}
+
+impl<T> Gathering<T> {
+    async fn carry(self: Rc<Self>) {
+        loop {
+            let mark = self.begun.mark();
+            if self.calls.borrow().is_empty() {
+                // This task then runs after the tasks of all streams that were ready with the first call.
+                self.begun.changed(mark).await;
+            }
+            let length = self.calls.borrow().len();
+            let batch = self.calls.replace(Vec::with_capacity(length));
+            // No more than fit: thousands may wait.
+            self.room.notify_additional(BATCH);
+            if Planted::LoseCalls.is_on() {
+                continue;
+            }
+            if self.to.send(batch).await.is_err() {
+                // Nobody may wait for room or for a receipt any more.
+                self.room.notify(usize::MAX);
+                return drop(self.calls.take());
+            }
+        }
+    }
 }
 
 impl<T> Mailbox<T> {
     /// Both ends, and a future that carries calls from one to the other. Spawn that on the network shard.
     pub(crate) fn new() -> (Self, Batches<T>, impl Future<Output = ()>) {
-        let (gathering, gathered) = async_channel::bounded(BATCH);
-        let (sender, batches) = async_channel::bounded(BATCHES_MAX);
-        let carrying = async move {
-            // The first call wakes this task, which runs after the tasks of all streams that were ready with it.
-            while let Ok(first) = gathered.recv().await {
-                let mut batch = Vec::with_capacity(1 + gathered.len());
-                batch.push(first);
-                batch.extend(std::iter::from_fn(|| gathered.try_recv().ok()));
-                if sender.send(batch).await.is_err() {
-                    return;
-                }
-            }
-        };
-        let streams = Cell::new(0);
+        let (to, batches) = async_channel::bounded(BATCHES_MAX);
+        let gathering = Rc::new(Gathering {
+            calls: RefCell::default(),
+            begun: Notify::new(),
+            room: Event::new(),
+            to,
+        });
+        let (carrying, streams) = (Rc::clone(&gathering).carry(), Cell::new(0));
         (Self { gathering, streams }, batches, carrying)
     }
 
     /// Adds a stream.
     pub(crate) fn poster(&self) -> Poster<T> {
         Poster {
-            gathering: self.gathering.clone(),
+            gathering: Rc::clone(&self.gathering),
             stream: StreamNumber(self.streams.replace(self.streams.get() + 1)),
             bytes: 0,
             outstanding: None,
@@ -69,7 +101,7 @@ impl<T> Mailbox<T> {
 
 /// Posts the calls of one stream.
 pub(crate) struct Poster<T> {
-    gathering: Sender<Posted<T>>,
+    gathering: Rc<Gathering<T>>,
     stream: StreamNumber,
     /// Bytes of requests since the last receipt was asked for.
     bytes: usize,
@@ -87,14 +119,21 @@ impl<T> Poster<T> {
             (receipt, earlier) = (Some(sender), self.outstanding.replace(receiver));
             self.bytes = 0;
         }
-        let posted = Posted {
+        let gathering = &*self.gathering;
+        while gathering.calls.borrow().len() == BATCH {
+            gathering.room.listen().await;
+        }
+        if gathering.to.is_closed() {
+            return false;
+        }
+        if gathering.calls.borrow().is_empty() {
+            gathering.begun.notify();
+        }
+        gathering.calls.borrow_mut().push(Posted {
             stream: self.stream,
             call,
             receipt,
-        };
-        if self.gathering.send(posted).await.is_err() {
-            return false;
-        }
+        });
         if let Some(earlier) = earlier {
             let Err(_closed) = earlier.recv().await;
         }
@@ -105,7 +144,8 @@ impl<T> Poster<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures_util::FutureExt;
+    use futures_util::stream::FuturesUnordered;
+    use futures_util::{FutureExt, StreamExt};
     use std::pin::pin;
 
     #[test]
@@ -120,6 +160,43 @@ mod tests {
         let batch = batches.try_recv().unwrap();
         let batch: Vec<_> = batch.iter().map(|it| (it.stream.0, it.call)).collect();
         assert_eq!(batch, [(0, 0), (1, 1), (0, 2), (1, 3), (0, 4), (1, 5)]);
+    }
+
+    /// The namespace takes nothing for a while, and far more streams have a call than the mailbox holds.
+    #[test]
+    fn a_full_mailbox_holds_streams_back_and_loses_no_call() {
+        const STREAMS: usize = 3 * BATCH * BATCHES_MAX;
+        for namespace_ends in [false, true] {
+            let (mailbox, batches, carrying) = Mailbox::new();
+            let mut carrying = pin!(carrying.fuse());
+            let post = |call| {
+                let mut poster = mailbox.poster();
+                async move { poster.post(call, 1).await }
+            };
+            let mut posts: FuturesUnordered<_> = (0..STREAMS).map(post).collect();
+            // Returns how many streams still wait.
+            let mut run = || {
+                for _ in 0..2 * BATCHES_MAX {
+                    while let Some(Some(_)) = posts.next().now_or_never() {}
+                    carrying.as_mut().now_or_never();
+                }
+                posts.len()
+            };
+            // One batch is being handed over, and one is gathered.
+            assert_eq!(run(), STREAMS - (BATCHES_MAX + 2) * BATCH);
+            if namespace_ends {
+                drop(batches);
+                assert_eq!(run(), 0);
+                assert_eq!(post(0).now_or_never(), Some(false));
+                continue;
+            }
+            let mut arrived = Vec::new();
+            while let Ok(batch) = batches.try_recv() {
+                arrived.extend(batch.into_iter().map(|posted| posted.call));
+                run();
+            }
+            assert!(arrived.into_iter().eq(0..STREAMS));
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@ use hadal_quic::QuicNet;
 use hadal_shard::{ShardEnv, ShardOptions};
 use hadal_types::Role;
 use std::cell::RefCell;
+use std::num::NonZeroU8;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -179,7 +180,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
 }
 
 /// Most threads that accept clients and DataNodes.
-const NETWORK_SHARDS_MAX: u16 = 15;
+const NETWORK_SHARDS_MAX: u8 = 15;
 /// Streams that may wait for the shard of the namespace.
 const ARRIVALS_MAX: usize = 1024;
 /// Size of the buffer pool of shards that use no disk, in bytes.
@@ -191,21 +192,13 @@ type Arrivals = async_channel::Receiver<Arrival<<QuicNet as Net>::Conn>>;
 fn start_network_shards(
     endpoints: &Endpoints,
     name: &str,
-    shards: u16,
+    shards: NonZeroU8,
 ) -> Result<(Vec<SideShard>, Arrivals)> {
     let (sender, arrivals) = async_channel::bounded(ARRIVALS_MAX);
-    let mut running: Vec<SideShard> = Vec::new();
-    for shard in 1..=shards {
+    let mut running = Vec::new();
+    for (shard, lane) in (1..).zip(endpoints.lanes(shards)?) {
         let options = ShardOptions::new(format!("{name} net{shard}")).buffer_pool_bytes(NO_DISK);
-        let (first, to) = (
-            running.first().map(|first| first.net.clone()),
-            sender.clone(),
-        );
-        let endpoints = endpoints.clone();
-        let endpoint = move || match first {
-            Some(first) => Ok(first.lane()),
-            None => endpoints.listening(0),
-        };
+        let (endpoint, to) = (move || Ok(lane.listen()?), sender.clone());
         let receive = move |env| hadal_namenode::receive(env, shard, to);
         running.push(run_beside(options, endpoint, receive)?);
     }
@@ -251,10 +244,11 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         identity,
         transport: transport_of_calls(&config.cluster),
     };
-    let (network, arrivals) = match config.namenode.shards {
-        0 | 1 => (Vec::new(), None),
-        shards => {
-            let network_shards = (shards - 1).min(NETWORK_SHARDS_MAX);
+    let shards = config.namenode.shards;
+    let further = u8::try_from(shards.saturating_sub(1)).unwrap_or(u8::MAX);
+    let (network, arrivals) = match NonZeroU8::new(further.min(NETWORK_SHARDS_MAX)) {
+        None => (Vec::new(), None),
+        Some(network_shards) => {
             settings.helpers = Some(helpers::start(&member.id, usize::from(shards))?);
             let (running, arrivals) = start_network_shards(&endpoints, &member.id, network_shards)?;
             (running, Some(arrivals))

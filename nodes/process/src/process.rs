@@ -4,15 +4,18 @@ use crate::NodeArgs;
 use anyhow::{Context, Result, bail};
 use hadal_daemon::config::{Cluster, Config, Member};
 use hadal_env::Net;
-use hadal_quic::{Identity, QuicNet, TransportOptions};
+use hadal_quic::{Identity, LaneSocket, QuicNet, TransportOptions};
 use hadal_shard::{Shard, ShardEnv, ShardOptions, run_on_this_thread, udp};
 use hadal_types::Role;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::num::NonZeroU8;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::mpsc;
+use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
@@ -137,12 +140,24 @@ impl Endpoints {
             .checked_add(above)
             .with_context(|| format!("there is no port {above} above that of {}", self.address))?;
         let net = endpoint((ip, port).into(), &self.identity, &self.transport, true)?;
-        tracing::info!(
-            "{} listens on {}",
-            self.identity.principal(),
-            net.local_addr()
-        );
+        self.log_listening(net.local_addr());
         Ok(net)
+    }
+
+    /// Sockets for `count` threads that all listen on the port of the address.
+    pub(crate) fn lanes(&self, count: NonZeroU8) -> Result<Vec<LaneSocket>> {
+        let bound = udp::bind_lanes(self.address, udp::BUFFER_BYTES, count);
+        let bound = bound.with_context(|| cannot_listen(self.address))?;
+        warn_of_small_buffers(&bound[0]);
+        let address = bound[0].socket.local_addr()?;
+        let sockets = bound.into_iter().map(|bound| bound.socket).collect();
+        let lanes = QuicNet::lanes(sockets, udp::runtime(), &self.identity, &self.transport)?;
+        self.log_listening(address);
+        Ok(lanes)
+    }
+
+    fn log_listening(&self, address: SocketAddr) {
+        tracing::info!("{} listens on {address}", self.identity.principal());
     }
 
     /// An endpoint that only dials.
@@ -159,9 +174,24 @@ pub fn endpoint(
     transport: &TransportOptions,
     listen: bool,
 ) -> Result<QuicNet> {
-    let bound = udp::bind(address, udp::BUFFER_BYTES).with_context(|| {
-        format!("cannot listen on UDP {address}: is another process using the port? (`ss -ulpn` shows who)")
-    })?;
+    let bound = udp::bind(address, udp::BUFFER_BYTES).with_context(|| cannot_listen(address))?;
+    warn_of_small_buffers(&bound);
+    Ok(QuicNet::new(
+        bound.socket,
+        udp::runtime(),
+        identity,
+        transport,
+        listen,
+    )?)
+}
+
+fn cannot_listen(address: SocketAddr) -> String {
+    format!(
+        "cannot listen on UDP {address}: is another process using the port? (`ss -ulpn` shows who)"
+    )
+}
+
+fn warn_of_small_buffers(bound: &udp::Bound) {
     if !bound.has_buffers_of(udp::BUFFER_BYTES) {
         tracing::warn!(
             "UDP socket buffers are {} and {} bytes, {} were asked for: bulk traffic will lose packets; run `hadal doctor`",
@@ -170,13 +200,6 @@ pub fn endpoint(
             udp::BUFFER_BYTES
         );
     }
-    Ok(QuicNet::new(
-        bound.socket,
-        udp::runtime(),
-        identity,
-        transport,
-        listen,
-    )?)
 }
 
 /// Raises the limit of open files to what the system allows: every client connection takes a descriptor, and the
@@ -191,7 +214,6 @@ fn allow_open_files() {
 
 /// A further shard of a node, on its own thread. Dropping this tells its peers and waits for its end.
 pub(crate) struct SideShard {
-    pub(crate) net: QuicNet,
     stop: Option<watch::Sender<()>>,
     shard: Option<Shard<()>>,
 }
@@ -223,17 +245,28 @@ where
             Ok(net) => net,
             Err(error) => return drop(told.send(Err(error))),
         };
-        drop(told.send(Ok(net.clone())));
+        drop(told.send(Ok(())));
         tokio::select! {
             () = part(shard.env(net.clone())) => {}
-            _ = stopped.changed() => net.close(0, "stopping"),
+            _ = stopped.changed() => {}
         }
+        tell_peers(&net).await;
     })?;
+    outcome.recv().context("a shard ended at its start")??;
     Ok(SideShard {
-        net: outcome.recv().context("a shard ended at its start")??,
         stop: Some(stop),
         shard: Some(shard),
     })
+}
+
+/// How long a thread goes on after it has closed its connections.
+const CLOSE_WAIT: Duration = Duration::from_millis(10);
+
+/// Closes all connections, so that peers need not wait for a time-out.
+async fn tell_peers(net: &QuicNet) {
+    net.close(0, "stopping");
+    // Each connection's own task sends the last datagram, at its next turn. The endpoint becomes idle much later.
+    drop(tokio::time::timeout(CLOSE_WAIT, net.wait_idle()).await);
 }
 
 /// Has the certificates read again at each SIGHUP.
@@ -266,20 +299,17 @@ where
         let mut terminate = signal(SignalKind::terminate()).context("cannot watch for SIGTERM")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot watch for SIGINT")?;
         let hangup = signal(SignalKind::hangup()).context("cannot watch for SIGHUP")?;
-        tokio::select! {
-            ended = daemon(env) => ended,
+        // It keeps its directories locked for as long as the tasks that it spawned run.
+        let mut daemon = pin!(daemon(env));
+        let signal = tokio::select! {
+            ended = &mut daemon => return ended,
             never = refresh_on(hangup, identity) => match never {},
-            _ = terminate.recv() => {
-                tracing::info!("{name} stops: SIGTERM");
-                net.close(0, "stopping");
-                Ok(())
-            }
-            _ = interrupt.recv() => {
-                tracing::info!("{name} stops: SIGINT");
-                net.close(0, "stopping");
-                Ok(())
-            }
-        }
+            _ = terminate.recv() => "SIGTERM",
+            _ = interrupt.recv() => "SIGINT",
+        };
+        tracing::info!("{name} stops: {signal}");
+        tell_peers(&net).await;
+        Ok(())
     })?;
     outcome.map(|()| 0)
 }

@@ -6,9 +6,11 @@ use hadal_client::{ClientError, ClientOptions, Dfs, Identity};
 use hadal_daemon::Config;
 use hadal_env::Expect;
 use hadal_proto::admin::{Request, Response};
-use hadal_quic::{ClusterCa, Validity};
+use hadal_quic::{ClusterCa, QuicNet, TransportOptions, Validity};
 use hadal_types::{HaState, Role};
+use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
@@ -148,6 +150,19 @@ impl TestClient {
         set(&mut options);
         let _inside = self.runtime.enter();
         hadal_client::connect(options, &self.identity()).expect("a client")
+    }
+
+    /// An endpoint with the certificate of these clients, for tests that make connections themselves.
+    ///
+    /// # Panics
+    ///
+    /// When it cannot be created.
+    #[must_use]
+    pub fn endpoint(&self) -> QuicNet {
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
+        let (runtime, options) = (Arc::new(quinn::TokioRuntime), TransportOptions::default());
+        let _inside = self.runtime.enter();
+        QuicNet::new(socket, runtime, &self.identity(), &options, false).expect("an endpoint")
     }
 
     fn identity(&self) -> Identity {

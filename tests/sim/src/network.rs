@@ -192,11 +192,7 @@ impl SimNet {
 }
 
 fn fits(principal: &Principal, expect: &Expect) -> Result<(), String> {
-    let name_fits = expect
-        .name
-        .as_ref()
-        .is_none_or(|name| *name == principal.name);
-    if principal.role == expect.role && name_fits {
+    if expect.is_met_by(principal) {
         return Ok(());
     }
     let name = expect.name.as_deref().unwrap_or("any");

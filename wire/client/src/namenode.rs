@@ -10,18 +10,15 @@ use futures_util::future::{Either, select};
 use futures_util::lock::Mutex as AsyncMutex;
 use futures_util::stream::FuturesUnordered;
 use hadal_datastream::{Failover, FinalError, Observers, ReadFrom, Verdict};
-use hadal_env::{Conn, Expect, Net, Runtime, until};
+use hadal_env::{Expect, Net, Runtime, until};
 use hadal_proto::client::{ClientCall, ClientProtocol, Reply, Request, Response};
 use hadal_proto::{Fault, FaultClass};
-use hadal_quic::CallClient;
+use hadal_quic::{CallClient, ConnectionPool, KeptStream};
 use hadal_types::{CallId, ClientId, HaState, Role, Tick, TxId};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
 
-/// After a failed dial, other calls fail with the same error for this long, instead of dialling again one after the
-/// other.
-const REDIAL_PAUSE_MS: u64 = 20;
 /// Close code of a connection that the client no longer needs.
 pub(crate) const CLOSED: u64 = 0;
 /// How long one call's answer to "who is active" serves other calls.
@@ -59,22 +56,6 @@ fn may_walk(request: &Request) -> bool {
     }
 }
 
-/// The connection to one NameNode.
-struct Connection<C> {
-    open: Option<(C, CallClient<ClientProtocol>)>,
-    /// When and why the last attempt to connect failed.
-    failed: Option<(Tick, String)>,
-}
-
-impl<C> Default for Connection<C> {
-    fn default() -> Self {
-        Self {
-            open: None,
-            failed: None,
-        }
-    }
-}
-
 /// All NameNodes of the name service.
 pub(crate) struct Namenodes<R: Runtime> {
     pub(crate) runtime: R,
@@ -85,7 +66,9 @@ pub(crate) struct Namenodes<R: Runtime> {
     seen: AtomicU64,
     /// The NameNode that was active last. Calls begin with it.
     current: AtomicUsize,
-    connections: Vec<AsyncMutex<Connection<<R::Net as Net>::Conn>>>,
+    pool: ConnectionPool<R>,
+    /// One for each NameNode.
+    streams: Vec<KeptStream<ClientProtocol>>,
     /// When the other NameNodes were last probed, and which of them was active.
     last_probe: AsyncMutex<Option<(Tick, Option<usize>)>>,
     /// For reads that need not go to the active NameNode.
@@ -100,24 +83,17 @@ impl<R: Runtime> Namenodes<R> {
         client: ClientId,
         opens: mpsc::Sender<Open<<R::Net as Net>::Conn>>,
     ) -> Self {
-        let connections = options
-            .namenodes
-            .iter()
-            .map(|_| AsyncMutex::default())
-            .collect();
-        let observers = Observers::new(
-            options.read_from,
-            options.auto_msync_ms,
-            options.namenodes.len(),
-        );
+        let count = options.namenodes.len();
+        let observers = Observers::new(options.read_from, options.auto_msync_ms, count);
         Self {
+            pool: ConnectionPool::new(runtime.clone(), count),
+            streams: (0..count).map(|_| KeptStream::default()).collect(),
             runtime,
             options,
             client,
             next_call: AtomicU64::new(1),
             seen: AtomicU64::new(0),
             current: AtomicUsize::new(0),
-            connections,
             last_probe: AsyncMutex::new(None),
             observers: Mutex::new(observers),
             opens,
@@ -159,7 +135,7 @@ impl<R: Runtime> Namenodes<R> {
         let mut began = self.runtime.now();
         let mut failover = Failover::new(
             self.options.failover.clone(),
-            self.connections.len(),
+            self.streams.len(),
             self.current.load(Ordering::Relaxed),
             mutation,
             began,
@@ -257,14 +233,8 @@ impl<R: Runtime> Namenodes<R> {
 
     /// Closes the open connections. One that is being made is left alone.
     pub(crate) fn disconnect(&self) {
-        for connection in &self.connections {
-            if let Some((conn, _)) = connection
-                .try_lock()
-                .and_then(|mut connection| connection.open.take())
-            {
-                conn.close(CLOSED, "the client is closed");
-            }
-        }
+        self.streams.iter().for_each(KeptStream::forget);
+        self.pool.close_all(CLOSED, "the client is closed");
     }
 
     pub(crate) fn numbered(&self, request: Request) -> ClientCall {
@@ -335,9 +305,9 @@ impl<R: Runtime> Namenodes<R> {
         began: Tick,
         connected: &OnceLock<Tick>,
     ) -> Result<Reply, Attempt> {
-        let (client, since) = match self.open_client(index) {
+        let (client, since) = match self.streams[index].get() {
             Some(client) => (client, began),
-            None => (Box::pin(self.connection(index)).await?, self.runtime.now()),
+            None => (Box::pin(self.connect(index)).await?, self.runtime.now()),
         };
         let _ = connected.set(since);
         Ok(client.call(call).await?)
@@ -391,7 +361,7 @@ impl<R: Runtime> Namenodes<R> {
             return active.filter(|active| *active != asked);
         }
         let deadline = self.runtime.now().after_ms(PROBE_MAX_MS);
-        let others = (0..self.connections.len()).filter(|index| *index != asked);
+        let others = (0..self.streams.len()).filter(|index| *index != asked);
         let mut answers: FuturesUnordered<_> = others
             .map(|index| async move { self.is_active(index).await.then_some(index) })
             .collect();
@@ -428,50 +398,12 @@ impl<R: Runtime> Namenodes<R> {
         )
     }
 
-    /// The open connection, unless another call is just making one.
-    fn open_client(&self, index: usize) -> Option<CallClient<ClientProtocol>> {
-        let connection = self.connections[index].try_lock()?;
-        let (_, client) = connection
-            .open
-            .as_ref()
-            .filter(|(_, open)| !open.is_closed())?;
-        Some(client.clone())
-    }
-
-    /// The open connection, or a new one. Calls that fail to connect at about the same time share one attempt.
-    async fn connection(&self, index: usize) -> Result<CallClient<ClientProtocol>, Attempt> {
-        let mut connection = self.connections[index].lock().await;
-        if let Some((_, client)) = connection
-            .open
-            .as_ref()
-            .filter(|(_, open)| !open.is_closed())
-        {
-            return Ok(client.clone());
-        }
-        connection.open = None;
-        if let Some((at, reason)) = &connection.failed
-            && self.runtime.now().ms_since(*at) < REDIAL_PAUSE_MS
-        {
-            return Err(Attempt::Net(reason.clone()));
-        }
+    /// The call stream to a NameNode, on a new connection if need be.
+    async fn connect(&self, index: usize) -> Result<CallClient<ClientProtocol>, Attempt> {
         let namenode = &self.options.namenodes[index];
         let expect = Expect::node(Role::Namenode, namenode.name.clone());
-        let dialled = match self.runtime.net().connect(namenode.address, &expect).await {
-            Ok(conn) => open(&self.opens, |reply| Open::Client(conn.clone(), reply))
-                .await
-                .map(|client| (conn, client)),
-            Err(error) => Err(error.into()),
-        };
-        match dialled {
-            Ok((conn, client)) => {
-                connection.failed = None;
-                connection.open = Some((conn, client.clone()));
-                Ok(client)
-            }
-            Err(attempt) => {
-                connection.failed = Some((self.runtime.now(), attempt.to_string()));
-                Err(attempt)
-            }
-        }
+        let conn = self.pool.connect(namenode.address, &expect).await?;
+        let opening = open(&self.opens, |reply| Open::Client(conn, reply));
+        self.streams[index].get_or_open(opening).await
     }
 }

@@ -5,11 +5,10 @@ use crate::error::Attempt;
 use crate::namenode::CLOSED;
 use futures_channel::{mpsc, oneshot};
 use futures_util::SinkExt;
-use futures_util::lock::Mutex as AsyncMutex;
 use hadal_env::{Expect, Net, Runtime};
 use hadal_proto::admin::AdminProtocol;
 use hadal_proto::transfer::TransferProtocol;
-use hadal_quic::{CallClient, ConnectionPool};
+use hadal_quic::{CallClient, ConnectionPool, KeptStream};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -19,14 +18,13 @@ const PEERS_MAX: usize = 4096;
 /// The call streams of a connection, once they were needed.
 #[derive(Default)]
 pub(crate) struct CallStreams {
-    transfer: Option<CallClient<TransferProtocol>>,
-    admin: Option<CallClient<AdminProtocol>>,
+    transfer: KeptStream<TransferProtocol>,
+    admin: KeptStream<AdminProtocol>,
 }
 
 /// All peers by address.
 pub(crate) struct Peers<R: Runtime> {
-    /// Whoever opens a call stream holds the lock of that connection, so that calls which begin together share the stream.
-    pub(crate) pool: ConnectionPool<R, Arc<AsyncMutex<CallStreams>>>,
+    pub(crate) pool: ConnectionPool<R, Arc<CallStreams>>,
     opens: mpsc::Sender<Open<<R::Net as Net>::Conn>>,
 }
 
@@ -59,18 +57,9 @@ impl<R: Runtime> Peers<R> {
         expect: &Expect,
     ) -> Result<CallClient<TransferProtocol>, Attempt> {
         let conn = self.connect(address, expect).await?;
-        let slot = self.pool.attachment(address);
-        let mut streams = slot.lock().await;
-        if let Some(client) = streams
-            .transfer
-            .as_ref()
-            .filter(|client| !client.is_closed())
-        {
-            return Ok(client.clone());
-        }
-        let client = open(&self.opens, |reply| Open::Transfer(conn, reply)).await?;
-        streams.transfer = Some(client.clone());
-        Ok(client)
+        let opening = open(&self.opens, |reply| Open::Transfer(conn, reply));
+        let streams = self.pool.attachment(address);
+        streams.transfer.get_or_open(opening).await
     }
 
     /// A call stream for the admin protocol to the node at `address`.
@@ -80,14 +69,9 @@ impl<R: Runtime> Peers<R> {
         expect: &Expect,
     ) -> Result<CallClient<AdminProtocol>, Attempt> {
         let conn = self.connect(address, expect).await?;
-        let slot = self.pool.attachment(address);
-        let mut streams = slot.lock().await;
-        if let Some(client) = streams.admin.as_ref().filter(|client| !client.is_closed()) {
-            return Ok(client.clone());
-        }
-        let client = open(&self.opens, |reply| Open::Admin(conn, reply)).await?;
-        streams.admin = Some(client.clone());
-        Ok(client)
+        let opening = open(&self.opens, |reply| Open::Admin(conn, reply));
+        let streams = self.pool.attachment(address);
+        streams.admin.get_or_open(opening).await
     }
 }
 

@@ -5,7 +5,7 @@
 //! * [`append`]: ordered streams of checksummed frames one way, acknowledgements the other.
 //! * [`read`]: one request, a stream of frames back.
 //! * [`incoming`]: streams that a peer opened, after their prelude and role were checked.
-//! * [`ConnectionPool`]: connections that are kept for the next stream.
+//! * [`ConnectionPool`]: connections that are kept for the next stream; [`KeptStream`]: a call stream that is kept for the next call.
 //!
 //! The real network:
 //! * [`transport`]: [`hadal_env::Net`] over quinn, mutual TLS 1.3 always, 0-RTT never.
@@ -28,6 +28,8 @@ mod connections;
 mod credentials;
 pub mod identity;
 pub mod incoming;
+mod kept_stream;
+mod lane;
 mod listen;
 mod options;
 pub mod pki;
@@ -54,9 +56,10 @@ pub use conn::{QuicConn, QuicRecv, QuicSend};
 pub use connection_counts::{ConnectionCounts, CountedConnection};
 pub use identity::{Identity, IdentityError};
 pub use incoming::{Incoming, accept, admit, refused_streams};
+pub use kept_stream::KeptStream;
 pub use pki::{ClusterCa, IssuedCertificate, PkiError, Validity};
 pub use pool::{ConnectionPool, OpenedPipeline};
 pub use read::{ReadResponder, open_read};
 pub use relay::{Relayed, Requests};
 pub use renewal::holders;
-pub use transport::{QuicNet, TransportError, TransportOptions};
+pub use transport::{LaneSocket, QuicNet, TransportError, TransportOptions};

@@ -12,12 +12,12 @@ use std::fmt::Display;
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::task::Poll;
 
 /// Counts one unfinished hand-shake.
-pub(crate) struct HalfOpen(Arc<Shared>);
+struct HalfOpen(Arc<Shared>);
 
 impl HalfOpen {
     fn new(shared: &Arc<Shared>) -> Self {
@@ -32,23 +32,14 @@ impl Drop for HalfOpen {
     }
 }
 
-/// A peer that is admitted to its hand-shake.
-pub(crate) struct Admitted {
-    incoming: Incoming,
-    counted: HalfOpen,
-}
-
-/// The queue of the hand-shakes that one thread is to do.
-pub(crate) type Lane = async_channel::Sender<Admitted>;
-
-/// Admits hand-shakes and distributes them over the lanes, until the endpoint closes or `gone` does.
+/// Admits hand-shakes and does each in a task of its own, until the endpoint closes or `gone` does.
 pub(crate) async fn accept_all(
     endpoint: Endpoint,
     shared: Arc<Shared>,
+    accepting: async_channel::Sender<QuicConn>,
     gone: async_channel::Receiver<Infallible>,
 ) {
     let options = &shared.options;
-    let mut turn: usize = 0;
     loop {
         let incoming = {
             let mut next = pin!(endpoint.accept());
@@ -73,38 +64,6 @@ pub(crate) async fn accept_all(
             continue;
         }
         let counted = HalfOpen::new(&shared);
-        let mut lanes = shared.lanes.lock().unwrap_or_else(PoisonError::into_inner);
-        lanes.retain(|lane| !lane.is_closed());
-        if lanes.is_empty() {
-            incoming.refuse();
-            continue;
-        }
-        let lane = &lanes[lane_for(turn, lanes.len())];
-        turn = turn.wrapping_add(1);
-        // Each lane has room for all hand-shakes that may be unfinished.
-        drop(lane.try_send(Admitted { incoming, counted }));
-    }
-}
-
-/// Which of so many `lanes` gets the connection with this number. The first one also receives the datagrams of all, which is about
-/// a seventh of all lanes' work. So the others take turns, and it gets one connection after as many rounds as they are: half of all
-/// with two lanes, a fifth with three, a tenth with four.
-fn lane_for(number: usize, lanes: usize) -> usize {
-    let others = lanes - 1;
-    match number % (others * others + 1) {
-        0 => 0,
-        turn => 1 + turn % others,
-    }
-}
-
-/// Does the hand-shakes of one lane, each in a task of its own on this thread, until nobody accepts connections here
-/// any more.
-pub(crate) async fn shake_hands(
-    shared: Arc<Shared>,
-    admitted: async_channel::Receiver<Admitted>,
-    accepting: async_channel::Sender<QuicConn>,
-) {
-    while let Ok(Admitted { incoming, counted }) = admitted.recv().await {
         let accepting = accepting.clone();
         shared.runtime.spawn(Box::pin(async move {
             if let Some(conn) = receive(incoming, &counted.0).await {
@@ -196,22 +155,4 @@ async fn greet(connection: &Connection) -> Result<(), ConnectionError> {
     greeting.write_all(&[GREETING]).await.ok();
     greeting.finish().ok();
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_lane_that_receives_for_all_gets_fewer_connections() {
-        let shares = |lanes| {
-            let mut counts = vec![0; lanes];
-            (0..100).for_each(|number| counts[lane_for(number, lanes)] += 1);
-            counts
-        };
-        assert_eq!(shares(1), [100]);
-        assert_eq!(shares(2), [50, 50]);
-        assert_eq!(shares(3), [20, 40, 40]);
-        assert_eq!(shares(4), [10, 30, 30, 30]);
-    }
 }

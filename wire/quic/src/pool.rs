@@ -31,20 +31,23 @@ struct Peer<C, A> {
     last_answer: Tick,
     attachment: A,
     /// Whoever dials holds this lock. If that caller gives up, the next one in line dials.
-    dialling: Arc<AsyncMutex<Option<Unanswered>>>,
+    dialling: Arc<AsyncMutex<Option<FailedDial>>>,
 }
 
-/// The last dial of an address that reached nobody.
-struct Unanswered {
+/// The last dial of an address that failed.
+struct FailedDial {
+    expect: Expect,
     began: Tick,
     ended: Tick,
     error: NetError,
 }
 
-impl Unanswered {
+impl FailedDial {
     /// Whether this is also the outcome for a caller that asked at that time.
-    fn covers(&self, asked: Tick) -> bool {
-        asked < self.ended && asked <= self.began.after_ms(TOGETHER_MS)
+    fn covers(&self, asked: Tick, expect: &Expect) -> bool {
+        // A refusal may be about the name that the other caller expected.
+        let applies = self.error.kind == NetErrorKind::Unreachable || self.expect == *expect;
+        applies && asked < self.ended && asked <= self.began.after_ms(TOGETHER_MS)
     }
 }
 
@@ -99,11 +102,13 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         }))
     }
 
-    fn kept(&self, address: SocketAddr) -> Option<ConnOf<R>> {
-        self.peers().get(&address).and_then(Peer::open).cloned()
+    fn kept(&self, address: SocketAddr, expect: &Expect) -> Option<ConnOf<R>> {
+        let peers = self.peers();
+        let open = peers.get(&address)?.open();
+        open.filter(|conn| expect.is_met_by(conn.peer())).cloned()
     }
 
-    /// The open connection to this address. Dials if there is none. Callers that come together share one dial, so a dead
+    /// The open connection to this address. Dials if there is none to the expected node. Callers that come together share one dial, so a dead
     /// node costs each of them two handshake time-outs at most, however many they are.
     ///
     /// # Errors
@@ -113,16 +118,16 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         address: SocketAddr,
         expect: &Expect,
     ) -> Result<ConnOf<R>, NetError> {
-        if let Some(conn) = self.kept(address) {
+        if let Some(conn) = self.kept(address, expect) {
             return Ok(conn);
         }
         let asked = self.runtime.now();
         let dialling = self.with_peer(address, |peer| Arc::clone(&peer.dialling));
-        let mut unanswered = dialling.lock().await;
-        if let Some(conn) = self.kept(address) {
+        let mut failed = dialling.lock().await;
+        if let Some(conn) = self.kept(address, expect) {
             return Ok(conn);
         }
-        if let Some(last) = unanswered.as_ref().filter(|last| last.covers(asked)) {
+        if let Some(last) = failed.as_ref().filter(|last| last.covers(asked, expect)) {
             return Err(last.error.clone());
         }
         let began = self.runtime.now();
@@ -134,15 +139,14 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
                 peer.last_answer = ended;
                 peer.attachment = A::default();
             }),
-            Err(error) if error.kind == NetErrorKind::Unreachable => {
-                *unanswered = Some(Unanswered {
+            Err(error) => {
+                *failed = Some(FailedDial {
+                    expect: expect.clone(),
                     began,
                     ended,
                     error: error.clone(),
                 });
             }
-            // Refusals come quickly, and may be about the name that this caller expects.
-            Err(_) => {}
         }
         dialled
     }
@@ -161,7 +165,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         expect: &Expect,
         header: &WriteBlock,
     ) -> Result<OpenedPipeline<ConnOf<R>>, NetError> {
-        if let Some(conn) = self.doubtful(address) {
+        if let Some(conn) = self.doubtful(address, expect) {
             match open_answered(&conn, header).await {
                 Ok(opened) => {
                     self.note_answer(address);
@@ -193,12 +197,11 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
     }
 
     /// The open connection to this address, if it has been silent for so long that the process at its other end may be gone.
-    fn doubtful(&self, address: SocketAddr) -> Option<ConnOf<R>> {
-        let peers = self.peers();
-        let peer = peers.get(&address)?;
-        let silent_ms = self.runtime.now().ms_since(peer.last_answer);
-        let doubtful = peer.open().filter(|_| silent_ms >= CONNECTION_TRUSTED_MS);
-        doubtful.cloned()
+    fn doubtful(&self, address: SocketAddr, expect: &Expect) -> Option<ConnOf<R>> {
+        let last_answer = self.peers().get(&address)?.last_answer;
+        let silent_ms = self.runtime.now().ms_since(last_answer);
+        self.kept(address, expect)
+            .filter(|_| silent_ms >= CONNECTION_TRUSTED_MS)
     }
 
     /// Notes that the node at this address answered.

@@ -8,6 +8,7 @@
 //! A renewed certificate has a new key. Connections that are older than that then end by a time-out.
 
 use crate::identity::Identity;
+use crate::lane::{Lane, LaneIds};
 use aws_lc_rs::{digest, hmac};
 use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{ConnectionIdGenerator, EndpointConfig};
@@ -55,7 +56,11 @@ impl Tokens {
 }
 
 /// A configuration for an endpoint of this node that is bound to `local`.
-pub(crate) fn endpoint_config(identity: &Identity, local: SocketAddr) -> EndpointConfig {
+pub(crate) fn endpoint_config(
+    identity: &Identity,
+    local: SocketAddr,
+    lane: Lane,
+) -> EndpointConfig {
     // By these ids an endpoint recognizes those of its predecessor. They are no secret: who forges one gets a reset.
     let node = format!(
         "hadal connection ids of {} at {local}",
@@ -70,7 +75,8 @@ pub(crate) fn endpoint_config(identity: &Identity, local: SocketAddr) -> Endpoin
     }));
     config
         .cid_generator(move || -> Box<dyn ConnectionIdGenerator> {
-            Box::new(HashedConnectionIdGenerator::from_key(key))
+            let all = HashedConnectionIdGenerator::from_key(key);
+            Box::new(LaneIds { lane, all })
         })
         .min_reset_interval(RESET_INTERVAL);
     config

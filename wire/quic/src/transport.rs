@@ -10,7 +10,8 @@ use crate::conn::{QuicConn, certificates, classify, var_int};
 use crate::connection_counts::ConnectionCounts;
 use crate::credentials::Credentials;
 use crate::identity::Identity;
-use crate::listen::{Admitted, Lane, accept_all, shake_hands};
+use crate::lane::{self, Lane};
+use crate::listen::accept_all;
 use crate::socket::LimitedSocket;
 use crate::stateless_reset;
 use crate::tls;
@@ -20,9 +21,10 @@ use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{AsyncUdpSocket, ClientConfig, Connection, Endpoint, Runtime, ServerConfig};
 use std::future::{Future, poll_fn};
 use std::net::{SocketAddr, UdpSocket};
+use std::num::NonZeroU8;
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -89,47 +91,48 @@ pub struct QuicNet(Arc<Inner>);
 impl std::fmt::Debug for QuicNet {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("QuicNet")
-            .field("local_addr", &self.0.socket.local_addr)
+            .field("local_addr", &self.0.local_addr)
             .finish_non_exhaustive()
     }
 }
 
 struct Inner {
-    socket: Arc<Socket>,
-    /// Hand-shakes that this lane has to do. Closed on an endpoint that does not listen.
-    admitted: async_channel::Receiver<Admitted>,
-    /// Empty, and closed, on an endpoint that does not listen.
-    accepted: async_channel::Receiver<QuicConn>,
-}
-
-impl Drop for Inner {
-    fn drop(&mut self) {
-        // Ends the lane's task, which holds the other ends of the queues.
-        self.admitted.close();
-        self.accepted.close();
-    }
-}
-
-/// What all lanes of an endpoint share.
-struct Socket {
     endpoint: Endpoint,
     local_addr: SocketAddr,
     shared: Arc<Shared>,
+    /// Empty, and closed, on an endpoint that does not listen.
+    accepted: async_channel::Receiver<QuicConn>,
     /// The listener ends when this is dropped.
     _alive: async_channel::Sender<std::convert::Infallible>,
 }
 
-impl Drop for Socket {
+impl Drop for Inner {
     fn drop(&mut self) {
         self.endpoint.set_server_config(None);
     }
 }
 
-/// What the endpoint and its listener share.
+/// One of several sockets on a port, on its way to the thread that will use it. See [`QuicNet::lanes`].
+pub struct LaneSocket {
+    socket: UdpSocket,
+    lane: Lane,
+    shared: Arc<Shared>,
+}
+
+impl LaneSocket {
+    /// Makes its endpoint, which listens. Call it on the runtime's thread.
+    ///
+    /// # Errors
+    /// [`TransportError`].
+    pub fn listen(self) -> Result<QuicNet, TransportError> {
+        let socket = self.shared.runtime.wrap_udp_socket(self.socket)?;
+        QuicNet::open(socket, self.shared, self.lane, true, None)
+    }
+}
+
+/// What the endpoints on a port and their listeners share.
 pub(crate) struct Shared {
     pub(crate) runtime: Arc<dyn Runtime>,
-    /// The lanes, which share the incoming connections. The first one is on the thread that receives.
-    pub(crate) lanes: Mutex<Vec<Lane>>,
     pub(crate) identity: Identity,
     pub(crate) options: TransportOptions,
     configs: RwLock<Arc<Configs>>,
@@ -144,6 +147,25 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    fn new(
+        runtime: Arc<dyn Runtime>,
+        identity: &Identity,
+        options: &TransportOptions,
+    ) -> Result<Arc<Self>, TransportError> {
+        options.check()?;
+        let configs = Configs::new(identity.credentials(), options)?;
+        Ok(Arc::new(Self {
+            runtime,
+            identity: identity.clone(),
+            options: options.clone(),
+            configs: RwLock::new(Arc::new(configs)),
+            half_open: AtomicUsize::new(0),
+            user_connections: ConnectionCounts::default(),
+            refusal_limit: Arc::default(),
+            stranger_limit: LogLimit::default(),
+        }))
+    }
+
     /// The settings for the next connection. They are made again when the identity has changed.
     pub(crate) fn configs(&self) -> Arc<Configs> {
         let credentials = self.identity.credentials();
@@ -215,9 +237,54 @@ impl QuicNet {
         listen: bool,
         seed: Option<[u8; 32]>,
     ) -> Result<Self, TransportError> {
-        options.check()?;
-        let configs = Configs::new(identity.credentials(), options)?;
-        let mut endpoint_config = stateless_reset::endpoint_config(identity, socket.local_addr()?);
+        let shared = Shared::new(runtime, identity, options)?;
+        Self::open(socket, shared, Lane::ONLY, listen, seed)
+    }
+
+    /// Prepares an endpoint for each of the sockets that share a port, in the order in which `hadal_shard::udp::bind_lanes` returned
+    /// them. So a node of several threads needs a single port. The limits of `options` on hand-shakes and on the connections of a user hold for all
+    /// together.
+    ///
+    /// # Errors
+    /// [`TransportError`].
+    ///
+    /// # Panics
+    /// With no sockets, or more than 255.
+    pub fn lanes(
+        sockets: Vec<UdpSocket>,
+        runtime: Arc<dyn Runtime>,
+        identity: &Identity,
+        options: &TransportOptions,
+    ) -> Result<Vec<LaneSocket>, TransportError> {
+        let shared = Shared::new(runtime, identity, options)?;
+        let count = u8::try_from(sockets.len()).ok().and_then(NonZeroU8::new);
+        let count = count.expect("1 to 255 sockets");
+        let lanes = sockets
+            .into_iter()
+            .zip(0..=u8::MAX)
+            .map(|(socket, number)| LaneSocket {
+                socket,
+                lane: Lane { number, count },
+                shared: Arc::clone(&shared),
+            });
+        Ok(lanes.collect())
+    }
+
+    fn open(
+        socket: Arc<dyn AsyncUdpSocket>,
+        shared: Arc<Shared>,
+        lane: Lane,
+        listen: bool,
+        seed: Option<[u8; 32]>,
+    ) -> Result<Self, TransportError> {
+        let Shared {
+            runtime,
+            identity,
+            options,
+            ..
+        } = &*shared;
+        let local_addr = socket.local_addr()?;
+        let mut endpoint_config = stateless_reset::endpoint_config(identity, local_addr, lane);
         endpoint_config
             .rng_seed(seed)
             .max_udp_payload_size(MAX_PAYLOAD)
@@ -225,86 +292,42 @@ impl QuicNet {
         let socket = LimitedSocket::new(socket, options.offloaded_mtu());
         let endpoint = Endpoint::new_with_abstract_socket(
             endpoint_config,
-            listen.then(|| (*configs.server).clone()),
+            listen.then(|| (*shared.configs().server).clone()),
             Arc::new(socket),
-            Arc::clone(&runtime),
+            Arc::clone(runtime),
         )?;
-        let local_addr = endpoint.local_addr()?;
-        let shared = Arc::new(Shared {
-            runtime: Arc::clone(&runtime),
-            lanes: Mutex::default(),
-            identity: identity.clone(),
-            options: options.clone(),
-            configs: RwLock::new(Arc::new(configs)),
-            half_open: AtomicUsize::new(0),
-            user_connections: ConnectionCounts::default(),
-            refusal_limit: Arc::default(),
-            stranger_limit: LogLimit::default(),
-        });
         identity.start_reloader();
+        let (accepting, accepted) = async_channel::bounded(options.backlog);
         let (alive, gone) = async_channel::bounded(1);
         if listen {
-            runtime.spawn(Box::pin(accept_all(
-                endpoint.clone(),
-                Arc::clone(&shared),
-                gone,
-            )));
+            let listener = accept_all(endpoint.clone(), Arc::clone(&shared), accepting, gone);
+            runtime.spawn(Box::pin(listener));
         }
-        let socket = Arc::new(Socket {
+        Ok(Self(Arc::new(Inner {
             endpoint,
             local_addr,
             shared,
-            _alive: alive,
-        });
-        Ok(Self::on_lane(socket, listen))
-    }
-
-    /// The same endpoint for another thread, which takes its share of the incoming connections. Call it on that
-    /// thread, within its runtime: hand-shakes, encryption and timers of these connections run there. Only receiving
-    /// and sorting datagrams stays on the thread that made the endpoint. So a node of several threads needs a single
-    /// port.
-    #[must_use]
-    pub fn lane(&self) -> Self {
-        Self::on_lane(Arc::clone(&self.0.socket), true)
-    }
-
-    fn on_lane(socket: Arc<Socket>, listen: bool) -> Self {
-        let options = &socket.shared.options;
-        let (admitting, admitted) = async_channel::bounded(options.refuse_above.max(1));
-        let (accepting, accepted) = async_channel::bounded(options.backlog);
-        if listen {
-            let shared = &socket.shared;
-            let shaking = shake_hands(Arc::clone(shared), admitted.clone(), accepting);
-            shared.runtime.spawn(Box::pin(shaking));
-            let mut lanes = shared.lanes.lock().unwrap_or_else(PoisonError::into_inner);
-            lanes.push(admitting);
-        }
-        Self(Arc::new(Inner {
-            socket,
-            admitted,
             accepted,
-        }))
+            _alive: alive,
+        })))
     }
 
     /// Closes every connection of this endpoint and stops listening.
     pub fn close(&self, code: u64, reason: &str) {
         self.0.accepted.close();
-        self.0
-            .socket
-            .endpoint
-            .close(var_int(code), reason.as_bytes());
+        self.0.endpoint.close(var_int(code), reason.as_bytes());
     }
 
     /// Resolves when every connection is gone and its peer was told. Call it after [`QuicNet::close`], before the
     /// process exits.
     pub async fn wait_idle(&self) {
-        self.0.socket.endpoint.wait_idle().await;
+        self.0.endpoint.wait_idle().await;
     }
 
     /// Incoming hand-shakes under way.
     #[must_use]
     pub fn half_open(&self) -> usize {
-        self.0.socket.shared.half_open.load(Ordering::Relaxed)
+        self.0.shared.half_open.load(Ordering::Relaxed)
     }
 }
 
@@ -312,9 +335,9 @@ impl Net for QuicNet {
     type Conn = QuicConn;
 
     async fn connect(&self, addr: SocketAddr, expect: &Expect) -> Result<QuicConn, NetError> {
-        let Socket {
+        let Inner {
             shared, endpoint, ..
-        } = &*self.0.socket;
+        } = &*self.0;
         let attempt = dial(endpoint, shared, addr, expect);
         match shared.in_time(attempt).await {
             Some(Ok(conn)) => Ok(conn),
@@ -338,11 +361,11 @@ impl Net for QuicNet {
     }
 
     fn local_addr(&self) -> SocketAddr {
-        self.0.socket.local_addr
+        self.0.local_addr
     }
 
     fn formats(&self) -> FormatRange {
-        self.0.socket.shared.options.formats
+        self.0.shared.options.formats
     }
 }
 
@@ -369,18 +392,15 @@ async fn dial(
         let (kind, said) = classify(error, NetErrorKind::Unreachable);
         NetError::new(kind, said)
     };
+    let mut config = config.clone();
+    config.initial_dst_cid_provider(Arc::new(move || lane::first_id(addr)));
     let connecting = endpoint
-        .connect_with(config.clone(), addr, &role_name(expect.role))
+        .connect_with(config, addr, &role_name(expect.role))
         .map_err(|error| NetError::new(NetErrorKind::Unreachable, error.to_string()))?;
     let connection = connecting.await.map_err(|error| failed(&error))?;
     let peer = verified(&connection).and_then(|peer| {
         let principal = &peer.principal;
-        let mismatch = principal.role != expect.role
-            || expect
-                .name
-                .as_ref()
-                .is_some_and(|name| *name != principal.name);
-        if mismatch {
+        if !expect.is_met_by(principal) {
             return Err(format!(
                 "{principal} answers instead: check the address, or the name configured for it"
             ));

@@ -88,6 +88,8 @@ faults! {
     SkipPermissions,
     /// What DataNodes send to another shard than the first never reaches the first, which has the block map.
     LoseArrivals,
+    /// The mailbox of a network shard drops the calls of its clients.
+    LoseCalls,
 
     // The block map.
     /// Commands to DataNodes leave before the edit that caused them is committed.

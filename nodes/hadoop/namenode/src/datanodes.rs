@@ -4,15 +4,15 @@
 //! the length. So clients without that protocol can also read what was flushed.
 
 use crate::namenode::open;
-use hadal_env::{Expect, Net};
+use hadal_client::TokioRuntime;
+use hadal_env::Expect;
 use hadal_proto::FaultClass;
 use hadal_proto::client::{LocatedBlock, LocatedBlocks, ReplicaTarget};
 use hadal_proto::transfer::{Request, Response, TransferProtocol};
-use hadal_quic::{CallClient, CallError, QuicNet};
+use hadal_quic::{CallClient, CallError, ConnectionPool, KeptStream};
 use hadal_types::{BlockPoolId, Role};
-use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Time limit for a DataNode's answer.
@@ -21,8 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const KEPT_MAX: usize = 1024;
 
 pub(crate) struct Datanodes {
-    net: QuicNet,
-    kept: Mutex<HashMap<SocketAddr, CallClient<TransferProtocol>>>,
+    pool: ConnectionPool<TokioRuntime, Arc<KeptStream<TransferProtocol>>>,
 }
 
 /// What a DataNode says about its replica.
@@ -32,10 +31,9 @@ enum Held {
 }
 
 impl Datanodes {
-    pub(crate) fn new(net: QuicNet) -> Self {
+    pub(crate) fn new(runtime: TokioRuntime) -> Self {
         Self {
-            net,
-            kept: Mutex::default(),
+            pool: ConnectionPool::new(runtime, KEPT_MAX),
         }
     }
 
@@ -101,25 +99,10 @@ impl Datanodes {
         }
     }
 
-    fn kept(&self) -> MutexGuard<'_, HashMap<SocketAddr, CallClient<TransferProtocol>>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn stream(&self, address: SocketAddr) -> Option<CallClient<TransferProtocol>> {
-        let kept = self.kept().get(&address).cloned();
-        if let Some(stream) = kept.filter(|stream| !stream.is_closed()) {
-            return Some(stream);
-        }
-        let conn = self
-            .net
-            .connect(address, &Expect::role(Role::Datanode))
-            .await;
-        let stream = open(&conn.ok()?).await.ok()?;
-        let mut kept = self.kept();
-        if kept.len() >= KEPT_MAX {
-            kept.clear();
-        }
-        kept.insert(address, stream.clone());
-        Some(stream)
+        let expect = Expect::role(Role::Datanode);
+        let conn = self.pool.connect(address, &expect).await.ok()?;
+        let kept = self.pool.attachment(address);
+        kept.get_or_open(open(&conn)).await.ok()
     }
 }

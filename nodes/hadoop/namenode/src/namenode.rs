@@ -1,11 +1,12 @@
 //! Calls to the NameNode beside this server.
 
 use crate::options::Options;
-use hadal_env::{Conn, Expect, Net, NetError};
+use hadal_client::TokioRuntime;
+use hadal_env::{Expect, NetError};
 use hadal_proto::admin::{self, AdminProtocol};
 use hadal_proto::client::{ClientCall, ClientProtocol, Reply};
 use hadal_proto::{Fault, FaultClass, Protocol};
-use hadal_quic::{CallClient, CallError, QuicConn, QuicNet};
+use hadal_quic::{CallClient, CallError, ConnectionPool, KeptStream, QuicConn};
 use hadal_types::Role;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -21,22 +22,16 @@ const PAUSE_MAX_MS: u64 = 1_000;
 const USERS_MAX: usize = 1024;
 
 pub(crate) struct Namenode {
-    net: QuicNet,
+    pool: ConnectionPool<TokioRuntime>,
     address: SocketAddr,
     expect: Expect,
-    streams: Mutex<Streams>,
-}
-
-/// One call stream for each user: the NameNode delays the streams of users that take more than their share.
-#[derive(Default)]
-struct Streams {
-    conn: Option<QuicConn>,
-    users: HashMap<String, CallClient<ClientProtocol>>,
-    admin: Option<CallClient<AdminProtocol>>,
+    /// One call stream for each user: the NameNode delays the streams of users that take more than their share.
+    users: Mutex<HashMap<String, CallClient<ClientProtocol>>>,
+    admin: KeptStream<AdminProtocol>,
 }
 
 impl Namenode {
-    pub(crate) fn new(net: QuicNet, options: &Options) -> Self {
+    pub(crate) fn new(runtime: TokioRuntime, options: &Options) -> Self {
         let loopback: IpAddr = if options.namenode.is_ipv6() {
             Ipv6Addr::LOCALHOST.into()
         } else {
@@ -48,10 +43,11 @@ impl Namenode {
             options.namenode
         };
         Self {
-            net,
+            pool: ConnectionPool::new(runtime, 1),
             address,
             expect: Expect::node(Role::Namenode, options.name.clone()),
-            streams: Mutex::default(),
+            users: Mutex::default(),
+            admin: KeptStream::default(),
         }
     }
 
@@ -106,38 +102,22 @@ impl Namenode {
     }
 
     async fn of_user(&self, user: &str) -> Result<CallClient<ClientProtocol>, NetError> {
-        let mut streams = self.streams.lock().await;
-        if let Some(stream) = streams.users.get(user).filter(|stream| !stream.is_closed()) {
+        let mut users = self.users.lock().await;
+        if let Some(stream) = users.get(user).filter(|stream| !stream.is_closed()) {
             return Ok(stream.clone());
         }
-        let conn = self.conn(&mut streams).await?;
-        if streams.users.len() >= USERS_MAX {
-            let is_used = |stream: &CallClient<_>| !stream.is_closed() && stream.in_flight() > 0;
-            streams.users.retain(|_, stream| is_used(stream));
+        let conn = self.pool.connect(self.address, &self.expect).await?;
+        if users.len() >= USERS_MAX {
+            users.retain(|_, stream| !stream.is_closed() && stream.in_flight() > 0);
         }
         let stream = open(&conn).await?;
-        streams.users.insert(user.to_owned(), stream.clone());
+        users.insert(user.to_owned(), stream.clone());
         Ok(stream)
     }
 
     async fn of_operators(&self) -> Result<CallClient<AdminProtocol>, NetError> {
-        let mut streams = self.streams.lock().await;
-        if let Some(stream) = streams.admin.as_ref().filter(|stream| !stream.is_closed()) {
-            return Ok(stream.clone());
-        }
-        let conn = self.conn(&mut streams).await?;
-        let stream = open(&conn).await?;
-        streams.admin = Some(stream.clone());
-        Ok(stream)
-    }
-
-    async fn conn(&self, streams: &mut Streams) -> Result<QuicConn, NetError> {
-        if let Some(conn) = streams.conn.as_ref().filter(|conn| !conn.is_closed()) {
-            return Ok(conn.clone());
-        }
-        let conn = self.net.connect(self.address, &self.expect).await?;
-        streams.conn = Some(conn.clone());
-        Ok(conn)
+        let conn = self.pool.connect(self.address, &self.expect).await?;
+        self.admin.get_or_open(open(&conn)).await
     }
 }
 

@@ -4,6 +4,7 @@ use crate::connection;
 use crate::datanodes::Datanodes;
 use crate::namenode::Namenode;
 use crate::options::Options;
+use hadal_client::TokioRuntime;
 use hadal_quic::{ConnectionCounts, Identity, QuicNet, TransportError, TransportOptions};
 use hadal_types::{BlockPoolId, LogLimit};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -116,14 +117,14 @@ impl Server {
         let address = options.listen;
         let listener = TcpListener::bind(address).await;
         let listener = listener.map_err(|source| StartError::Listen { address, source })?;
-        let net = endpoint(options.namenode, identity)?;
+        let runtime = TokioRuntime::new(endpoint(options.namenode, identity)?);
         tracing::info!(
             "hdfs:// for Hadoop's clients on TCP {address}: {}",
             options.access
         );
         let shared = Arc::new(Shared {
-            namenode: Namenode::new(net.clone(), &options),
-            datanodes: Datanodes::new(net),
+            namenode: Namenode::new(runtime.clone(), &options),
+            datanodes: Datanodes::new(runtime),
             pool: OnceLock::new(),
             places: Arc::new(Semaphore::new(options.connections_max)),
             log_limit: LogLimit::default(),

@@ -1,8 +1,11 @@
 //! Nodes with several shards.
 
+use hadal_env::{Conn, Expect, Net};
+use hadal_types::Role;
 use harness::{
     BUSY, FrozenThread, Load, Random, Roles, SOON, TestClient, TestCluster, eventually, take_turn,
 };
+use nix::sys::signal::{Signal, kill};
 use std::time::Instant;
 
 /// Sets `shards` in the section of this role for the next start of a node.
@@ -136,5 +139,31 @@ fn a_stuck_shard_is_named_and_costs_its_namenode_the_role() {
         let _frozen = freeze(&active, &shard, &shard);
         roles.active_but(&[&active]);
         cluster.dfs(&["-mkdir", &format!("/{thread}")]).ok();
+    }
+}
+
+/// After SIGTERM no peer has to wait for a time-out, whichever thread had its connection.
+#[test]
+fn a_node_that_is_stopped_tells_the_peers_of_all_its_shards() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    let client = TestClient::new(&cluster);
+    let (net, expect) = (client.endpoint(), Expect::role(Role::Namenode));
+    let address = client.config().cluster.namenodes[0].address;
+    for shards in [1, 4] {
+        // It may have ended already.
+        cluster.dev(&["kill", "nn1"]);
+        set_shards(&cluster, "nn1", "namenode", shards);
+        cluster.start_node("nn1");
+        let connect = |_| client.block_on(net.connect(address, &expect)).unwrap();
+        let connections: Vec<_> = (0..6).map(connect).collect();
+        kill(cluster.pid("nn1"), Signal::SIGTERM).expect("it runs");
+        for connection in connections {
+            let ended = client.block_on(connection.closed());
+            assert!(
+                ended.detail.contains("stopping"),
+                "{shards} shards: {ended}"
+            );
+        }
     }
 }

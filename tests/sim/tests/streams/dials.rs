@@ -43,6 +43,24 @@ fn callers_of_a_dead_node_do_not_wait_one_after_the_other() {
 }
 
 #[test]
+fn a_refusal_is_shared_only_by_callers_that_expect_the_same_name() {
+    Cluster::start(93, 1).run(|scene| async move {
+        let (pool, address, expect) = pool_and_peer(&scene);
+        let wrong = Expect::node(Role::Datanode, "another");
+        let refused_at = async || {
+            assert!(pool.connect(address, &wrong).await.is_err());
+            scene.env.now()
+        };
+        let refused = join(refused_at(), refused_at());
+        let ((first, second), right) = join(refused, pool.connect(address, &expect)).await;
+        assert_eq!(first, second, "one dial for both");
+        assert!(right.is_ok());
+        // The connection that is kept now is of no use to them either.
+        refused_at().await;
+    });
+}
+
+#[test]
 fn a_caller_that_gives_up_leaves_the_dial_to_the_next() {
     Cluster::start(92, 1).run(|scene| async move {
         let (pool, address, expect) = pool_and_peer(&scene);

@@ -7,6 +7,7 @@ mod decode;
 mod endpoint;
 mod flow_control;
 mod identity;
+mod lanes;
 mod memory;
 mod renewal;
 mod roles;

@@ -9,7 +9,7 @@ pub(super) fn needs_two(name: &str) -> bool {
 }
 
 /// The faults that this scenario must find, each within 300 seeds.
-pub(super) const NAMES: [&str; 25] = [
+pub(super) const NAMES: [&str; 26] = [
     "forget-promise",
     "ack-before-persist",
     "commit-on-one",
@@ -24,6 +24,7 @@ pub(super) const NAMES: [&str; 25] = [
     "forget-received",
     "lose-notices",
     "lose-arrivals",
+    "lose-calls",
     "ignore-register",
     "skip-sync",
     "skip-hsync",

@@ -1,0 +1,172 @@
+//! Several sockets on one port, each with an endpoint of its own.
+
+use crate::common::{Cluster, endpoint, patient};
+use bytes::Bytes;
+use futures_util::future::{join_all, select_all};
+use hadal_env::{Conn, Expect, Net, NetError, RecvStream, SendStream};
+use hadal_quic::{Identity, QuicConn, QuicNet, TransportOptions};
+use hadal_shard::udp;
+use hadal_types::Role;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::num::NonZeroU8;
+use tokio::net::UdpSocket;
+use tokio::task::JoinHandle;
+
+const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+const THREE: NonZeroU8 = NonZeroU8::new(3).unwrap();
+
+/// The lanes of a NameNode.
+struct Port {
+    lanes: Vec<QuicNet>,
+    address: SocketAddr,
+}
+
+/// Both ends of a connection, and the lane that accepted it.
+struct Connected {
+    lane: usize,
+    dialler: QuicConn,
+    listener: QuicConn,
+}
+
+impl Port {
+    fn new(identity: &Identity, options: &TransportOptions, count: NonZeroU8) -> Self {
+        let bound = udp::bind_lanes(ANY_PORT, 1 << 20, count).unwrap();
+        let sockets = bound.into_iter().map(|bound| bound.socket).collect();
+        let lanes = QuicNet::lanes(sockets, udp::runtime(), identity, options).unwrap();
+        let lanes: Vec<_> = lanes.into_iter().map(|it| it.listen().unwrap()).collect();
+        let address = lanes[0].local_addr();
+        Self { lanes, address }
+    }
+
+    /// Dials `address`, which leads to this port.
+    async fn connect(&self, from: &QuicNet, address: SocketAddr) -> Result<Connected, NetError> {
+        let dialler = from.connect(address, &Expect::role(Role::Namenode)).await?;
+        let accepting = self.lanes.iter().map(|lane| Box::pin(lane.accept()));
+        let (listener, lane, _) = select_all(accepting).await;
+        Ok(Connected {
+            lane,
+            dialler,
+            listener: listener.unwrap(),
+        })
+    }
+}
+
+impl Connected {
+    async fn carries_bytes(&self) {
+        let (mut send, _answers) = self.dialler.open().await.unwrap();
+        send.write_chunk(Bytes::from_static(b"!")).await.unwrap();
+        let (_answers, mut receive) = self.listener.accept().await.unwrap();
+        assert_eq!(receive.read_chunk(1).await.unwrap().unwrap(), "!");
+    }
+}
+
+/// Passes datagrams on from another address, as a NAT does.
+struct Nat {
+    address: SocketAddr,
+    /// Makes it use a new address from the next datagram on.
+    rebind: async_channel::Sender<()>,
+    task: JoinHandle<()>,
+}
+
+impl Nat {
+    async fn new(to: SocketAddr) -> Self {
+        let inner = UdpSocket::bind(ANY_PORT).await.unwrap();
+        let address = inner.local_addr().unwrap();
+        let (rebind, rebinds) = async_channel::bounded(1);
+        let task = tokio::spawn(async move {
+            let mut outer = UdpSocket::bind(ANY_PORT).await.unwrap();
+            let (mut out, mut back, mut client) = (vec![0; 1 << 16], vec![0; 1 << 16], address);
+            loop {
+                tokio::select! {
+                    biased;
+                    Ok(()) = rebinds.recv() => outer = UdpSocket::bind(ANY_PORT).await.unwrap(),
+                    Ok((length, from)) = inner.recv_from(&mut out) => {
+                        client = from;
+                        outer.send_to(&out[..length], to).await.unwrap();
+                    }
+                    Ok(length) = outer.recv(&mut back) => {
+                        inner.send_to(&back[..length], client).await.unwrap();
+                    }
+                }
+            }
+        });
+        Self {
+            address,
+            rebind,
+            task,
+        }
+    }
+}
+
+impl Drop for Nat {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+#[tokio::test]
+async fn the_connections_of_a_process_use_all_lanes() {
+    let cluster = Cluster::new();
+    let nn1 = cluster.identity(Role::Namenode, "nn1");
+    let ann = endpoint(&cluster.identity(Role::Client, "ann"), false);
+    for count in [1, 2, 3, 15] {
+        let port = Port::new(&nn1, &patient(), NonZeroU8::new(count).unwrap());
+        let mut counts = vec![0; count.into()];
+        for _ in 0..4 * count {
+            let connected = port.connect(&ann, port.address).await.unwrap();
+            connected.carries_bytes().await;
+            counts[connected.lane] += 1;
+        }
+        // Not exactly four each: the counter of dials wraps around, and another test may share it.
+        assert!(!counts.contains(&0), "{counts:?}");
+    }
+}
+
+/// If the kernel chose the socket by addresses, two of three connections would be lost at each change.
+#[tokio::test]
+async fn connections_survive_changes_of_the_client_s_address() {
+    let cluster = Cluster::new();
+    let port = Port::new(&cluster.identity(Role::Namenode, "nn1"), &patient(), THREE);
+    let ann = endpoint(&cluster.identity(Role::Client, "ann"), false);
+    let nat = Nat::new(port.address).await;
+    let mut all = Vec::new();
+    for _ in 0..6 {
+        let connected = port.connect(&ann, nat.address).await.unwrap();
+        connected.carries_bytes().await;
+        all.push(connected);
+    }
+    for _ in 0..3 {
+        nat.rebind.send(()).await.unwrap();
+        join_all(all.iter().map(Connected::carries_bytes)).await;
+    }
+}
+
+#[tokio::test]
+async fn the_limit_on_a_user_s_connections_holds_for_all_lanes_together() {
+    let options = TransportOptions {
+        user_connections: 3,
+        ..patient()
+    };
+    let cluster = Cluster::new();
+    let port = Port::new(&cluster.identity(Role::Namenode, "nn1"), &options, THREE);
+    let ann = endpoint(&cluster.identity(Role::Client, "ann"), false);
+    let mut open = Vec::new();
+    for _ in 0..3 {
+        open.push(port.connect(&ann, port.address).await.unwrap());
+    }
+    let refused = port.connect(&ann, port.address).await.err().unwrap();
+    assert!(refused.detail.contains("user_connections"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_second_node_does_not_get_a_share_of_the_port() {
+    let port = Port::new(
+        &Cluster::new().identity(Role::Namenode, "nn1"),
+        &patient(),
+        THREE,
+    );
+    for count in [NonZeroU8::MIN, THREE] {
+        let refused = udp::bind_lanes(port.address, 1 << 20, count).unwrap_err();
+        assert_eq!(refused.kind(), std::io::ErrorKind::AddrInUse);
+    }
+}
