@@ -109,8 +109,7 @@ const PARTS: usize = 8;
 /// Files of one block each, and their size.
 const FILES: usize = 1_000;
 const FILE_BYTES: usize = 1 << 20;
-/// Times that they are read. One pass keeps a shard of four at work for a quarter of a second. Then the busiest of them is mostly
-/// the one that the machine disturbed most.
+/// Times that they are read. One pass keeps a shard of four at work for only a quarter of a second.
 const READ_PASSES: usize = 4;
 /// Files of one block each whose replicas are reported.
 const REPORTED_FILES: usize = 500_000;
