@@ -109,7 +109,7 @@ const PARTS: usize = 8;
 /// Files of one block each, and their size.
 const FILES: usize = 1_000;
 const FILE_BYTES: usize = 1 << 20;
-/// Times that they are read. One pass keeps a shard of four at work for only a quarter of a second.
+/// How often each file is read. One pass keeps a shard of four at work for only a quarter of a second.
 const READ_PASSES: usize = 4;
 /// Files of one block each whose replicas are reported.
 const REPORTED_FILES: usize = 500_000;
@@ -355,8 +355,8 @@ async fn calls(
     ])
 }
 
-/// Prepares writes and reads of the DataNode's blocks. The files stay: their deletion would fall into the next run. A caller has too
-/// few of them to write them in several parts.
+/// Prepares writes and reads of the DataNode's blocks. The files stay: their deletion would fall into the next run. The writes are
+/// one part, because a caller has too few files for several.
 async fn blocks(clients: &[Dfs], round: usize) -> Result<[Job; 2]> {
     let content = Bytes::from(vec![0x5A; FILE_BYTES]);
     let paths = (0..FILES).map(|number| format!("{ROOT}/r{round}/f{number}"));

@@ -108,8 +108,8 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         open.filter(|conn| expect.is_met_by(conn.peer())).cloned()
     }
 
-    /// The open connection to this address. Dials if there is none to the expected node. Callers that come together share one dial, so a dead
-    /// node costs each of them two handshake time-outs at most, however many they are.
+    /// The open connection to this address. Dials if there is none to the expected node. Callers that come together
+    /// share one dial, so a dead node costs each of them two handshake time-outs at most, however many they are.
     ///
     /// # Errors
     /// As [`Net::connect`].

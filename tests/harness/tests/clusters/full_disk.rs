@@ -85,7 +85,7 @@ fn journalnodes_on_full_disks_refuse_edits_and_lose_nothing() {
     let mut acknowledged = vec!["/before".to_owned()];
     let fillers = disks.each_ref().map(SmallDisk::fill);
     // Segments reserve their space in advance, so it takes many edits until none is left.
-    // One shell command for many of them would wait for its whole retry window at each path that is left.
+    // Not with the shell: after the first refusal it would wait for a whole retry window at each path that is left.
     let client = TestClient::new(&cluster);
     let dfs = client.dfs_with(|_| true, |options| options.failover.window_ms = 5_000);
     for edit in 0.. {
