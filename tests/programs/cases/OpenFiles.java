@@ -1,0 +1,122 @@
+import java.util.Arrays;
+import java.util.EnumSet;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.Future;
+import org.apache.hadoop.fs.FSDataInputStream;
+import org.apache.hadoop.fs.FSDataOutputStream;
+import org.apache.hadoop.fs.FileSystem;
+import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.hdfs.DistributedFileSystem;
+import org.apache.hadoop.hdfs.client.HdfsDataInputStream;
+import org.apache.hadoop.hdfs.client.HdfsDataOutputStream;
+import org.apache.hadoop.hdfs.client.HdfsDataOutputStream.SyncFlag;
+import org.apache.hadoop.hdfs.protocol.LocatedBlock;
+
+/** Files that are read while their writer has them open. */
+public final class OpenFiles extends Case {
+  public static void main(String[] arguments) {
+    run(arguments, Map.of(
+        "flushed", OpenFiles::readersSeeWhatWasFlushed,
+        "long", OpenFiles::longFileIsReadAtAnyPosition,
+        "refetch", OpenFiles::positionedReadOutlivesDatanodeRestart,
+        "follower", OpenFiles::lengthHoldsDuringFailovers));
+  }
+
+  private static void readersSeeWhatWasFlushed() throws Exception {
+    FileSystem writer = connect();
+    FileSystem reader = connect();
+    Path path = new Path("/flushed");
+    write(writer, path, 1000);
+    try (var out = (HdfsDataOutputStream) writer.append(path)) {
+      checkContent(reader, path, 1000);
+      // The second one ends exactly at the end of a block.
+      for (int length : new int[] {1500, MIB, MIB + 10}) {
+        extend(out, length - (int) out.getPos());
+        out.hflush();
+        checkContent(reader, path, length);
+      }
+      out.hsync(EnumSet.of(SyncFlag.END_BLOCK));
+      checkContent(reader, path, MIB + 10);
+      extend(out, 10);
+      out.hsync(EnumSet.of(SyncFlag.UPDATE_LENGTH));
+      checkEquals(MIB + 20L, reader.getFileStatus(path).getLen(), "length");
+      shell("fail_over");
+      checkContent(reader, path, MIB + 20);
+    }
+    checkContent(reader, path, MIB + 20);
+  }
+
+  private static void longFileIsReadAtAnyPosition() throws Exception {
+    FileSystem reader = connectWithShortPrefetch();
+    Path path = new Path("/long");
+    int length = 12 * MIB + 5000;
+    try (FSDataOutputStream out = create(connect(), path, 3)) {
+      extend(out, length);
+      out.hflush();
+      checkContent(reader, path, length);
+      checkEquals(1, reader.getFileBlockLocations(path, 0, 10).length, "blocks of the first bytes");
+      for (int block = 0; block <= 12; block++) {
+        try (FSDataInputStream in = reader.open(path)) {
+          checkPositionedRead(in, (long) block * MIB + 5);
+        }
+      }
+    }
+  }
+
+  /** After a failed read, the client fetches the locations again and compares them with its own. */
+  private static void positionedReadOutlivesDatanodeRestart() throws Exception {
+    DistributedFileSystem reader = connectWithShortPrefetch();
+    Path path = new Path("/refetch");
+    try (FSDataOutputStream out = create(connect(), path, 1)) {
+      // Write until a finished block beyond the tenth is on another DataNode than the open block.
+      extend(out, 11 * MIB + 5000);
+      List<LocatedBlock> blocks;
+      do {
+        extend(out, MIB);
+        out.hflush();
+        blocks = reader.getClient().getLocatedBlocks(path.toString(), 0, out.getPos()).getLocatedBlocks();
+      } while (datanode(blocks.get(11)).equals(datanode(blocks.get(blocks.size() - 1))));
+
+      String datanode = datanode(blocks.get(11));
+      try (FSDataInputStream in = reader.open(path)) {
+        in.readFully(new byte[11 * MIB]);
+        shell("dev kill " + datanode);
+        Future<?> restart = inBackground(() -> shell("sleep 1 && dev start " + datanode));
+        checkPositionedRead(in, 11L * MIB);
+        restart.get();
+      }
+    }
+    reader.delete(path, false);
+  }
+
+  private static void lengthHoldsDuringFailovers() throws Exception {
+    FileSystem reader = connect();
+    Path path = new Path("/follower");
+    try (FSDataOutputStream out = create(connect(), path, 3)) {
+      // The NameNode hears only of the first flush.
+      for (int length : new int[] {100, 9900}) {
+        extend(out, length);
+        out.hflush();
+      }
+      Future<?> failovers = inBackground(() -> shell("fail_over && fail_over && fail_over && fail_over"));
+      while (!failovers.isDone()) {
+        try (var in = (HdfsDataInputStream) reader.open(path)) {
+          checkEquals(10_000L, in.getVisibleLength(), "visible length");
+        }
+      }
+      failovers.get();
+    }
+  }
+
+  /** A client that asks for the locations of ten of our small blocks at a time. */
+  private static DistributedFileSystem connectWithShortPrefetch() throws Exception {
+    return connect("dfs.blocksize", Integer.toString(MIB));
+  }
+
+  private static void checkPositionedRead(FSDataInputStream in, long offset) throws Exception {
+    byte[] bytes = new byte[1000];
+    in.readFully(offset, bytes);
+    check(Arrays.equals(content(offset, bytes.length), bytes), "wrong bytes at " + offset);
+  }
+}

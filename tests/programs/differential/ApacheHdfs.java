@@ -1,0 +1,65 @@
+import java.io.IOException;
+import java.net.URI;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.TreeMap;
+import java.util.stream.Collectors;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.hdfs.server.datanode.DataNode;
+import org.apache.hadoop.hdfs.server.namenode.EditLogFileOutputStream;
+import org.apache.hadoop.hdfs.server.namenode.NameNode;
+import org.apache.hadoop.metrics2.lib.DefaultMetricsSystem;
+
+/** Apache HDFS inside this JVM: one NameNode and one DataNode, on ports that the system picks. */
+final class ApacheHdfs {
+  private ApacheHdfs() {}
+
+  /** Formats {@code directory}, starts the nodes, and connects to them. */
+  static Cluster start(Configuration common, Path directory) throws Exception {
+    Configuration conf = new Configuration(common);
+    conf.set("hadoop.tmp.dir", directory.toAbsolutePath().toString());
+    conf.set("fs.defaultFS", "hdfs://127.0.0.1:0");
+    conf.set("dfs.namenode.http-address", "127.0.0.1:0");
+    conf.set("dfs.datanode.address", "127.0.0.1:0");
+    conf.set("dfs.datanode.ipc.address", "127.0.0.1:0");
+    conf.set("dfs.datanode.http.address", "127.0.0.1:0");
+    conf.set("dfs.datanode.hostname", "127.0.0.1");
+    conf.setBoolean("dfs.namenode.redundancy.considerLoad", false);
+    // Block recovery starts with a heartbeat.
+    conf.set("dfs.heartbeat.interval", "100ms");
+    // As in `hadal dev`.
+    conf.setLong("dfs.namenode.fs-limits.min-block-size", 1024);
+    // In Hadal, reads never change access times (CHANGELOG.md).
+    conf.setLong("dfs.namenode.accesstime.precision", Long.MAX_VALUE / 2);
+
+    DefaultMetricsSystem.setMiniClusterMode(true);
+    EditLogFileOutputStream.setShouldSkipFsyncForTesting(true);
+    NameNode.format(conf);
+    NameNode namenode = NameNode.createNameNode(new String[0], conf);
+    URI rpc = URI.create("hdfs://127.0.0.1:" + namenode.getNameNodeAddress().getPort());
+    URI web = URI.create("webhdfs://127.0.0.1:" + namenode.getHttpAddress().getPort());
+    conf.set("fs.defaultFS", rpc.toString());
+    DataNode datanode = DataNode.createDataNode(new String[0], conf);
+    if (!Cluster.await(datanode::isDatanodeFullyStarted)) {
+      throw new IOException("the DataNode of Apache HDFS did not start");
+    }
+    return new Cluster(common, rpc, web);
+  }
+
+  /** Translates Hadal's groups file into {@code hadoop.user.group.static.mapping.overrides}. */
+  static String groupMapping(Path groupsFile) throws IOException {
+    Map<String, List<String>> groupsByUser = new TreeMap<>();
+    for (String line : Files.readAllLines(groupsFile)) {
+      String[] parts = line.split(": ");
+      for (String user : parts[1].split(", ")) {
+        groupsByUser.computeIfAbsent(user, key -> new ArrayList<>()).add(parts[0]);
+      }
+    }
+    return groupsByUser.entrySet().stream()
+        .map(entry -> entry.getKey() + "=" + String.join(",", entry.getValue()))
+        .collect(Collectors.joining(";"));
+  }
+}

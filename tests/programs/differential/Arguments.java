@@ -1,0 +1,177 @@
+import java.util.List;
+import java.util.Random;
+import org.apache.hadoop.fs.permission.FsPermission;
+
+/** Random arguments: mostly ones that make sense in the current namespace, and some odd ones. */
+final class Arguments {
+  /** What a path should usually name for a call to succeed. */
+  enum Kind {
+    FILE,
+    OPEN_FILE,
+    DIRECTORY,
+    EXISTING,
+    NEW
+  }
+
+  private static final String[] ODD_NAMES = {
+    "a b", "a%20b", "a+b", "a;b=c&d", "a,b", "a?b#c", "a*", "a\\b", "...", "\u00e9", "\uff21",
+    "\ud83d\ude00", ".snapshot", ".reserved", ".inodes", "raw",
+    // A name may have 255 bytes.
+    "n".repeat(255), "n".repeat(256), "\u00e9".repeat(128),
+  };
+
+  private static final String[] ODD_PATHS = {
+    "/", "/.reserved", "/.reserved/raw", "/.reserved/.inodes", "/.reserved/other",
+    "/.reserved/.inodes/999999999", "/.reserved/.inodes/1", "/.reserved/.inodes/a",
+    "/.reserved/raw/.reserved", "/.snapshot", "a", "a/b", ".", "..", "", "/..", "//",
+    // A path may have 1000 names and 8000 characters.
+    "/p".repeat(1001), ("/" + "p".repeat(200)).repeat(40),
+  };
+
+  private final Random random;
+  private final Cluster reference;
+  private final int superuserPercent;
+
+  Arguments(long seed, Cluster reference) {
+    // Random's first values are similar for neighboring seeds.
+    this.random = new Random(new Random(seed).nextLong());
+    this.reference = reference;
+    // Some sequences probe the permission checks, and others what lies behind them.
+    this.superuserPercent = oneOf(15, 50, 90);
+  }
+
+  boolean percent(int chance) {
+    return random.nextInt(100) < chance;
+  }
+
+  int below(int bound) {
+    return random.nextInt(bound);
+  }
+
+  @SafeVarargs
+  final <T> T oneOf(T... choices) {
+    return choices[below(choices.length)];
+  }
+
+  <T> T pick(List<T> choices) {
+    return choices.get(below(choices.size()));
+  }
+
+  String user() {
+    return percent(superuserPercent)
+        ? oneOf(Cluster.SUPERUSER, "admin")
+        : oneOf("alice", "bob", "carol");
+  }
+
+  String group() {
+    return oneOf("staff", "staff", "eng", "guests", "supergroup", "unknown");
+  }
+
+  String name() {
+    return percent(10) ? oneOf(ODD_NAMES) : oneOf("a", "b", "c", "d", "e");
+  }
+
+  FsPermission mode() {
+    int usual = oneOf(0777, 0777, 0777, 01777, 01777, 0775, 0770, 0755, 0666, 0644, 0700);
+    return new FsPermission((short) (percent(25) ? below(02000) : usual));
+  }
+
+  short replication() {
+    return (short) (int) (percent(10) ? oneOf(0, -1, 512, 513) : oneOf(1, 2, 3));
+  }
+
+  long blockSize() {
+    return percent(8) ? oneOf(0, -1024, 512, 1500, 1 << 20) : oneOf(1024, 1024, 1024, 2048);
+  }
+
+  long time() {
+    return oneOf(-1L, -1L, 0L, -2L, 1L + below((int) Cluster.EXPLICIT_TIMES - 1));
+  }
+
+  byte[] data() {
+    byte[] data = new byte[oneOf(0, 0, 1, 100, 512, 1024, 1025, 2048, below(3000))];
+    random.nextBytes(data);
+    return data;
+  }
+
+  /** An offset or a length, often at a boundary of the target or one of its blocks. */
+  long position(Target target) {
+    Tree.Entry entry = reference.tree.entries().get(target.plain());
+    long length = entry == null ? 0 : entry.status().getLen();
+    long inside = below((int) length + 1);
+    long last = Math.max(0, length - 1);
+    return percent(4) ? -1 : oneOf(0L, 0L, 1L, 1024L, inside, inside, last, length, length + 1);
+  }
+
+  /**
+   * A path that is usually of the given kind.
+   *
+   * @param raw whether the path reaches the server as it is, which makes odd spellings worthwhile
+   */
+  Target target(Kind kind, boolean raw) {
+    if (percent(raw ? 8 : 4)) {
+      return Target.of(oneOf(ODD_PATHS));
+    }
+    Target target = Target.of(path(percent(25) ? oneOf(Kind.values()) : kind));
+    if (percent(12)) {
+      target = reserved(target);
+    }
+    return percent(raw ? 25 : 4) ? target.spelled(misspell(target.text())) : target;
+  }
+
+  /** Usually a file in the same directory as the target, which is what concat requires. */
+  Target sibling(Target target, boolean raw) {
+    List<String> files = paths(Kind.FILE).stream()
+        .filter(path -> parent(path).equals(parent(target.plain())) && !path.equals(target.plain()))
+        .toList();
+    return files.isEmpty() || percent(20) ? target(Kind.FILE, raw) : Target.of(pick(files));
+  }
+
+  private String path(Kind kind) {
+    if (kind == Kind.NEW) {
+      String path = Tree.child(path(percent(8) ? Kind.FILE : Kind.DIRECTORY), name());
+      return percent(20) ? Tree.child(path, name()) : path;
+    }
+    List<String> paths = paths(kind);
+    return paths.isEmpty() ? pick(paths(Kind.EXISTING)) : pick(paths);
+  }
+
+  private List<String> paths(Kind kind) {
+    return reference.tree.paths(entry -> switch (kind) {
+      case FILE -> !entry.status().isDirectory();
+      case OPEN_FILE -> entry.isOpen();
+      case DIRECTORY -> entry.status().isDirectory();
+      case EXISTING, NEW -> true;
+    });
+  }
+
+  /** The same path under {@code /.reserved}. */
+  private Target reserved(Target target) {
+    String path = target.plain();
+    if (percent(40)) {
+      return target.spelled("/.reserved/raw" + path);
+    }
+    String base = path;
+    while (!base.equals("/") && (!reference.tree.entries().containsKey(base) || percent(30))) {
+      base = parent(base);
+    }
+    String rest = base.equals(path) ? "" : path.substring(base.equals("/") ? 0 : base.length());
+    String prefix = percent(10) ? "/.reserved/raw/.reserved/.inodes/" : "/.reserved/.inodes/";
+    return new Target(path, prefix + Target.ID + rest, base);
+  }
+
+  private String misspell(String path) {
+    int slash = path.lastIndexOf('/');
+    String head = path.substring(0, slash);
+    String tail = path.substring(slash);
+    return oneOf(
+        path + "/", path + "/", path + "//", path + "/.", path + "/..", path + "/../a", path + ":x",
+        path + "/.snapshot", path + "/.snapshot/s", head + "/" + tail, head + "/." + tail,
+        head + "/.snapshot" + tail, "/" + path, path.substring(1));
+  }
+
+  private static String parent(String path) {
+    int slash = path.lastIndexOf('/');
+    return slash <= 0 ? "/" : path.substring(0, slash);
+  }
+}

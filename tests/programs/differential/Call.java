@@ -1,0 +1,43 @@
+import java.util.ArrayList;
+import java.util.List;
+import java.util.stream.Collectors;
+
+/** One call with all its arguments chosen, ready to run on either cluster. */
+record Call(Route route, String method, boolean mutates, String user, List<?> arguments, Body body) {
+  /** How a call reaches the NameNode. */
+  enum Route {
+    /** {@code DistributedFileSystem}. */
+    DFS,
+    /** {@code WebHdfsFileSystem}. */
+    WEB,
+    /** {@code ClientProtocol}, which passes on the paths that {@code Path} normalizes or rejects. */
+    RPC
+  }
+
+  interface Body {
+    Object run(Cluster cluster) throws Exception;
+  }
+
+  String name() {
+    return route.name().toLowerCase() + "." + method;
+  }
+
+  /** The ordinary paths behind the path arguments. */
+  List<String> paths() {
+    List<String> paths = new ArrayList<>();
+    for (Object argument : arguments) {
+      for (Object item : argument instanceof List<?> list ? list : List.of(argument)) {
+        if (item instanceof Target target) {
+          paths.add(target.plain());
+        }
+      }
+    }
+    return paths;
+  }
+
+  @Override
+  public String toString() {
+    String list = arguments.stream().map(String::valueOf).collect(Collectors.joining(", "));
+    return user + ": " + name() + "(" + list + ")";
+  }
+}

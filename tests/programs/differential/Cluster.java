@@ -1,0 +1,138 @@
+import java.io.IOException;
+import java.lang.reflect.Method;
+import java.net.URI;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.TreeMap;
+import java.util.concurrent.Callable;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.FSDataOutputStream;
+import org.apache.hadoop.fs.FileSystem;
+import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.hdfs.DFSOutputStream;
+import org.apache.hadoop.hdfs.DistributedFileSystem;
+import org.apache.hadoop.hdfs.protocol.ClientProtocol;
+import org.apache.hadoop.hdfs.protocol.HdfsFileStatus;
+import org.apache.hadoop.ipc.RemoteException;
+import org.apache.hadoop.security.UserGroupInformation;
+
+/** One of the two clusters: its clients, its open streams, and its namespace as last seen. */
+final class Cluster {
+  /** The user who started both clusters. */
+  static final String SUPERUSER = loginUser();
+
+  /** All but the first are in the file {@code groups}. */
+  static final List<String> USERS = List.of(SUPERUSER, "admin", "alice", "bob", "carol");
+
+  /** Times below this were passed to {@code setTimes}. Later ones come from a server's clock. */
+  static final long EXPLICIT_TIMES = 1_000_000;
+
+  private static final long TIMEOUT_NANOS = 30_000_000_000L;
+
+  /** Streams that were left open, by the step that opened them. */
+  final Map<Integer, FSDataOutputStream> streams = new TreeMap<>();
+
+  Tree tree;
+  int step;
+
+  private final Map<String, DistributedFileSystem> rpcClients = new HashMap<>();
+  private final Map<String, FileSystem> webClients = new HashMap<>();
+  private final Map<Long, Integer> stepByTime = new HashMap<>();
+
+  Cluster(Configuration conf, URI rpc, URI web) throws Exception {
+    for (String user : USERS) {
+      rpcClients.put(user, (DistributedFileSystem) FileSystem.newInstance(rpc, conf, user));
+      webClients.put(user, FileSystem.newInstance(web, conf, user));
+    }
+  }
+
+  DistributedFileSystem dfs(String user) {
+    return rpcClients.get(user);
+  }
+
+  FileSystem web(String user) {
+    return webClients.get(user);
+  }
+
+  ClientProtocol namenode(String user) {
+    return dfs(user).getClient().getNamenode();
+  }
+
+  /** Makes a timestamp comparable: a clock reading becomes the step in which it first appeared. */
+  String time(long millis) {
+    return millis < EXPLICIT_TIMES
+        ? Long.toString(millis)
+        : "step" + stepByTime.computeIfAbsent(millis, key -> step);
+  }
+
+  /** Reads the namespace again, and abandons the streams whose file is no longer open. */
+  void refresh() throws Exception {
+    tree = Tree.read(this);
+    for (int key : List.copyOf(streams.keySet())) {
+      if (!tree.isOpen(((DFSOutputStream) streams.get(key).getWrappedStream()).getFileId())) {
+        // How such a stream fails depends on when its DataNode hears the news.
+        abandon(key);
+      }
+    }
+  }
+
+  /** Drops a stream as a crashed writer would: the file stays open. */
+  void abandon(int key) throws ReflectiveOperationException {
+    Method abort = DFSOutputStream.class.getDeclaredMethod("abort");
+    abort.setAccessible(true);
+    abort.invoke(streams.remove(key).getWrappedStream());
+  }
+
+  /** Empties the namespace. */
+  void clear() throws Exception {
+    for (int key : List.copyOf(streams.keySet())) {
+      abandon(key);
+    }
+    ClientProtocol namenode = namenode(SUPERUSER);
+    for (HdfsFileStatus child : Tree.children(namenode, "/")) {
+      namenode.delete("/" + child.getLocalName(), true);
+    }
+    try {
+      namenode.unsetErasureCodingPolicy("/");
+    } catch (RemoteException e) {
+      // The root had no policy.
+    }
+    resetAttributes("/");
+    stepByTime.clear();
+    step = 0;
+  }
+
+  /** Gives a directory the same attributes on both clusters. */
+  void resetAttributes(String path) throws IOException {
+    ClientProtocol namenode = namenode(SUPERUSER);
+    namenode.setOwner(path, SUPERUSER, "supergroup");
+    namenode.setPermission(path, new FsPermission("777"));
+    namenode.setTimes(path, 0, 0);
+  }
+
+  /** Waits for the block recovery that a call started, so that it cannot race with later calls. */
+  boolean awaitClosed(String path) throws Exception {
+    return await(() -> namenode(SUPERUSER).isFileClosed(path));
+  }
+
+  /** Polls until the condition holds. Returns false on timeout. */
+  static boolean await(Callable<Boolean> condition) throws Exception {
+    long start = System.nanoTime();
+    while (!condition.call()) {
+      if (System.nanoTime() - start > TIMEOUT_NANOS) {
+        return false;
+      }
+      Thread.sleep(20);
+    }
+    return true;
+  }
+
+  private static String loginUser() {
+    try {
+      return UserGroupInformation.getLoginUser().getShortUserName();
+    } catch (IOException e) {
+      throw new IllegalStateException(e);
+    }
+  }
+}

@@ -1,0 +1,214 @@
+import java.net.URI;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import java.util.SortedSet;
+import java.util.stream.Stream;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.hdfs.HdfsConfiguration;
+import org.apache.hadoop.security.UserGroupInformation;
+
+/**
+ * Runs the same random calls on Hadal and on Apache HDFS, through Hadoop's Java client, and compares
+ * results, exception classes, and the whole namespace after every call that may have changed it.
+ *
+ * <p>Usage: {@code Differential GROUPS_FILE HDFS_URI WEBHDFS_URI [OPTION...]}. The URIs name a Hadal
+ * cluster with one DataNode, whose files are all deleted. The options:
+ *
+ * <ul>
+ *   <li>{@code --seeds FIRST..END}: one sequence of calls for each seed, without END
+ *   <li>{@code --messages}: also compare the first lines of exception messages
+ *   <li>{@code --trace}: print every call, and at the end how often each outcome occurred
+ *   <li>{@code --control}: compare HDFS with a second HDFS, to check that the test is deterministic
+ * </ul>
+ */
+public final class Differential {
+  private static final int CALLS_PER_SEED = 200;
+
+  private final Cluster hdfs;
+  private final Cluster hadal;
+  private final List<String> options;
+  private final Findings findings = new Findings();
+  private long seed;
+
+  private Differential(Cluster hdfs, Cluster hadal, List<String> options) {
+    this.hdfs = hdfs;
+    this.hadal = hadal;
+    this.options = options;
+  }
+
+  public static void main(String[] arguments) {
+    // The threads of HDFS would keep the JVM alive.
+    try {
+      System.exit(run(List.of(arguments)) ? 0 : 1);
+    } catch (Exception e) {
+      e.printStackTrace();
+      System.exit(2);
+    }
+  }
+
+  private static boolean run(List<String> arguments) throws Exception {
+    List<String> options = arguments.subList(3, arguments.size());
+    int at = options.lastIndexOf("--seeds");
+    String[] seeds = (at < 0 ? "0..100" : options.get(at + 1)).split("\\.\\.");
+
+    Configuration conf = configuration(Path.of(arguments.get(0)));
+    UserGroupInformation.setConfiguration(conf);
+    Cluster hdfs = ApacheHdfs.start(conf, Files.createTempDirectory("hdfs"));
+    Cluster hadal = options.contains("--control")
+        ? ApacheHdfs.start(conf, Files.createTempDirectory("control"))
+        : new Cluster(conf, URI.create(arguments.get(1)), URI.create(arguments.get(2)));
+
+    Differential test = new Differential(hdfs, hadal, options);
+    try {
+      for (long seed = Long.parseLong(seeds[0]); seed < Long.parseLong(seeds[1]); seed++) {
+        test.runSequence(seed);
+      }
+    } finally {
+      if (options.contains("--trace")) {
+        test.findings.printCoverage();
+      }
+      test.findings.print();
+    }
+    return test.findings.isEmpty();
+  }
+
+  /** For the clients of both clusters, and for the servers of HDFS. */
+  private static Configuration configuration(Path groupsFile) throws Exception {
+    Configuration conf = new HdfsConfiguration();
+    conf.set("hadoop.user.group.static.mapping.overrides", ApacheHdfs.groupMapping(groupsFile));
+    conf.set("fs.permissions.umask-mode", "002");
+    conf.setInt("dfs.replication", 1);
+    conf.set("dfs.client.block.write.replace-datanode-on-failure.policy", "NEVER");
+    // The default pauses between retries would take most of the time.
+    conf.setInt("dfs.client.block.write.locateFollowingBlock.initial.delay.ms", 2);
+    conf.setInt("dfs.client.block.write.locateFollowingBlock.retries", 13);
+    conf.setInt("dfs.client.retry.window.base", 10);
+    conf.setInt("dfs.client.retry.interval-ms.get-last-block-length", 10);
+    return conf;
+  }
+
+  private void runSequence(long newSeed) throws Exception {
+    seed = newSeed;
+    for (Cluster cluster : List.of(hdfs, hadal)) {
+      cluster.clear();
+      cluster.refresh();
+    }
+    Calls calls = new Calls(new Arguments(seed, hdfs), hdfs);
+    boolean inSync = compare(calls.populate());
+    for (int i = 0; inSync && i < CALLS_PER_SEED; i++) {
+      inSync = compare(calls.next());
+    }
+    if (inSync) {
+      compare(calls.readEverything());
+    }
+  }
+
+  /** Runs a call on both clusters. Returns false if their namespaces have diverged for good. */
+  private boolean compare(Call call) throws Exception {
+    hadal.step = ++hdfs.step;
+    if (call.mutates()) {
+      // Two steps must not read the same millisecond from a server's clock.
+      Thread.sleep(1);
+    }
+    Tree before = hdfs.tree;
+    Outcome expected = Outcome.of(call, hdfs);
+    Outcome actual = Outcome.of(call, hadal);
+    findings.countCall(call, expected);
+    if (options.contains("--trace")) {
+      System.out.printf(
+          "seed %d step %d: %s -> %s, %s%n", seed, hdfs.step, call, expected.kind(), actual.kind());
+    }
+    String difference = difference(expected, actual);
+    if (difference != null && !isDeliberate(call, expected, actual)) {
+      report(call, before, difference, expected.contrast(actual), actual.contrast(expected));
+    }
+    // Reading the trees takes most of the time. If a denied call changed one, the next call shows it.
+    if (!call.mutates() || expected.denied() && actual.denied()) {
+      return true;
+    }
+
+    SortedSet<String> paths = refreshTrees();
+    findings.countTree();
+    // Different outcomes explain different trees.
+    if (!paths.isEmpty() && (difference == null || expected.kind().equals(actual.kind()))) {
+      String path = paths.last();
+      Fields wanted = hdfs.tree.fields(path);
+      Fields found = hadal.tree.fields(path);
+      Set<String> names = wanted.differences(found);
+      report(call, before, expected.kind() + ", then trees differ in " + wanted.kindsOfDifference(found),
+          path + " " + wanted.show(names), path + " " + found.show(names));
+    }
+    return resynchronize(paths);
+  }
+
+  /** Names the kind of difference between two outcomes, or returns null if they match. */
+  private String difference(Outcome expected, Outcome actual) {
+    if (expected.crashed() && (actual.failed() || actual.kind().equals("false"))) {
+      // Hadal must refuse the call too, but need not imitate the bug.
+      return null;
+    }
+    if (!Objects.equals(expected.exception(), actual.exception())
+        || !expected.kind().equals(actual.kind())) {
+      return "HDFS " + expected.kind() + ", Hadal " + actual.kind();
+    }
+    if (expected.failed()) {
+      boolean same = expected.comparableMessage().equals(actual.comparableMessage());
+      return same || !options.contains("--messages") ? null : "messages of " + expected.kind();
+    }
+    Set<String> kinds = expected.fields().kindsOfDifference(actual.fields());
+    return kinds.isEmpty() ? null : "results differ in " + kinds;
+  }
+
+  /** The differences that CHANGELOG.md lists under "Different from HDFS on purpose". */
+  private static boolean isDeliberate(Call call, Outcome expected, Outcome actual) {
+    // "Deleting `/` is an error."
+    return call.method().equals("delete") && call.paths().equals(List.of("/"))
+        && expected.kind().equals("false") && actual.failed();
+  }
+
+  private void report(Call call, Tree before, String difference, String expected, String actual) {
+    List<String> lines = new ArrayList<>();
+    lines.add("seed " + seed + " step " + hdfs.step + ", " + call);
+    before.along(call.paths()).forEach(entry -> lines.add("given " + entry));
+    lines.add("HDFS:  " + expected);
+    lines.add("Hadal: " + actual);
+    findings.add(call.name() + ": " + difference, lines);
+  }
+
+  private SortedSet<String> refreshTrees() throws Exception {
+    hdfs.refresh();
+    hadal.refresh();
+    return hdfs.tree.differences(hadal.tree);
+  }
+
+  /** Removes what differs from both clusters, so that one finding does not cause further ones. */
+  private boolean resynchronize(SortedSet<String> paths) throws Exception {
+    if (paths.isEmpty()) {
+      return true;
+    }
+    // The repair gets a step of its own, because it changes modification times.
+    hadal.step = ++hdfs.step;
+    Thread.sleep(1);
+    List<String> directories = new ArrayList<>();
+    for (String path : paths) {
+      if (Stream.of(hdfs, hadal).allMatch(it -> "directory".equals(it.tree.fields(path).get("type")))) {
+        directories.add(path);
+        continue;
+      }
+      for (Cluster cluster : List.of(hdfs, hadal)) {
+        if (cluster.tree.entries().containsKey(path)) {
+          cluster.namenode(Cluster.SUPERUSER).delete(path, true);
+        }
+      }
+    }
+    for (String path : directories) {
+      hdfs.resetAttributes(path);
+      hadal.resetAttributes(path);
+    }
+    return refreshTrees().isEmpty();
+  }
+}
