@@ -1,0 +1,88 @@
+package suites;
+
+import java.lang.reflect.Field;
+import java.util.ArrayList;
+import java.util.List;
+import org.apache.hadoop.cli.CLITestHelper;
+import org.apache.hadoop.cli.TestHDFSCLI;
+import org.apache.hadoop.cli.util.CLICommand;
+import org.apache.hadoop.cli.util.CLICommandDFSAdmin;
+import org.apache.hadoop.cli.util.CLITestData;
+import org.apache.hadoop.cli.util.CommandExecutor;
+import org.apache.hadoop.cli.util.ComparatorData;
+import suites.Result.Outcome;
+
+/** Runs one of Hadoop's XML command-line suites with Hadoop's driver. Cases are numbered from 1. */
+final class CliSuite {
+  /** The cases of TestHDFSCLI, run through {@code hadal dfs} and {@code hadal dfsadmin}. */
+  private static final class HadalShell extends TestHDFSCLI {
+    @Override
+    protected CommandExecutor.Result execute(CLICommand command) throws Exception {
+      String tool = command.getType() instanceof CLICommandDFSAdmin ? "dfsadmin" : "dfs";
+      return new CommandExecutor() {
+        @Override
+        protected int execute(String line) throws Exception {
+          Commands.Output output = HadalCluster.latest().runTool(tool, getCommandAsArgs(line, "NAMENODE", namenode));
+          System.out.print(output.text());
+          output.text().lines()
+              .filter(message -> message.matches("(?i).*(not supported|unsupported).*"))
+              .forEach(Hints::unsupported);
+          // The cases expect Java's -1, not the 255 that a process exits with.
+          return (byte) output.status();
+        }
+      }.executeCommand(command.getCmd());
+    }
+  }
+
+  private CliSuite() {}
+
+  @SuppressWarnings("unchecked")
+  static void run(Worker worker) throws Exception {
+    CLITestHelper driver = worker.className().equals("hadal-shell")
+        ? new HadalShell()
+        : (CLITestHelper) Class.forName(Selection.PACKAGE + worker.className()).getConstructor().newInstance();
+    Field driverCases = CLITestHelper.class.getDeclaredField("testsFromConfigFile");
+    driverCases.setAccessible(true);
+    Throwable setupError = null;
+    try {
+      driver.setUp();
+    } catch (Throwable e) {
+      setupError = e;
+    }
+    List<CLITestData> cases = (List<CLITestData>) driverCases.get(driver);
+    for (int i = 0; i < cases.size(); i++) {
+      String name = worker.className() + "#" + (i + 1);
+      if (!worker.shouldRun(name)) {
+        continue;
+      }
+      if (setupError != null) {
+        worker.fail(name, setupError);
+        continue;
+      }
+      CLITestData testCase = cases.get(i);
+      worker.begin(name);
+      driverCases.set(driver, new ArrayList<>(List.of(testCase)));
+      driver.testAll();
+      if (testCase.getTestResult()) {
+        worker.record(name, Outcome.PASSED, "");
+      } else {
+        worker.record(name, Outcome.FAILED, describe(testCase));
+      }
+    }
+  }
+
+  private static String describe(CLITestData testCase) {
+    testCase.getTestCommands().forEach(command -> System.err.println("$ " + command.getCmd()));
+    String output = "";
+    String expected = "";
+    for (ComparatorData comparison : testCase.getComparatorData()) {
+      if (!comparison.getTestResult()) {
+        output = comparison.getActualOutput();
+        expected += " expected: " + comparison.getExpectedOutput();
+      }
+    }
+    String description = testCase.getTestDesc() + "; got: " + output + expected;
+    System.err.println(description);
+    return description;
+  }
+}

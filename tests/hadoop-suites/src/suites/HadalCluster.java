@@ -1,0 +1,219 @@
+package suites;
+
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.lang.ProcessBuilder.Redirect;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.TreeMap;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.Executor;
+import java.util.concurrent.Executors;
+import java.util.concurrent.TimeUnit;
+
+/** Hadal processes on this host: one JournalNode, one NameNode, and DataNodes dn1, dn2 and so on. */
+public final class HadalCluster {
+  public static final String NAMENODE = "nn1";
+  public static final int MAX_DATANODES = 16;
+  private static final String JOURNALNODE = "jn1";
+  private static final String BINARY = System.getProperty("suites.hadal");
+  private static final Path SCRATCH = Path.of("").toAbsolutePath();
+  private static final List<HadalCluster> ALL = new CopyOnWriteArrayList<>();
+
+  /**
+   * Nodes are killed when the thread that started them exits, so none outlives this JVM. This
+   * thread starts them all, because tests also start nodes from short-lived threads.
+   */
+  private static final Executor SPAWNER = Executors.newSingleThreadExecutor();
+
+  private record Addresses(int rpc, int http) {}
+
+  private final String name = "cluster-" + ProcessHandle.current().pid() + "-" + (ALL.size() + 1);
+  private final Path dir = SCRATCH.resolve(name);
+  private final Map<String, Addresses> addresses = new ConcurrentHashMap<>();
+  private final Map<String, String> racks = new ConcurrentHashMap<>();
+  private final Map<String, Process> processes = new ConcurrentHashMap<>();
+  private Map<String, String> settings;
+
+  /** Formats a cluster and starts its JournalNode and NameNode. See {@link #configure}. */
+  public HadalCluster(Map<String, String> settings) throws IOException {
+    this.settings = settings;
+    ALL.add(this);
+    Files.createDirectories(dir);
+    writeGroupFile();
+    start(JOURNALNODE);
+    Commands.run(BINARY, "namenode", "-format", "-nonInteractive", "--id", NAMENODE, "--config", writeConfig(NAMENODE));
+    start(NAMENODE);
+  }
+
+  static void issueCertificates(Path binary, Path dir) throws IOException {
+    Commands.run(binary, "tls", "init-ca", dir, "--cluster", "suites");
+    List<String> nodes = new ArrayList<>(List.of(JOURNALNODE, NAMENODE));
+    for (int i = 1; i <= MAX_DATANODES; i++) {
+      nodes.add("dn" + i);
+    }
+    for (String node : nodes) {
+      Commands.run(binary, "tls", "issue", dir, "--role", role(node), "--name", node, "--san", "127.0.0.1");
+    }
+    Commands.run(binary, "tls", "issue", dir, "--role", "admin", "--name", System.getProperty("user.name"));
+  }
+
+  static HadalCluster latest() {
+    return ALL.get(ALL.size() - 1);
+  }
+
+  /** Returns the nodes that have exited with an error since the last call, in any cluster. */
+  static List<String> takeCrashedNodes() {
+    List<String> crashed = new ArrayList<>();
+    for (HadalCluster cluster : ALL) {
+      cluster.processes.forEach((node, process) -> {
+        if (!process.isAlive() && process.exitValue() != 0 && cluster.processes.remove(node, process)) {
+          crashed.add(cluster.log(node).getFileName().toString());
+        }
+      });
+    }
+    return crashed;
+  }
+
+  public static synchronized void writeGroupFile() throws IOException {
+    Path temporary = Files.writeString(SCRATCH.resolve("groups.new"), TestUsers.groupFile());
+    Files.move(temporary, SCRATCH.resolve("groups"), StandardCopyOption.ATOMIC_MOVE);
+  }
+
+  private static String role(String node) {
+    return node.equals(JOURNALNODE) ? "journalnode" : node.equals(NAMENODE) ? "namenode" : "datanode";
+  }
+
+  /** Sets the configuration of nodes that start from now on: TOML values by {@code section.key}. */
+  public void configure(Map<String, String> settings) {
+    this.settings = settings;
+  }
+
+  public void setRack(String node, String rack) {
+    racks.put(node, rack);
+  }
+
+  public int port(String node) {
+    return addresses(node).rpc();
+  }
+
+  public int httpPort(String node) {
+    return addresses(node).http();
+  }
+
+  private Addresses addresses(String node) {
+    return addresses.computeIfAbsent(node, unused -> new Addresses(Ports.acquire(), Ports.acquire()));
+  }
+
+  public boolean isRunning(String node) {
+    Process process = processes.get(node);
+    return process != null && process.isAlive();
+  }
+
+  public void start(String node) throws IOException {
+    ProcessBuilder command = new ProcessBuilder("setpriv", "--pdeathsig", "KILL",
+        BINARY, role(node), "--id", node, "--config", writeConfig(node).toString());
+    Files.createDirectories(log(node).getParent());
+    command.redirectErrorStream(true).redirectOutput(Redirect.appendTo(log(node).toFile()));
+    System.err.println("Starting " + log(node));
+    processes.put(node, CompletableFuture.supplyAsync(() -> {
+      try {
+        return command.start();
+      } catch (IOException e) {
+        throw new UncheckedIOException(e);
+      }
+    }, SPAWNER).join());
+  }
+
+  public void stop(String node) {
+    Process process = processes.remove(node);
+    if (process != null) {
+      process.destroy();
+      process.onExit().completeOnTimeout(process, 10, TimeUnit.SECONDS).join();
+      process.destroyForcibly().onExit().join();
+    }
+  }
+
+  /** Stops all nodes, then starts the JournalNode and the NameNode with their data. */
+  public void restart(boolean keepPorts) throws IOException {
+    processes.keySet().stream().filter(node -> !node.equals(JOURNALNODE)).sorted().forEach(this::stop);
+    stop(JOURNALNODE);
+    if (!keepPorts) {
+      releasePorts();
+    }
+    start(JOURNALNODE);
+    start(NAMENODE);
+  }
+
+  /** Kills all nodes and deletes their data. The logs remain. */
+  public void destroy() {
+    List<Process> running = List.copyOf(processes.values());
+    processes.clear();
+    running.forEach(Process::destroyForcibly);
+    running.forEach(process -> process.onExit().join());
+    releasePorts();
+    try {
+      Commands.run("rm", "-rf", dir);
+    } catch (IOException e) {
+      throw new UncheckedIOException(e);
+    }
+  }
+
+  /** Runs {@code hadal TOOL ARGS} against this cluster. */
+  Commands.Output runTool(String tool, String[] args) throws IOException {
+    ProcessBuilder command = new ProcessBuilder("timeout", "30", BINARY, tool);
+    command.command().addAll(List.of(args));
+    command.environment().put("HADAL_CONFIG", writeConfig(NAMENODE).toString());
+    return Commands.capture(command);
+  }
+
+  private void releasePorts() {
+    for (Addresses node : addresses.values()) {
+      Ports.release(node.rpc());
+      Ports.release(node.http());
+    }
+    addresses.clear();
+  }
+
+  private Path log(String node) {
+    return Path.of(System.getProperty("suites.dir"), "nodes", name + "-" + node + ".log");
+  }
+
+  private Path writeConfig(String node) throws IOException {
+    Map<String, String> config = new TreeMap<>(settings);
+    config.put("cluster.namenodes", member(NAMENODE));
+    config.put("cluster.journalnodes", member(JOURNALNODE));
+    config.put("cluster.groups", Settings.quote(SCRATCH.resolve("groups")));
+    config.put("tls.dir", Settings.quote(System.getProperty("suites.tls")));
+    config.put("tls.name", Settings.quote(System.getProperty("user.name")));
+    config.put("audit.dir", Settings.quote(dir));
+    if (role(node).equals("datanode")) {
+      config.put("datanode.dirs", Settings.list(volumes(node)));
+      config.put("datanode.state_dir", Settings.quote(dir.resolve("state")));
+      config.put("datanode.address", Settings.quote("127.0.0.1:" + port(node)));
+      config.put("datanode.http", Settings.quote("127.0.0.1:" + httpPort(node)));
+      config.put("datanode.rack", Settings.quote(racks.getOrDefault(node, "/default-rack")));
+      config.put("datanode.shards", "1");
+    } else {
+      config.put(role(node) + ".dir", Settings.quote(dir.resolve(node)));
+    }
+    List<String> lines = config.entrySet().stream().map(entry -> entry.getKey() + " = " + entry.getValue()).toList();
+    return Files.write(dir.resolve(node + ".toml"), lines);
+  }
+
+  /** Two volumes, like the DataNodes of Hadoop's MiniDFSCluster. */
+  private List<Path> volumes(String node) {
+    return List.of(dir.resolve(node + "-1"), dir.resolve(node + "-2"));
+  }
+
+  private String member(String node) {
+    return "[{ id = \"%s\", address = \"127.0.0.1:%d\", http = \"127.0.0.1:%d\" }]"
+        .formatted(node, port(node), httpPort(node));
+  }
+}

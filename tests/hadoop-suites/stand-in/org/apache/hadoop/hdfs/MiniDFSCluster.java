@@ -1,0 +1,603 @@
+package org.apache.hadoop.hdfs;
+
+import static suites.HadalCluster.NAMENODE;
+
+import java.io.File;
+import java.io.IOException;
+import java.io.InterruptedIOException;
+import java.io.UncheckedIOException;
+import java.lang.reflect.Field;
+import java.net.InetSocketAddress;
+import java.net.Socket;
+import java.net.URI;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collection;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.TimeUnit;
+import javax.net.SocketFactory;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.FileSystem;
+import org.apache.hadoop.hdfs.client.impl.LeaseRenewer;
+import org.apache.hadoop.hdfs.protocol.ClientProtocol;
+import org.apache.hadoop.hdfs.protocol.HdfsConstants.DatanodeReportType;
+import org.apache.hadoop.hdfs.protocol.HdfsConstants.SafeModeAction;
+import org.apache.hadoop.hdfs.protocol.HdfsFileStatus;
+import org.apache.hadoop.hdfs.server.common.HdfsServerConstants.StartupOption;
+import org.apache.hadoop.hdfs.server.datanode.DataNode;
+import org.apache.hadoop.hdfs.server.namenode.FSNamesystem;
+import org.apache.hadoop.hdfs.server.namenode.NameNode;
+import org.apache.hadoop.hdfs.server.protocol.NamenodeProtocols;
+import org.apache.hadoop.ipc.ProtobufRpcEngine2;
+import org.apache.hadoop.ipc.RPC;
+import org.apache.hadoop.net.StaticMapping;
+import org.apache.hadoop.security.UserGroupInformation;
+import org.apache.hadoop.security.protocolPB.RefreshUserMappingsProtocolClientSideTranslatorPB;
+import org.apache.hadoop.security.protocolPB.RefreshUserMappingsProtocolPB;
+import suites.HadalCluster;
+import suites.Hints;
+import suites.Hints.ServerInternals;
+import suites.Settings;
+import suites.TestUsers;
+
+/**
+ * Shadows Hadoop's class of the same name, and runs Hadal processes instead of in-process servers.
+ * A test that calls a method that is missing here fails with {@link NoSuchMethodError}.
+ *
+ * <p>To save time, a cluster outlives {@link #shutdown}. The next test gets it with an empty
+ * namespace if it asks for the same settings and no node was stopped or added.
+ */
+public class MiniDFSCluster implements AutoCloseable {
+  public static class Builder {
+    private final Configuration conf;
+    private int numDataNodes = 1;
+    private boolean format = true;
+    private boolean waitSafeMode = true;
+    private boolean keepPorts;
+    private boolean useConfiguredTopologyMapping;
+    private String[] racks;
+
+    public Builder(Configuration conf) {
+      this.conf = conf;
+    }
+
+    public Builder(Configuration conf, File baseDir) {
+      this(conf);
+    }
+
+    public Builder numDataNodes(int count) {
+      numDataNodes = count;
+      return this;
+    }
+
+    public Builder format(boolean format) {
+      this.format = format;
+      return this;
+    }
+
+    public Builder racks(String[] racks) {
+      this.racks = racks;
+      return this;
+    }
+
+    public Builder useConfiguredTopologyMappingClass(boolean use) {
+      useConfiguredTopologyMapping = use;
+      return this;
+    }
+
+    public Builder waitSafeMode(boolean wait) {
+      waitSafeMode = wait;
+      return this;
+    }
+
+    /** Tests name a port to restart the NameNode where their clients expect it. */
+    public Builder nameNodePort(int port) {
+      keepPorts = port != 0;
+      return this;
+    }
+
+    public Builder nnTopology(MiniDFSNNTopology topology) {
+      if (topology.countNameNodes() > 1) {
+        throw new ServerInternals("several NameNodes");
+      }
+      return this;
+    }
+
+    // Accepted and ignored.
+    public Builder hosts(String[] hosts) { return this; }
+    public Builder nameNodeHttpPort(int port) { return this; }
+    public Builder storagesPerDatanode(int count) { return this; }
+    public Builder checkExitOnShutdown(boolean check) { return this; }
+    public Builder skipFsyncForTesting(boolean skip) { return this; }
+    public Builder clusterId(String id) { return this; }
+    public Builder setNNRedundancyConsiderLoad(boolean consider) { return this; }
+
+    public MiniDFSCluster build() throws IOException {
+      return new MiniDFSCluster(this);
+    }
+  }
+
+  public class DataNodeProperties {
+    private final String node;
+    private DataNode stub;
+
+    DataNodeProperties(String node) {
+      this.node = node;
+    }
+
+    public DataNode getDatanode() {
+      if (stub == null) {
+        stub = stubs.dataNode(node);
+      }
+      return stub;
+    }
+  }
+
+  /** Tests that fail often leak their cluster. Beyond this many, the stand-in shuts one down. */
+  private static final int MAX_OPEN = 4;
+  private static final long STARTUP_SECONDS = 60;
+  private static final List<MiniDFSCluster> OPEN = new CopyOnWriteArrayList<>();
+  /** For the stand-in's own calls, which the test's client settings must not affect. */
+  private static final Configuration ADMIN_CONF = new HdfsConfiguration();
+  /** The cluster that was shut down last. Its processes are still running. */
+  private static MiniDFSCluster previous;
+
+  static {
+    ADMIN_CONF.setInt("ipc.client.connect.max.retries", 0);
+    RPC.setProtocolEngine(ADMIN_CONF, RefreshUserMappingsProtocolPB.class, ProtobufRpcEngine2.class);
+    TestUsers.onChange(() -> OPEN.forEach(MiniDFSCluster::refreshGroups));
+  }
+
+  final HadalCluster hadal;
+  final ClientProtocol admin;
+  /** As in HDFS, the user who starts the NameNode is the superuser. */
+  private final UserGroupInformation superuser =
+      UserGroupInformation.createRemoteUser(UserGroupInformation.getCurrentUser().getShortUserName());
+  private final ServerStubs stubs = new ServerStubs(this);
+  private final Configuration conf;
+  /** Everything that the test asked for, to decide whether the next test can have this cluster. */
+  private final List<Object> request;
+  private final int port;
+  private final int httpPort;
+  private final List<DataNodeProperties> dataNodes = new ArrayList<>();
+  private final Set<FileSystem> fileSystems = ConcurrentHashMap.newKeySet();
+  private int dataNodesCreated;
+  private boolean waitSafeMode;
+  private boolean reusable = !Boolean.getBoolean("suites.fresh");
+
+  protected MiniDFSCluster(Builder builder) throws IOException {
+    conf = builder.conf;
+    waitSafeMode = builder.waitSafeMode;
+    FileSystem.enableSymlinks();
+    conf.setInt("dfs.replication", Math.min(conf.getInt("dfs.replication", 3), builder.numDataNodes));
+    if (!builder.useConfiguredTopologyMapping) {
+      // The client looks up its own rack with this mapping.
+      conf.set("net.topology.node.switch.mapping.impl", StaticMapping.class.getName());
+    }
+    Map<String, String> settings = settings();
+    request = List.of(settings, builder.numDataNodes, Arrays.toString(builder.racks));
+    if (OPEN.size() >= MAX_OPEN) {
+      // The first one may belong to the whole class.
+      OPEN.get(1).shutdown();
+    }
+    hadal = obtainCluster(builder, settings);
+    port = hadal.port(NAMENODE);
+    httpPort = hadal.httpPort(NAMENODE);
+    conf.set("fs.defaultFS", getURI().toString());
+    conf.set("dfs.namenode.rpc-address", "localhost:" + port);
+    conf.set("dfs.namenode.http-address", "localhost:" + httpPort);
+    admin = connect(superuser);
+    OPEN.add(this);
+    Hints.setOpenClusters(OPEN.size());
+    addDataNodes(builder.numDataNodes, builder.racks);
+    waitClusterUp();
+    if (builder.keepPorts) {
+      dropStaleConnection();
+    }
+    TestUsers.forgetUnknown();
+    refreshGroups();
+  }
+
+  private Map<String, String> settings() throws IOException {
+    return Settings.translate(conf, superuser.getUserName());
+  }
+
+  private HadalCluster obtainCluster(Builder builder, Map<String, String> settings) throws IOException {
+    MiniDFSCluster old = previous;
+    previous = null;
+    if (old == null) {
+      return new HadalCluster(settings);
+    }
+    boolean reuse = builder.format && old.reusable && old.request.equals(request) && old.clearNamespace();
+    RPC.stopProxy(old.admin);
+    if (!builder.format) {
+      reusable = false;
+      old.hadal.configure(settings);
+      old.hadal.restart(builder.keepPorts);
+    } else if (!reuse) {
+      old.hadal.destroy();
+      return new HadalCluster(settings);
+    }
+    return old.hadal;
+  }
+
+  /** Deletes all files. Returns whether the namespace now looks newly formatted. */
+  private boolean clearNamespace() {
+    try {
+      admin.setSafeMode(SafeModeAction.SAFEMODE_LEAVE, false);
+      for (HdfsFileStatus entry : admin.getListing("/", HdfsFileStatus.EMPTY_NAME, false).getPartialListing()) {
+        admin.delete("/" + entry.getLocalName(), true);
+      }
+      HdfsFileStatus root = admin.getFileInfo("/");
+      return root.getChildrenNum() == 0
+          && root.getPermission().toShort() == 0755
+          && root.getOwner().equals(superuser.getUserName())
+          && root.getGroup().equals("supergroup")
+          && dataNodes.stream().allMatch(dataNode -> hadal.isRunning(dataNode.node));
+    } catch (IOException e) {
+      return false;
+    }
+  }
+
+  ClientProtocol connect(UserGroupInformation user) throws IOException {
+    return NameNodeProxiesClient.createNonHAProxyWithClientProtocol(nameNodeAddress(), ADMIN_CONF, user, false, null);
+  }
+
+  private void refreshGroups() {
+    try {
+      HadalCluster.writeGroupFile();
+      if (hadal.isRunning(NAMENODE)) {
+        RefreshUserMappingsProtocolPB proxy = RPC.getProxy(RefreshUserMappingsProtocolPB.class, 1,
+            nameNodeAddress(), superuser, ADMIN_CONF, SocketFactory.getDefault());
+        try (var nameNode = new RefreshUserMappingsProtocolClientSideTranslatorPB(proxy)) {
+          nameNode.refreshUserToGroupsMappings();
+        }
+      }
+    } catch (IOException e) {
+      throw new UncheckedIOException("cannot refresh the NameNode's groups", e);
+    }
+  }
+
+  // Waiting
+
+  /** Polls until {@code condition} holds, or until the NameNode is no longer running. */
+  private void await(String what, Callable<Boolean> condition) throws IOException {
+    long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(STARTUP_SECONDS);
+    Exception lastError = null;
+    while (System.nanoTime() < deadline && hadal.isRunning(NAMENODE)) {
+      try {
+        if (condition.call()) {
+          return;
+        }
+      } catch (Exception e) {
+        lastError = e;
+      }
+      sleep(40);
+    }
+    reusable = false;
+    throw new IOException("gave up waiting for " + what, lastError);
+  }
+
+  private static void sleep(long millis) throws InterruptedIOException {
+    try {
+      Thread.sleep(millis);
+    } catch (InterruptedException e) {
+      throw new InterruptedIOException();
+    }
+  }
+
+  private void awaitNameNode() throws IOException {
+    await("the NameNode to become active", () -> admin.getFileInfo("/") != null);
+  }
+
+  public void waitActive() throws IOException {
+    if (!hadal.isRunning(NAMENODE)) {
+      return;
+    }
+    await("the DataNodes to register", () -> {
+      List<Integer> live = Arrays.stream(admin.getDatanodeReport(DatanodeReportType.LIVE))
+          .filter(report -> report.getCapacity() > 0)
+          .map(report -> report.getXferPort())
+          .toList();
+      return dataNodes.stream()
+          .map(dataNode -> dataNode.node)
+          .allMatch(node -> !hadal.isRunning(node) || live.contains(hadal.port(node)));
+    });
+  }
+
+  public void waitClusterUp() throws IOException {
+    awaitNameNode();
+    waitActive();
+    if (waitSafeMode && !dataNodes.isEmpty()) {
+      await("safe mode to end", () -> !isInSafeMode());
+    }
+  }
+
+  public void waitActive(int nameNode) throws IOException { waitActive(); }
+  public void waitFirstBRCompleted(int nameNode, int millis) throws IOException { waitActive(); }
+  public void setWaitSafeMode(boolean wait) { waitSafeMode = wait; }
+
+  /** {@link Settings} makes DataNodes send heartbeats and incremental reports every second. */
+  public void triggerHeartbeats() throws IOException { sleep(1200); }
+  public void triggerBlockReports() throws IOException { triggerHeartbeats(); }
+  public void triggerDeletionReports() throws IOException { triggerHeartbeats(); }
+
+  // Accessors. There is only one NameNode, so its index is ignored.
+
+  InetSocketAddress nameNodeAddress() { return new InetSocketAddress("localhost", port); }
+  int httpPort() { return httpPort; }
+  boolean isInSafeMode() throws IOException { return admin.setSafeMode(SafeModeAction.SAFEMODE_GET, false); }
+
+  public boolean isClusterUp() { return hadal.isRunning(NAMENODE); }
+  public boolean isNameNodeUp(int nameNode) { return isClusterUp(); }
+  public boolean isDataNodeUp() { return dataNodes.stream().anyMatch(dataNode -> hadal.isRunning(dataNode.node)); }
+  public URI getURI() { return URI.create("hdfs://localhost:" + port); }
+  public URI getURI(int nameNode) { return getURI(); }
+  public String getHttpUri(int nameNode) { return "http://localhost:" + httpPort; }
+  public int getNameNodePort() { return port; }
+  public int getNameNodePort(int nameNode) { return port; }
+  public int getNumNameNodes() { return 1; }
+  public Configuration getConfiguration(int nameNode) { return conf; }
+  public static String getBaseDirectory() { return System.getProperty("test.build.data") + "/dfs/"; }
+  public String getDataDirectory() { return getBaseDirectory() + "data"; }
+  public NamenodeProtocols getNameNodeRpc() { return stubs.rpcServer(); }
+  public NamenodeProtocols getNameNodeRpc(int nameNode) { return getNameNodeRpc(); }
+  public NameNode getNameNode() { return stubs.nameNode(); }
+  public NameNode getNameNode(int nameNode) { return getNameNode(); }
+  public FSNamesystem getNamesystem() { return stubs.namesystem(); }
+  public FSNamesystem getNamesystem(int nameNode) { return getNamesystem(); }
+  public DistributedFileSystem getFileSystem(int nameNode) throws IOException { return getFileSystem(); }
+
+  public DistributedFileSystem getFileSystem() throws IOException {
+    return (DistributedFileSystem) closeAtShutdown(FileSystem.get(getURI(), conf));
+  }
+
+  public FileSystem getNewFileSystemInstance(int nameNode) throws IOException {
+    return closeAtShutdown(FileSystem.newInstance(getURI(), conf));
+  }
+
+  private FileSystem closeAtShutdown(FileSystem fs) {
+    fileSystems.add(fs);
+    return fs;
+  }
+
+  // DataNodes
+
+  public ArrayList<DataNode> getDataNodes() {
+    return new ArrayList<>(dataNodes.stream().map(DataNodeProperties::getDatanode).toList());
+  }
+
+  public DataNode getDataNode(int ipcPort) {
+    return getDataNodes().stream().filter(dataNode -> dataNode.getIpcPort() == ipcPort).findFirst().orElse(null);
+  }
+
+  private void addDataNodes(int count, String[] racks) throws IOException {
+    for (int i = 0; i < count; i++) {
+      if (++dataNodesCreated > HadalCluster.MAX_DATANODES) {
+        throw new ServerInternals("more than " + HadalCluster.MAX_DATANODES + " DataNodes");
+      }
+      String node = "dn" + dataNodesCreated;
+      if (racks != null) {
+        hadal.setRack(node, racks[i]);
+      }
+      if (!hadal.isRunning(node)) {
+        hadal.start(node);
+      }
+      dataNodes.add(new DataNodeProperties(node));
+    }
+  }
+
+  public void startDataNodes(Configuration conf, int count, boolean manageDirs, StartupOption option, String[] racks)
+      throws IOException {
+    reusable = false;
+    addDataNodes(count, racks);
+    waitActive();
+  }
+
+  public void startDataNodes(Configuration conf, int count, boolean manageDirs, StartupOption option, String[] racks,
+      long[] capacities) throws IOException {
+    startDataNodes(conf, count, manageDirs, option, racks, null, capacities);
+  }
+
+  public void startDataNodes(Configuration conf, int count, boolean manageDirs, StartupOption option, String[] racks,
+      String[] hosts, long[] capacities) throws IOException {
+    if (capacities != null) {
+      throw new ServerInternals("simulated capacities");
+    }
+    startDataNodes(conf, count, manageDirs, option, racks);
+  }
+
+  void stopNode(String node) {
+    reusable = false;
+    hadal.stop(node);
+  }
+
+  public DataNodeProperties stopDataNode(int index) {
+    if (index < 0 || index >= dataNodes.size()) {
+      return null;
+    }
+    DataNodeProperties dataNode = dataNodes.remove(index);
+    stopNode(dataNode.node);
+    return dataNode;
+  }
+
+  public DataNodeProperties stopDataNode(String address) {
+    for (int i = 0; i < dataNodes.size(); i++) {
+      if (address.endsWith(":" + hadal.port(dataNodes.get(i).node))) {
+        return stopDataNode(i);
+      }
+    }
+    return null;
+  }
+
+  public void shutdownDataNode(int index) {
+    stopDataNode(index);
+  }
+
+  public void shutdownDataNodes() {
+    while (!dataNodes.isEmpty()) {
+      stopDataNode(0);
+    }
+  }
+
+  /** A DataNode always keeps its port. Like Hadoop's, it is listening when this returns. */
+  public boolean restartDataNode(DataNodeProperties dataNode) throws IOException {
+    if (dataNode == null) {
+      return false;
+    }
+    hadal.start(dataNode.node);
+    dataNodes.add(dataNode);
+    if (hadal.isRunning(NAMENODE)) {
+      await(dataNode.node + " to listen", () -> {
+        new Socket("127.0.0.1", hadal.port(dataNode.node)).close();
+        return true;
+      });
+    }
+    return true;
+  }
+
+  public boolean restartDataNode(DataNodeProperties dataNode, boolean keepPort) throws IOException {
+    return restartDataNode(dataNode);
+  }
+
+  public boolean restartDataNodes() throws IOException {
+    for (int i = dataNodes.size() - 1; i >= 0; i--) {
+      restartDataNode(i);
+    }
+    return true;
+  }
+
+  public boolean restartDataNode(int index) throws IOException { return restartDataNode(stopDataNode(index)); }
+  public boolean restartDataNode(int index, boolean keepPort) throws IOException { return restartDataNode(index); }
+  public boolean restartDataNode(String address) throws IOException { return restartDataNode(stopDataNode(address)); }
+  public boolean restartDataNodes(boolean keepPort) throws IOException { return restartDataNodes(); }
+
+  // The NameNode
+
+  public void shutdownNameNode(int nameNode) { stopNode(NAMENODE); }
+  public void shutdownNameNodes() { stopNode(NAMENODE); }
+  public void restartNameNodes() throws IOException { restartNameNode(true); }
+  public void restartNameNode(int nameNode) throws IOException { restartNameNode(true); }
+  public void restartNameNode(String... args) throws IOException { restartNameNode(0, true, args); }
+  public void restartNameNode(boolean waitActive) throws IOException { restartNameNode(settings(), waitActive); }
+
+  public void restartNameNode(int nameNode, boolean waitActive, String... args) throws IOException {
+    if (args.length > 0) {
+      throw new ServerInternals("NameNode " + String.join(" ", args));
+    }
+    restartNameNode(waitActive);
+  }
+
+  /** Hadal cannot change the limits at run time, so this restarts the NameNode. */
+  public void setLeasePeriod(long softMillis, long hardMillis) throws IOException {
+    Map<String, String> settings = new HashMap<>(settings());
+    settings.put("namenode.lease_soft_limit", Settings.duration(Math.max(1, Math.min(softMillis, hardMillis))));
+    settings.put("namenode.lease_hard_limit", Settings.duration(Math.max(1, hardMillis)));
+    restartNameNode(settings, !isInSafeMode());
+  }
+
+  private void restartNameNode(Map<String, String> settings, boolean waitActive) throws IOException {
+    stopNode(NAMENODE);
+    hadal.configure(settings);
+    hadal.start(NAMENODE);
+    awaitNameNode();
+    if (waitActive) {
+      waitClusterUp();
+    }
+    dropStaleConnection();
+  }
+
+  /**
+   * The test's connection to the old process fails on its next use. Hadoop's MiniDFSCluster absorbs
+   * that failure while it waits, because it shares the connection.
+   */
+  private void dropStaleConnection() {
+    try (DFSClient client = new DFSClient(nameNodeAddress(), conf)) {
+      client.exists("/");
+    } catch (IOException expected) {
+      // The next call reconnects.
+    }
+  }
+
+  // Shutdown
+
+  public void shutdown(boolean deleteDirs, boolean closeFileSystems) {
+    if (!OPEN.remove(this)) {
+      return;
+    }
+    Hints.setOpenClusters(OPEN.size());
+    if (previous != null) {
+      RPC.stopProxy(previous.admin);
+      previous.hadal.destroy();
+    }
+    previous = this;
+    if (!closeFileSystems) {
+      reusable = false;
+      return;
+    }
+    evictCachedClients();
+    for (FileSystem fs : fileSystems) {
+      try {
+        // With nodes missing, closing the open files could take minutes of retries.
+        if (!reusable && fs instanceof DistributedFileSystem dfs && dfs.getClient() != null) {
+          dfs.getClient().closeAllFilesBeingWritten(true);
+        }
+        fs.close();
+      } catch (IOException | RuntimeException e) {
+        reusable = false;
+      }
+    }
+  }
+
+  /** Hadoop's next cluster has a new port, so tests never expect to find this one's clients cached. */
+  private void evictCachedClients() {
+    Object renewers = readField(LeaseRenewer.class.getName() + "$Factory", null, "INSTANCE");
+    synchronized (renewers) {
+      ((Map<?, ?>) readField(renewers.getClass().getName(), renewers, "renewers")).keySet()
+          .removeIf(key -> key.toString().endsWith(":" + port));
+    }
+    Object cache = readField(FileSystem.class.getName(), null, "CACHE");
+    synchronized (cache) {
+      Collection<?> cached = ((Map<?, ?>) readField(cache.getClass().getName(), cache, "map")).values();
+      for (Object entry : List.copyOf(cached)) {
+        URI uri = ((FileSystem) entry).getUri();
+        if (uri == null || uri.getPort() == port || uri.getPort() == httpPort) {
+          cached.remove(entry);
+          if (uri != null && entry instanceof DistributedFileSystem dfs) {
+            closeAtShutdown(dfs);
+          }
+        }
+      }
+    }
+  }
+
+  private static Object readField(String className, Object instance, String name) {
+    try {
+      Field field = Class.forName(className).getDeclaredField(name);
+      field.setAccessible(true);
+      return field.get(instance);
+    } catch (ReflectiveOperationException e) {
+      throw new IllegalStateException(e);
+    }
+  }
+
+  public void shutdown(boolean deleteDirs) { shutdown(deleteDirs, true); }
+  public void shutdown() { shutdown(false, true); }
+
+  public static void shutdownCluster(MiniDFSCluster cluster) {
+    if (cluster != null) {
+      cluster.shutdown();
+    }
+  }
+
+  @Override
+  public void close() {
+    shutdown();
+  }
+}
