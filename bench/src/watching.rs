@@ -135,7 +135,7 @@ fn measure(
     namesystem: &Namesystem,
     dir: &Path,
 ) -> Result<Cost> {
-    let mut calls: Vec<ClientCall> = (0..CALLS)
+    let calls: Vec<ClientCall> = (0..CALLS)
         .map(|number| ClientCall {
             client: ClientId(1),
             call: CallId(number as u64),
@@ -172,7 +172,7 @@ fn measure(
         let evaluated = clock.now();
         let audited = Some((namesystem, namesystem.newest_inode()));
         let began = Instant::now();
-        for call in &mut calls {
+        for call in &calls {
             let mut notes = CallNotes::new(&clock, &peer, call)?;
             notes.note_evaluated(evaluated, clock.now(), WALL_MS, audited);
             log.answered(&clock, &mut notes, &outcome);

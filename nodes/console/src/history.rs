@@ -2,6 +2,7 @@
 
 use crate::process::Threads;
 use hadal_proto::admin::{CALL_TIME_BUCKETS, CallTimes, NamenodeStats, Promotion, ShardRequests};
+use hadal_proto::client::{Kind, Request};
 use serde::Serialize;
 use std::collections::VecDeque;
 
@@ -12,29 +13,11 @@ const SAMPLES_MAX: usize = 720;
 /// The number of changes of the active role that are kept.
 const CHANGES_MAX: usize = 100;
 
-/// Calls that change the namespace. All others count as reads.
-const WRITES: &[&str] = &[
-    "Mkdirs",
-    "Create",
-    "AddBlock",
-    "AbandonBlock",
-    "Complete",
-    "Fsync",
-    "UpdateBlockForPipeline",
-    "UpdatePipeline",
-    "Rename",
-    "Delete",
-    "SetPermission",
-    "SetOwner",
-    "SetTimes",
-    "SetReplication",
-    "RecoverLease",
-    "Append",
-    "Truncate",
-    "Concat",
-    "Discard",
-    "ReleaseLease",
-];
+/// Whether the call with this name changes the namespace. All others count as reads.
+fn is_write(name: &str) -> bool {
+    let mut calls = Request::KINDS.iter();
+    calls.any(|(call, kind)| *call == name && matches!(kind, Kind::Mutation { .. }))
+}
 
 /// The active NameNode changed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -123,7 +106,7 @@ impl Counts {
             ..Self::default()
         };
         for call in &stats.calls {
-            if WRITES.contains(&&*call.name) {
+            if is_write(&call.name) {
                 counts.writes += call.count();
             } else {
                 counts.reads += call.count();
@@ -306,7 +289,6 @@ pub(crate) fn quantile(buckets: &[u64], share: f64) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hadal_proto::client::Request;
     use hadal_types::Epoch;
 
     #[test]
@@ -398,13 +380,5 @@ mod tests {
     #[test]
     fn without_calls_there_is_no_latency() {
         assert_eq!(quantile(&[0; CALL_TIME_BUCKETS], 0.5), None);
-    }
-
-    #[test]
-    fn writes_are_calls_that_exist() {
-        for name in WRITES {
-            let mut known = Request::VARIANTS.iter();
-            assert!(known.any(|(_, known)| known == name), "{name}");
-        }
     }
 }

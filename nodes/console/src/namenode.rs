@@ -130,7 +130,7 @@ async fn ask<S: Source>(
     let Query(User { name }) = Query::try_from_uri(request.uri()).map_err(query)?;
     let client = origin_of(request.extensions());
     let access = &console.access_control.access;
-    let user = access.admit(client, HadoopProtocol::WebHdfs, &name);
+    let user = access.admit(client, HadoopProtocol::WebHdfs, &name, None);
     let user = user.map_err(|refusal| refused(StatusCode::FORBIDDEN, &refusal))?;
     let answer = console.source.ask(user, question(part)).await;
     answer.map_err(|error| match &error {

@@ -65,6 +65,22 @@ pub struct Nameservice {
     pub journalnodes: Vec<Member>,
 }
 
+/// A service that may act for other users. In each list, `"*"` allows everything.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ProxyUser {
+    /// The service's own user name.
+    pub name: String,
+    /// The addresses, networks and host names from which it may connect.
+    pub hosts: Vec<String>,
+    /// The users that it may act for.
+    #[serde(default)]
+    pub users: Vec<String>,
+    /// The groups whose members it may act for.
+    #[serde(default)]
+    pub groups: Vec<String>,
+}
+
 section! {
     /// Who belongs to the cluster, the same on every host.
     pub struct Cluster {
@@ -113,6 +129,13 @@ section! {
         pub shards: u16 = 1,
         /// Whether permissions are checked.
         pub permissions_enabled: bool = true,
+        /// Directories that not even the superuser can delete or rename while they have entries
+        /// (`fs.protected.directories`).
+        pub protected_directories: Vec<String> = Vec::new(),
+        /// Also protect every directory below those (`dfs.protected.subdirectories.enable`).
+        pub protect_subdirectories: bool = false,
+        /// Most entries in one page of a listing. Other calls wait while a page is made (`dfs.ls.limit`; HDFS: 1000).
+        pub listing_limit: u32 = 250,
         /// Default number of replicas of new files.
         pub replication: u16 = 3,
         /// Least replication that a file may ask for, and number of replicas that a block needs before its file can be
@@ -288,6 +311,10 @@ section! {
         pub users: Vec<String> = Vec::new(),
         /// Clients on other hosts may act as the superuser.
         pub remote_superuser: bool = false,
+        /// Services that may act for other users, such as Hive (`hadoop.proxyuser.*`). Each has a `name`, the `hosts`
+        /// (addresses, networks or names) from which it connects, and the `users` or `groups` that it may act for, as in
+        /// `[{ name = "hive", hosts = ["10.1.0.0/16"], groups = ["*"] }]`. NameNodes read this when they start.
+        pub proxy_users: Vec<ProxyUser> = Vec::new(),
         /// WebHDFS on NameNodes transfers the data itself, for clients that cannot reach DataNodes (HttpFS).
         pub proxy: bool = false,
     }

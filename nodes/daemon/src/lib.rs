@@ -17,4 +17,4 @@ pub use logging::init_logging;
 pub use notify::Notify;
 pub use recent_log::{LogLine, recent_log};
 pub use settings::{SectionInfo, Setting, SettingInfo};
-pub use units::{Duration, Period, Size, Umask};
+pub use units::{Duration, Network, Period, Size, Umask};

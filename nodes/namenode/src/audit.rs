@@ -2,7 +2,6 @@
 //!
 //! The thread that sends an answer puts the line into [`AuditLog`]. Another thread adds the time and writes it to a file.
 
-mod command;
 mod event;
 mod queue;
 

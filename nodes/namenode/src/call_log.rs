@@ -65,14 +65,10 @@ impl CallNotes {
     ///
     /// # Errors
     /// The peer may not speak for the user it names, or is none.
-    pub fn new(
-        clock: &impl Clock,
-        peer: &ClientPeer,
-        call: &mut ClientCall,
-    ) -> Result<Self, Fault> {
+    pub fn new(clock: &impl Clock, peer: &ClientPeer, call: &ClientCall) -> Result<Self, Fault> {
         let asker = peer.asker(call.proxied.as_ref())?;
         Ok(Self {
-            event: AuditEvent::new(&asker, &mut call.request),
+            event: AuditEvent::new(&asker, &call.request),
             client: call.client,
             number: call.call,
             tag: call.request.tag(),

@@ -12,13 +12,12 @@ use crate::outbox::Outboxes;
 use hadal_env::{Clock, Env, Random};
 use hadal_namesystem::{Answer, Caller, Namesystem};
 use hadal_proto::admin::{self, AdminProtocol, JournalLag, ShardRequests};
-use hadal_proto::client::{self, ClientCall, Reply};
+use hadal_proto::client::{self, ClientCall, Cost, Reply};
 use hadal_proto::datanode::{self, DatanodeProtocol};
 use hadal_proto::{Fault, FaultClass};
 use hadal_qjournal::writer::Writer;
 use hadal_quic::{PendingWake, Responder};
 use hadal_types::{HaState, Principal, Tick, TxId};
-use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -169,10 +168,7 @@ impl<E: Env> Node<E> {
             );
             return open.answer(Err(Fault::new(FaultClass::Retry, message)));
         };
-        let (share, lists) = (
-            &self.calls.share,
-            matches!(call.request, client::Request::GetListing { .. }),
-        );
+        let (share, lists) = (&self.calls.share, call.request.cost() == Cost::Listing);
         let took = share.take(&self.env, &caller.user, |now| {
             self.answer_client(now, &caller, shard, call, open);
         });
@@ -219,10 +215,13 @@ impl<E: Env> Node<E> {
             let hint = self.role.active_hint(now, &self.config.name);
             namesystem.set_active_hint(hint);
         }
+        let effective = namesystem
+            .config()
+            .effective_caller(caller, call.proxied.as_ref());
         // While no majority of JournalNodes answers, reads go on but show only committed edits: a read that waited for newer ones
         // would hang. Everything else fails.
         if let Some(fault) = self.edit_log.unavailable() {
-            let read = effective_caller(caller, &call, namesystem).and_then(|caller| {
+            let read = effective.and_then(|caller| {
                 let read = namesystem.read_committed(now, &caller, &call);
                 read.unwrap_or(Err(fault))
             });
@@ -231,7 +230,7 @@ impl<E: Env> Node<E> {
         if mutation && let Some(fault) = self.edit_log.majority_lost() {
             return open.answer(Err(fault));
         }
-        let caller = match effective_caller(caller, &call, namesystem) {
+        let caller = match effective {
             Ok(caller) => caller,
             Err(fault) => return self.answer_at_once(shard, open, Err(fault)),
         };
@@ -416,32 +415,4 @@ impl<E: Env> Node<E> {
             .collect();
         admin::Response::NamenodeStats { stats }
     }
-}
-
-/// The caller with the rights that this call may use. A node that calls for a user can say that the user must not be the superuser.
-fn effective_caller<'a>(
-    caller: &'a Caller,
-    call: &ClientCall,
-    namesystem: &Namesystem,
-) -> Result<Cow<'a, Caller>, Fault> {
-    let proxied = call.proxied.as_ref();
-    if proxied.is_none_or(|user| user.may_be_superuser) {
-        return Ok(Cow::Borrowed(caller));
-    }
-    let settings = namesystem.config();
-    // Taking only the privilege away would not do: that user and group own most of the tree.
-    if caller.user == settings.superuser {
-        let message = format!(
-            "{} is the superuser, who may not come from where this client is",
-            caller.user
-        );
-        return Err(Fault::new(FaultClass::AccessDenied, message));
-    }
-    let groups = caller.groups.iter();
-    let groups = groups.filter(|group| **group != settings.supergroup);
-    Ok(Cow::Owned(Caller {
-        user: caller.user.clone(),
-        groups: groups.cloned().collect(),
-        superuser: false,
-    }))
 }

@@ -33,8 +33,8 @@ impl<C: Conn> ClientStream<C> {
     /// The next call that is not refused at once; `None` when the stream has ended.
     async fn next(&mut self, clock: &impl Clock) -> Option<Opened> {
         loop {
-            let (mut call, responder) = self.requests.next().await?;
-            let open = OpenCall::new(clock, &self.peer, &mut call, responder);
+            let (call, responder) = self.requests.next().await?;
+            let open = OpenCall::new(clock, &self.peer, &call, responder);
             if let Some(open) = open {
                 return Some((call, open));
             }

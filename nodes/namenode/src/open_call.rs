@@ -20,7 +20,7 @@ impl OpenCall {
     pub(crate) fn new(
         clock: &impl Clock,
         peer: &ClientPeer,
-        call: &mut ClientCall,
+        call: &ClientCall,
         responder: Responder<ClientProtocol>,
     ) -> Option<Box<Self>> {
         let notes = match CallNotes::new(clock, peer, call) {

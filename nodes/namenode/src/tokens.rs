@@ -5,7 +5,7 @@
 
 use crate::config::NamenodeConfig;
 use hadal_env::{Clock, Random};
-use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget, Reply, Response};
+use hadal_proto::client::{BlockToken, FileStatus, LocatedBlock, ReplicaTarget, Reply, Response};
 use hadal_proto::datanode::{self, Action};
 use hadal_token::{Access, Signer};
 use hadal_types::{BlockId, GenerationStamp, Tick};
@@ -91,7 +91,14 @@ impl Tokens {
             return;
         }
         let places: Vec<Place<'_>> = match &mut reply.response {
-            Response::Locations { locations } => locations.blocks.iter_mut().map(to_read).collect(),
+            Response::Locations { locations } => locations.all_mut().map(to_read).collect(),
+            Response::FileInfo {
+                status:
+                    Some(FileStatus {
+                        locations: Some(locations),
+                        ..
+                    }),
+            } if locations.is_readable => locations.all_mut().map(to_read).collect(),
             // To `GetAdditionalDatanode`. The caller named most of these DataNodes, and the new one gets a copy from another.
             Response::LocatedBlock { block } if asked != BlockId::default() => {
                 block.iter_mut().map(to_append).collect()

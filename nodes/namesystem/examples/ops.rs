@@ -138,6 +138,7 @@ fn main() {
         block_size: 128 << 20,
         first_block: false,
         writer_host: None,
+        must_exist: false,
     });
     bench.run("complete", count, |at| Request::Complete {
         path: file(at),
@@ -156,6 +157,7 @@ fn main() {
         block_size: 128 << 20,
         first_block: false,
         writer_host: None,
+        must_exist: false,
     });
     let memory = bench.ns.memory_estimate();
     println!(
@@ -202,6 +204,7 @@ fn main() {
         from: dir(at),
         to: format!("{}-renamed", dir(at)),
         overwrite: false,
+        to_trash: false,
     });
     bench.run("delete", count, |at| Request::Delete {
         path: file(at),

@@ -1,7 +1,9 @@
 //! Settings of the namespace, with HDFS's defaults.
 
-use alloc::string::String;
-use alloc::string::ToString;
+use crate::impersonation::ProxyUser;
+use alloc::collections::BTreeSet;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 use hadal_types::{FormatRange, FormatVersion, NamespaceInfo};
 
 /// Settings of a namespace. The retry cache's bounds decide what replaying an edit does, so they must be the same on
@@ -29,6 +31,14 @@ pub struct NamesystemConfig {
     pub block_tokens: bool,
     /// Whether permissions are checked at all (`dfs.permissions.enabled`).
     pub permissions_enabled: bool,
+    /// Directories that cannot be deleted or renamed while they have entries, as canonical paths
+    /// (`fs.protected.directories`).
+    pub protected_directories: BTreeSet<String>,
+    /// Extends that protection to all directories below them
+    /// (`dfs.protected.subdirectories.enable`).
+    pub protect_subdirectories: bool,
+    /// The services that may act for other users (`hadoop.proxyuser.*`).
+    pub proxy_users: Vec<ProxyUser>,
     /// Lease soft limit in ms: once a lease is older, another client may take the file over.
     pub lease_soft_limit_ms: u64,
     /// Lease hard limit in ms: once a lease is older, the NameNode closes the file.
@@ -86,6 +96,9 @@ impl Default for NamesystemConfig {
             supergroup: "supergroup".to_string(),
             block_tokens: true,
             permissions_enabled: true,
+            protected_directories: BTreeSet::new(),
+            protect_subdirectories: false,
+            proxy_users: Vec::new(),
             lease_soft_limit_ms: 60_000,
             lease_hard_limit_ms: 3_600_000,
             lease_check_ms: 2_000,

@@ -22,12 +22,8 @@
 //! Every mutation is one [`hadal_proto::edit::Edit`]. Active, standby and replay apply edits with the same function,
 //! and nothing else changes the tree.
 //!
-//! # Where HDFS leaves a choice
-//!
-//! * Reads do not change access times (HDFS with `dfs.namenode.accesstime.precision` 0).
-//! * A rename that replaces something respects the sticky bit of the target's directory.
-//! * A trailing slash is an empty component and refused.
-//! * Deleting the root is an error, not a silent `false`.
+//! Operations check their arguments in HDFS's order and fail with HDFS's messages, because programs
+//! match on both. `CHANGELOG.md` lists the deliberate differences.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
@@ -47,6 +43,7 @@ mod effect;
 mod history;
 mod holders;
 mod image;
+mod impersonation;
 mod inode;
 mod inode_page;
 mod inode_view;
@@ -77,6 +74,7 @@ pub use image::{
     ChunkDone, ChunkWork, ImageError, ImageLoader, ImagePiece, ImageSource, Loaded, LocationSource,
     Section,
 };
+pub use impersonation::{Allowed, ProxyUser};
 pub use inode_view::{FileView, InodeView, LastIds};
 pub use lease::{NAMENODE_HOLDER, TRUNCATE_HOLDER};
 pub use namesystem::Namesystem;

@@ -334,7 +334,7 @@ impl Namesystem {
     /// Owner, group and permission bits of a path, whoever asks; `None` if there is nothing.
     #[must_use]
     pub fn ownership(&self, path: &str) -> Option<(&str, &str, u16)> {
-        let target = Resolved::new(&self.state.tree, path).ok()?.target()?;
+        let target = Resolved::unchecked(&self.state.tree, path).ok()?.target()?;
         self.ownership_of(target.id)
     }
 

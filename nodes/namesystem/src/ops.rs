@@ -1,12 +1,16 @@
 //! The operations of ClientProtocol. Each one checks its arguments and the caller's rights, builds edits, and lets
 //! [`crate::Namesystem`] apply them.
 
+mod acl;
 mod admin;
 mod append;
 mod attributes;
 mod concat;
 mod create;
+mod default_state;
 mod discard;
+mod listing;
+mod locations;
 mod namespace;
 mod read;
 mod recovery;
@@ -20,14 +24,15 @@ pub(crate) use recovery::Attempts;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
-use crate::path;
 use crate::permission::Checker;
 use crate::retry::{CreatedFile, Outcome};
-use crate::walks::{CheckedDelete, Progress, Unanswered, UnfinishedCall};
+use crate::walks::{CheckedSubtree, Progress, Unanswered, UnfinishedCall};
+use acl::AclChange;
 use alloc::boxed::Box;
 use alloc::format;
-use hadal_proto::client::{FileStatus, Request, Response};
-use hadal_proto::{Fault, FaultClass};
+use alloc::string::String;
+use hadal_proto::client::{FileStatus, Request, Response, Retry};
+use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{BlockId, InodeId};
 use read::OpenFiles;
 
@@ -39,21 +44,31 @@ impl Namesystem {
     pub(crate) fn begin_call(
         &mut self,
         context: Context<'_>,
-        mut request: Request,
-        checked: Option<CheckedDelete>,
+        request: Request,
+        checked: Option<CheckedSubtree>,
     ) -> Result<Response, Unanswered> {
         check_datanode_lists(&request)?;
-        // HDFS's paths by inode (`/.reserved/.inodes/N`) become ordinary ones. The sources of a concat are too many for that.
-        if let Request::Concat { target, .. } = &mut request {
-            path::resolve_inode_path(&self.state.tree, target)?;
-        } else {
-            for path in request.paths_mut() {
-                path::resolve_inode_path(&self.state.tree, path)?;
-            }
-        }
+        let caller = context.caller;
         let progress = match &request {
-            Request::GetContentSummary { path } => self.get_content_summary(context.caller, path),
+            Request::GetContentSummary { path } => {
+                self.summarize(caller, path, "File does not exist: ")
+            }
+            Request::GetQuotaUsage { path } => {
+                self.summarize(caller, path, "File/Directory does not exist: ")
+            }
             Request::Delete { path, recursive } => self.delete(context, path, *recursive, checked),
+            Request::Rename {
+                from,
+                to,
+                overwrite,
+                to_trash,
+            } => {
+                let options = rename::Options {
+                    overwrite: *overwrite,
+                    to_trash: *to_trash,
+                };
+                self.rename(context, from, to, options, checked)
+            }
             _ => return Ok(self.dispatch(context, request)?),
         };
         match progress? {
@@ -66,13 +81,27 @@ impl Namesystem {
     }
 
     fn dispatch(&mut self, context: Context<'_>, request: Request) -> Result<Response, Fault> {
+        let caller = context.caller;
         match request {
-            Request::GetFileInfo { path } => self.get_file_info(context.caller, &path),
+            Request::GetFileInfo { path } => self.get_file_info(caller, &path),
+            Request::GetLocatedFileInfo {
+                path,
+                for_reading,
+                reader_host,
+            } => self.get_located_file_info(caller, &path, for_reading, reader_host),
             Request::GetListing {
                 path,
                 start_after,
                 limit,
-            } => self.get_listing(context.caller, &path, &start_after, limit),
+                locations,
+            } => self.get_listing(caller, &path, &start_after, limit, locations),
+            Request::GetBatchedListing {
+                paths,
+                from,
+                locations,
+            } => self.get_batched_listing(caller, &paths, &from, locations),
+            Request::GetPreferredBlockSize { path } => self.get_preferred_block_size(caller, &path),
+            Request::CheckAccess { path, access } => self.check_access(caller, &path, access),
             Request::Mkdirs {
                 path,
                 permission,
@@ -82,6 +111,7 @@ impl Namesystem {
                 path,
                 permission,
                 overwrite,
+                must_exist,
                 create_parent,
                 replication,
                 block_size,
@@ -93,6 +123,7 @@ impl Namesystem {
                 create::NewFile {
                     permission,
                     overwrite,
+                    must_exist,
                     create_parent,
                     replication,
                     block_size,
@@ -117,7 +148,7 @@ impl Namesystem {
                 last_block_length,
             } => self.fsync(context, &path, inode, last_block_length),
             Request::UpdateBlockForPipeline { path, inode, block } => {
-                let inode = self.file_by_block(&path, inode, block.id);
+                let inode = self.file_by_block(&path, inode, block)?;
                 self.update_block_for_pipeline(context, &path, inode, block)
             }
             Request::UpdatePipeline {
@@ -127,7 +158,7 @@ impl Namesystem {
                 new,
                 nodes,
             } => {
-                let inode = self.file_by_block(&path, inode, old.id);
+                let inode = self.file_by_block(&path, inode, old)?;
                 self.update_pipeline(context, &path, inode, old, new, &nodes)
             }
             Request::GetAdditionalDatanode {
@@ -149,13 +180,13 @@ impl Namesystem {
                 path,
                 offset,
                 length,
+                limit,
                 reader_host,
-            } => self.get_block_locations(context.caller, &path, offset, length, reader_host),
-            Request::Rename {
-                from,
-                to,
-                overwrite,
-            } => self.rename(context, &from, &to, overwrite),
+            } => {
+                let range = offset..offset.saturating_add(length);
+                self.get_block_locations(caller, &path, range, limit, reader_host)
+            }
+            Request::Move { from, to } => self.move_path(context, &from, &to),
             Request::SetPermission { path, permission } => {
                 self.set_permission(context, &path, permission)
             }
@@ -198,6 +229,38 @@ impl Namesystem {
             Request::Truncate { path, length } => self.truncate(context, &path, length),
             Request::Concat { target, sources } => self.concat(context, &target, &sources),
             Request::Discard { path, inode, last } => self.discard(context, &path, inode, last),
+            Request::GetAclStatus { path } => self.get_acl_status(caller, &path),
+            Request::SetAcl { path, entries } => {
+                self.change_acl(context, &path, AclChange::Replace(&entries))
+            }
+            Request::ModifyAclEntries { path, entries } => {
+                self.change_acl(context, &path, AclChange::Merge(&entries))
+            }
+            Request::RemoveAclEntries { path, entries } => {
+                self.change_acl(context, &path, AclChange::Remove(&entries))
+            }
+            Request::RemoveDefaultAcl { path } | Request::RemoveAcl { path } => {
+                self.change_acl(context, &path, AclChange::Remove(&[]))
+            }
+            Request::GetXAttrs { path, names } => self.get_xattrs(caller, &path, &names),
+            Request::ListXAttrs { path } => self.get_xattrs(caller, &path, &[]),
+            Request::SetQuota { path, names, space } => {
+                self.set_quota(caller, &path, [names, space])
+            }
+            Request::GetStoragePolicy { path } => self.get_storage_policy(caller, &path),
+            Request::SetStoragePolicy { path, policy } => {
+                self.set_storage_policy(caller, &path, Some(&policy))
+            }
+            Request::UnsetStoragePolicy { path } => self.set_storage_policy(caller, &path, None),
+            Request::GetErasureCodingPolicy { path } => self.get_erasure_coding(caller, &path),
+            Request::SetErasureCodingPolicy { path, policy } => {
+                self.set_erasure_coding(caller, &path, Some(&policy))
+            }
+            Request::UnsetErasureCodingPolicy { path } => {
+                self.set_erasure_coding(caller, &path, None)
+            }
+            Request::GetEncryptionZone { path } => self.get_encryption_zone(caller, &path),
+            Request::DisallowSnapshot { path } => self.disallow_snapshot(caller, &path),
             Request::CheckSuperuser { .. } => {
                 self.checker(context.caller).superuser()?;
                 Ok(Response::Done)
@@ -205,9 +268,10 @@ impl Namesystem {
             // The client wants only the reply's txid, and that leaves behind the barrier.
             Request::Msync => Ok(Response::Done),
             Request::GetServiceState => unreachable!("answered before, in every state"),
-            Request::GetContentSummary { .. } | Request::Delete { .. } => {
-                unreachable!("begun by the only caller")
-            }
+            Request::GetContentSummary { .. }
+            | Request::GetQuotaUsage { .. }
+            | Request::Delete { .. }
+            | Request::Rename { .. } => unreachable!("calls that may walk are not dispatched"),
         }
     }
 
@@ -219,27 +283,33 @@ impl Namesystem {
         &mut self,
         context: Context<'_>,
         time_ms: u64,
-        outcome: Outcome,
+        (retry, outcome): (Retry, Outcome),
         request: &Request,
     ) -> Result<Response, Fault> {
         check_datanode_lists(request)?;
-        match outcome {
-            Outcome::Done if matches!(request, Request::Truncate { .. }) => {
-                Ok(Response::Flag { value: false })
+        match (retry, outcome) {
+            (Retry::Done, Outcome::Applied) => Ok(Response::Done),
+            (Retry::True | Retry::Truncated, Outcome::Applied) => {
+                Ok(Response::Flag { value: true })
             }
-            Outcome::Done => Ok(Response::Done),
-            Outcome::Yes => Ok(Response::Flag { value: true }),
-            Outcome::Created(file) => Ok(Response::Created {
+            (Retry::Truncated, Outcome::Recovering) => Ok(Response::Flag { value: false }),
+            (Retry::Created, Outcome::Created(file)) => Ok(Response::Created {
                 block: self.repeat_first_block(context, file.inode, request),
                 status: Box::new(created_status(time_ms, *file)),
             }),
-            Outcome::Block { inode, block, .. } => match request {
-                Request::Append { writer_host, .. } => {
-                    self.repeat_append(context, inode, block, *writer_host)
-                }
-                _ => self.repeat_add_block(context, inode, block, request),
-            },
-            Outcome::Stamp(stamp) => self.repeat_new_stamp(context, stamp, request),
+            (Retry::Appended, Outcome::Block { inode, block, .. }) => {
+                let Request::Append { writer_host, .. } = request else {
+                    return Err(reused_call_id(request));
+                };
+                self.repeat_append(context, inode, block, *writer_host)
+            }
+            (Retry::NewBlock, Outcome::Block { inode, block, .. }) => {
+                self.repeat_add_block(context, inode, block, request)
+            }
+            (Retry::NewStamp, Outcome::Stamp(stamp)) => {
+                self.repeat_new_stamp(context, stamp, request)
+            }
+            _ => Err(reused_call_id(request)),
         }
     }
 
@@ -296,6 +366,7 @@ pub(crate) fn created_status(time_ms: u64, file: CreatedFile) -> FileStatus {
         group: file.group,
         children: 0,
         under_construction: true,
+        locations: None,
     }
 }
 
@@ -306,6 +377,25 @@ pub(crate) fn unsupported(what: &str) -> Fault {
     )
 }
 
-pub(crate) fn invalid(message: alloc::string::String) -> Fault {
+/// An argument that HDFS refuses with Java's `IllegalArgumentException`.
+pub(crate) fn invalid(message: String) -> Fault {
     Fault::new(FaultClass::InvalidArgument, message)
+}
+
+/// An argument that HDFS refuses with `HadoopIllegalArgumentException`.
+fn illegal(message: String) -> Fault {
+    invalid(message).thrown_as(JavaException::HadoopIllegalArgument)
+}
+
+/// An argument that HDFS refuses with a plain `IOException`.
+fn refused(message: String) -> Fault {
+    invalid(message).thrown_as(JavaException::Io)
+}
+
+fn reused_call_id(request: &Request) -> Fault {
+    let message = format!(
+        "the id of this {} was already used for a different call",
+        request.name()
+    );
+    Fault::new(FaultClass::BadRequest, message)
 }

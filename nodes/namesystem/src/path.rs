@@ -1,131 +1,171 @@
-//! Paths: which ones are valid, and which inodes they lead to.
+//! Follows paths into the tree, as HDFS's `FSDirectory.resolvePath` does.
+//!
+//! Repeated and trailing slashes are ignored. Two prefixes are special: `/.reserved/.inodes/N` starts
+//! at an inode, and `/.reserved/raw` starts at the root.
 
 use crate::tree::{Entry, Tree};
 use alloc::format;
 use alloc::string::String;
+use core::fmt;
 use hadal_proto::client::{NAME_LEN_MAX, PATH_DEPTH_MAX, PATH_LEN_MAX};
-use hadal_proto::{Fault, FaultClass, parse_inode_path};
+use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::InodeId;
 use smallvec::SmallVec;
 
-/// The components of a valid absolute path; none for the root.
-pub(crate) type Components<'p> = SmallVec<[&'p str; 11]>;
-
 /// The name under which HDFS shows a directory's snapshots.
-const SNAPSHOTS: &str = ".snapshot";
+pub(crate) const SNAPSHOTS: &str = ".snapshot";
 /// The name below the root under which HDFS shows things that are not files.
 const RESERVED: &str = ".reserved";
+/// The entry of `/.reserved` that leads to inodes by their numbers.
+pub(crate) const INODES: &str = ".inodes";
+/// The entry of `/.reserved` that leads to the root, bypassing encryption zones.
+pub(crate) const RAW: &str = "raw";
 
-fn invalid(path: &str, why: &str) -> Fault {
-    // Do not echo a hostile path at full length.
-    let shown: String = path.chars().take(256).collect();
-    Fault::new(
-        FaultClass::InvalidArgument,
-        format!("Invalid path name `{shown}': {why}"),
-    )
+/// The longest path that is looked up at all, in bytes. Any path that can be created fits.
+const LOOKUP_LEN_MAX: usize = 4 * PATH_LEN_MAX;
+
+/// The names in a path.
+pub(crate) fn names(path: &str) -> impl Iterator<Item = &str> {
+    // Names are short, so a plain loop over the bytes beats the searches of `str`.
+    let mut start = 0;
+    let parts = path.as_bytes().split(|byte| *byte == b'/');
+    parts.filter_map(move |bytes| {
+        let name = &path[start..start + bytes.len()];
+        start += bytes.len() + 1;
+        (!name.is_empty()).then_some(name)
+    })
 }
 
-/// Splits a path. Refuses what HDFS's `DFSUtil.isValidName` and its limits refuse: relative paths, `.`, `..`, empty
-/// components, `:`, components over [`NAME_LEN_MAX`] bytes, paths over [`PATH_LEN_MAX`] bytes or [`PATH_DEPTH_MAX`]
-/// components.
-pub(crate) fn components(path: &str) -> Result<Components<'_>, Fault> {
-    if path.len() > PATH_LEN_MAX {
-        return Err(invalid(
-            path,
-            &format!(
-                "path too long: {} bytes, limit {PATH_LEN_MAX} bytes",
-                path.len()
-            ),
-        ));
+/// Whether a path starts with one of the two special prefixes.
+pub(crate) fn has_reserved_prefix(path: &str) -> bool {
+    let mut names = names(path);
+    names.next() == Some(RESERVED) && matches!(names.next(), Some(INODES | RAW))
+}
+
+/// Checks the length of a path that `operation` is about to create.
+pub(crate) fn check_length(operation: &str, path: &str) -> Result<(), Fault> {
+    // A path this short can be neither too long nor too deep.
+    if path.len() <= 2 * PATH_DEPTH_MAX
+        || (path.encode_utf16().count() <= PATH_LEN_MAX && names(path).count() <= PATH_DEPTH_MAX)
+    {
+        return Ok(());
     }
-    let Some(rest) = path.strip_prefix('/') else {
-        return Err(invalid(path, "not an absolute path, it must start with /"));
-    };
-    let mut components = Components::new();
-    if rest.is_empty() {
-        return Ok(components);
-    }
-    // Names are short, so plain loops over the bytes beat the searches of `str`.
-    let has_colon = rest.bytes().fold(false, |any, byte| any | (byte == b':'));
-    let mut start = 0;
-    for bytes in rest.as_bytes().split(|byte| *byte == b'/') {
-        let name = &rest[start..start + bytes.len()];
-        start += bytes.len() + 1;
-        match name {
-            "" => {
-                return Err(invalid(
-                    path,
-                    "it has an empty component (// or a trailing /)",
-                ));
+    Err(too_long(operation))
+}
+
+fn too_long(operation: &str) -> Fault {
+    let message = format!(
+        "{operation}: Pathname too long.  Limit {PATH_LEN_MAX} characters, {PATH_DEPTH_MAX} levels."
+    );
+    Fault::new(FaultClass::InvalidArgument, message).thrown_as(JavaException::Io)
+}
+
+/// HDFS's `InvalidPathException`.
+pub(crate) fn invalid_path(what: impl fmt::Display) -> Fault {
+    Fault::new(
+        FaultClass::InvalidArgument,
+        format!("Invalid path name {what}"),
+    )
+    .thrown_as(JavaException::InvalidPath)
+}
+
+/// A path followed into the tree as far as it exists. It displays in canonical form.
+pub(crate) struct Resolved<'a> {
+    tree: &'a Tree,
+    /// The names from the root down, after any special prefix was replaced.
+    pub(crate) components: SmallVec<[&'a str; 11]>,
+    /// The root's inode, then those of all components that exist.
+    pub(crate) entries: SmallVec<[Entry<'a>; 12]>,
+    /// The path started with `/.reserved/raw`.
+    pub(crate) is_raw: bool,
+}
+
+impl<'a> Resolved<'a> {
+    /// Follows `path` regardless of permissions. Calls of users go through
+    /// [`Checker::resolve`](crate::permission::Checker::resolve) instead.
+    ///
+    /// # Errors
+    /// `InvalidArgument` for a path that is relative or far too long, and `NotFound` for an unknown
+    /// inode number. A missing component, or a file in the middle, is no error here.
+    pub(crate) fn unchecked(tree: &'a Tree, path: &'a str) -> Result<Self, Fault> {
+        if path.len() > LOOKUP_LEN_MAX {
+            return Err(too_long("lookup"));
+        }
+        if !path.starts_with('/') {
+            let message = format!("Absolute path required, but got '{path}'");
+            let fault = Fault::new(FaultClass::InvalidArgument, message);
+            return Err(fault.thrown_as(JavaException::Assertion));
+        }
+        let mut resolved = Self {
+            tree,
+            components: names(path).collect(),
+            entries: SmallVec::new(),
+            is_raw: false,
+        };
+        let mut hint_key = None;
+        match resolved.components[..] {
+            [RESERVED, INODES, number, ..] => resolved.start_at_inode(number)?,
+            // Without the prefix this would be `/.reserved`, which is not a real directory.
+            [RESERVED, RAW, RESERVED] => resolved.is_raw = true,
+            [RESERVED, RAW, ..] => {
+                resolved.components.drain(..2);
+                resolved.is_raw = true;
             }
-            "." | ".." => return Err(invalid(path, &format!("component {name} is not allowed"))),
-            _ if has_colon && name.contains(':') => {
-                return Err(invalid(
-                    path,
-                    &format!("component {name} contains a colon, which HDFS does not allow"),
-                ));
-            }
-            _ if name.len() > NAME_LEN_MAX => {
-                return Err(invalid(
-                    path,
-                    &format!(
-                        "the maximum path component name limit of {name} is exceeded: limit={NAME_LEN_MAX} length={}",
-                        name.len()
-                    ),
-                ));
+            // With only one directory above the target, a hint saves nothing.
+            [_, _, .., name] => {
+                let above = &path[..path.len() - name.len()];
+                if !resolved.take_hint(above) {
+                    hint_key = Some(above);
+                }
             }
             _ => {}
         }
-        if components.len() == PATH_DEPTH_MAX {
-            return Err(invalid(
-                path,
-                &format!("path too deep, limit {PATH_DEPTH_MAX} components"),
-            ));
+        if resolved.entries.is_empty() {
+            resolved.entries.push(tree.root());
         }
-        components.push(name);
-    }
-    Ok(components)
-}
-
-/// A path followed into the tree as far as it exists.
-pub(crate) struct Resolved<'t, 'p> {
-    /// The path as the caller wrote it.
-    pub(crate) path: &'p str,
-    /// Its components.
-    pub(crate) components: Components<'p>,
-    /// The inode of the root, and those of all components that exist.
-    pub(crate) entries: SmallVec<[Entry<'t>; 12]>,
-}
-
-impl<'t, 'p> Resolved<'t, 'p> {
-    /// Follows `path`.
-    ///
-    /// # Errors
-    /// `InvalidArgument` for a malformed path. A missing component, or a file in the middle, is no error here.
-    pub(crate) fn new(tree: &'t Tree, path: &'p str) -> Result<Self, Fault> {
-        let components = components(path)?;
-        let mut resolved = Self {
-            path,
-            components,
-            entries: SmallVec::new(),
-        };
-        // With only one directory above the target a hint saves nothing.
-        let is_deep = resolved.components.len() > 2;
-        if is_deep && resolved.take_hint(tree) {
-            resolved.descend(tree);
-            return Ok(resolved);
+        resolved.descend();
+        if resolved.entries.len() > PATH_DEPTH_MAX + 1 {
+            return Err(too_long("lookup"));
         }
-        resolved.entries.push(tree.root());
-        resolved.descend(tree);
-        if is_deep && let Some(parent) = resolved.parent() {
-            tree.hints.set(resolved.parent_path(), parent.id);
+        if let Some((key, parent)) = hint_key.zip(resolved.parent()) {
+            tree.hints.set(key, parent.id);
         }
         Ok(resolved)
     }
 
+    /// Replaces `/.reserved/.inodes/NUMBER` by the current path of that inode.
+    fn start_at_inode(&mut self, number: &str) -> Result<(), Fault> {
+        let tree = self.tree;
+        let Ok(mut id) = number.parse().map(InodeId) else {
+            return Err(not_found("Invalid inode path", self));
+        };
+        // A deleted directory has no path any more, although it may still wait for its removal.
+        let Some(entry) = tree.get(id).filter(|_| !tree.is_detached(id)) else {
+            return Err(not_found("File for given inode path does not exist", self));
+        };
+        self.components.drain(..3);
+        // NFS gateways look up a parent this way. HDFS ignores whatever follows.
+        if self.components.first() == Some(&"..") {
+            self.components.clear();
+            if id != InodeId::ROOT {
+                id = InodeId(entry.inode.parent());
+            }
+        }
+        let ancestors = tree.upwards(id).take(PATH_DEPTH_MAX + 1);
+        self.entries.extend(ancestors.map_while(|at| tree.get(at)));
+        if self.last().id != InodeId::ROOT {
+            return Err(too_long("lookup"));
+        }
+        self.entries.reverse();
+        let names = self.entries[1..].iter().map(|entry| entry.name());
+        self.components.insert_many(0, names);
+        Ok(())
+    }
+
     /// Finds the target's parent and everything above it by the hints of the tree, if they have it.
-    fn take_hint(&mut self, tree: &'t Tree) -> bool {
-        let mut id = tree.hints.get(self.parent_path());
+    fn take_hint(&mut self, key: &str) -> bool {
+        let tree = self.tree;
+        let mut id = tree.hints.get(key);
         let above = &self.components[..self.components.len() - 1];
         for name in above.iter().rev() {
             let entry = tree.get(id).filter(|entry| entry.is_named(name));
@@ -146,27 +186,38 @@ impl<'t, 'p> Resolved<'t, 'p> {
     }
 
     /// Follows the path from the last entry on.
-    fn descend(&mut self, tree: &'t Tree) {
+    fn descend(&mut self) {
         while let Some(name) = self.components.get(self.entries.len() - 1) {
-            let Some(next) = tree.child(self.last().inode, name) else {
+            let Some(next) = self.tree.child(self.last().inode, name) else {
                 return;
             };
             self.entries.push(next);
         }
     }
 
+    /// Extends the path by one name.
+    pub(crate) fn push(&mut self, name: &'a str) {
+        self.components.push(name);
+        self.descend();
+    }
+
     /// The inode of the whole path, if it exists.
-    pub(crate) fn target(&self) -> Option<Entry<'t>> {
+    pub(crate) fn target(&self) -> Option<Entry<'a>> {
         (self.entries.len() > self.components.len()).then(|| self.last())
     }
 
     /// The deepest inode that exists.
-    pub(crate) fn last(&self) -> Entry<'t> {
+    pub(crate) fn last(&self) -> Entry<'a> {
         self.entries[self.entries.len() - 1]
     }
 
+    /// The inodes above the target that exist, from the root down.
+    pub(crate) fn ancestors(&self) -> &[Entry<'a>] {
+        &self.entries[..self.entries.len().min(self.components.len())]
+    }
+
     /// The directory of the target, if that directory exists; `None` for the root.
-    pub(crate) fn parent(&self) -> Option<Entry<'t>> {
+    pub(crate) fn parent(&self) -> Option<Entry<'a>> {
         let at = self.components.len().checked_sub(1)?;
         self.entries.get(at).copied()
     }
@@ -176,167 +227,114 @@ impl<'t, 'p> Resolved<'t, 'p> {
         self.components.is_empty()
     }
 
+    /// Whether the path is `/.reserved`.
+    pub(crate) fn is_reserved(&self) -> bool {
+        self.components[..] == [RESERVED]
+    }
+
     /// The target's name; empty for the root.
-    pub(crate) fn name(&self) -> &'p str {
+    pub(crate) fn name(&self) -> &'a str {
         self.components.last().copied().unwrap_or("")
     }
 
     /// The path of the first `count` components.
-    pub(crate) fn prefix(&self, count: usize) -> &'p str {
-        match self.components[..count].last() {
-            None => "/",
-            Some(name) => {
-                // Components are separated by single slashes, so the sum of their lengths gives the end.
-                let end: usize = self.components[..count].iter().map(|c| c.len() + 1).sum();
-                debug_assert!(self.path[..end].ends_with(name));
-                &self.path[..end]
-            }
-        }
+    pub(crate) fn prefix(&self, count: usize) -> String {
+        format!("/{}", self.components[..count].join("/"))
     }
 
     /// The path of the target's parent.
-    pub(crate) fn parent_path(&self) -> &'p str {
-        let end = self.path.len() - self.name().len();
-        match &self.path[..end] {
-            "/" => "/",
-            above => &above[..above.len() - 1],
+    pub(crate) fn parent_path(&self) -> String {
+        self.prefix(self.components.len().saturating_sub(1))
+    }
+
+    /// Fails for `/.reserved`, which cannot be changed.
+    pub(crate) fn refuse_reserved(&self) -> Result<(), Fault> {
+        match self.is_reserved() {
+            true => Err(invalid_path(self)),
+            false => Ok(()),
         }
     }
 
-    /// Refuses a path that would create a name reserved for the file system itself: `.snapshot` anywhere, and
-    /// `/.reserved`.
-    pub(crate) fn check_new_names(&self) -> Result<(), Fault> {
-        let known = self.entries.len() - 1;
-        for (depth, name) in self.components.iter().enumerate().skip(known) {
-            if *name == SNAPSHOTS || depth == 0 && *name == RESERVED {
-                return Err(invalid(
-                    self.path,
-                    &format!("\"{name}\" is a reserved name"),
-                ));
-            }
+    /// Checks that an inode may be created under the name of the component at `depth`.
+    pub(crate) fn check_new_name(&self, depth: usize) -> Result<(), Fault> {
+        let name = self.components[depth];
+        let invalid = |exception, message: String| {
+            Err(Fault::new(FaultClass::InvalidArgument, message).thrown_as(exception))
+        };
+        if depth == 0 && name == RESERVED {
+            let message = format!("File name \"{name}\" is reserved and cannot be created.");
+            return invalid(JavaException::HadoopIllegalArgument, message);
+        }
+        if name.len() > NAME_LEN_MAX {
+            let message = format!(
+                "The maximum path component name limit of {name} in directory {} is exceeded: \
+                 limit={NAME_LEN_MAX} length={}",
+                self.prefix(depth),
+                name.len()
+            );
+            return invalid(JavaException::PathComponentTooLong, message);
+        }
+        if name == SNAPSHOTS {
+            let message = format!("\"{name}\" is a reserved name.");
+            return invalid(JavaException::HadoopIllegalArgument, message);
+        }
+        // Only a path that starts at an inode number gets this far with these two faults.
+        if name == ".." {
+            return Err(invalid_path(self));
+        }
+        if depth >= PATH_DEPTH_MAX {
+            return Err(too_long("create"));
         }
         Ok(())
     }
 
-    /// The target, or HDFS's error if it does not exist.
-    pub(crate) fn require(&self) -> Result<Entry<'t>, Fault> {
-        self.target().ok_or_else(|| missing(self.path))
+    /// The target, or HDFS's usual error if it does not exist.
+    pub(crate) fn require(&self) -> Result<Entry<'a>, Fault> {
+        self.require_or("File does not exist: ")
+    }
+
+    /// The target, or an error that starts with `message` and ends with the path. HDFS's wording
+    /// differs from call to call.
+    pub(crate) fn require_or(&self, message: &str) -> Result<Entry<'a>, Fault> {
+        let missing = || Fault::new(FaultClass::NotFound, format!("{message}{self}"));
+        self.target().ok_or_else(missing)
     }
 
     /// The target, or an error if it does not exist or is a directory.
-    pub(crate) fn require_file(&self) -> Result<Entry<'t>, Fault> {
+    pub(crate) fn require_file(&self) -> Result<Entry<'a>, Fault> {
         let entry = self.require()?;
         if entry.inode.is_dir() {
-            return Err(Fault::new(
-                FaultClass::IsDirectory,
-                format!("Path is not a file: {}", self.path),
-            ));
+            let message = format!("Path is not a file: {self}");
+            return Err(Fault::new(FaultClass::IsDirectory, message));
+        }
+        Ok(entry)
+    }
+
+    /// The target, or an error if it does not exist or is a file.
+    pub(crate) fn require_directory(&self) -> Result<Entry<'a>, Fault> {
+        let entry = self.require_or("Directory does not exist: ")?;
+        if !entry.inode.is_dir() {
+            let message = format!("`{self}': Is not a directory");
+            let fault = Fault::new(FaultClass::ParentNotDirectory, message);
+            return Err(fault.thrown_as(JavaException::PathIsNotDirectory));
         }
         Ok(entry)
     }
 }
 
-/// If a path names an inode by its number ([`hadal_proto::inode_path`]), replaces it by the inode's current path.
-///
-/// # Errors
-/// `NotFound` if there is no such inode; `InvalidArgument` if it has no valid path.
-pub(crate) fn resolve_inode_path(tree: &Tree, path: &mut String) -> Result<(), Fault> {
-    let Some((inode, below)) = parse_inode_path(path) else {
-        return Ok(());
-    };
-    // A deleted directory has no path any more, although it may still wait for its removal.
-    if tree.get(inode).is_none() || tree.is_detached(inode) {
-        return Err(Fault::new(
-            FaultClass::NotFound,
-            format!("File for given inode path does not exist: {path}"),
-        ));
+impl fmt::Display for Resolved<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.prefix(self.components.len()))
     }
-    let Some(named) = tree.valid_path_of(inode) else {
-        let why = format!(
-            "the path of this inode has more than {PATH_LEN_MAX} bytes or {PATH_DEPTH_MAX} components; rename a directory above it"
-        );
-        return Err(invalid(path, &why));
-    };
-    *path = match (&*named, below) {
-        (_, "") => named,
-        ("/", below) => below.into(),
-        (named, below) => format!("{named}{below}"),
-    };
-    Ok(())
 }
 
-/// HDFS's error for a path that does not exist.
-pub(crate) fn missing(path: &str) -> Fault {
-    Fault::new(FaultClass::NotFound, format!("File does not exist: {path}"))
+fn not_found(what: &str, path: &Resolved<'_>) -> Fault {
+    Fault::new(FaultClass::NotFound, format!("{what}: {path}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn components_of_valid_paths() {
-        assert!(components("/").unwrap().is_empty());
-        assert_eq!(components("/a/b c/ü").unwrap()[..], ["a", "b c", "ü"]);
-        let deep = "/a".repeat(PATH_DEPTH_MAX);
-        assert_eq!(components(&deep).unwrap().len(), PATH_DEPTH_MAX);
-        let long = format!("/{}", "x".repeat(NAME_LEN_MAX));
-        assert_eq!(components(&long).unwrap().len(), 1);
-    }
-
-    #[test]
-    fn malformed_paths_are_refused_with_the_reason() {
-        let too_deep = "/a".repeat(PATH_DEPTH_MAX + 1);
-        let long_name = format!("/{}", "x".repeat(NAME_LEN_MAX + 1));
-        let long_path = format!("/{}", "x/".repeat(PATH_LEN_MAX));
-        for (path, why) in [
-            ("", "absolute"),
-            ("a", "absolute"),
-            ("//", "empty component"),
-            ("/a//b", "empty component"),
-            ("/a/", "empty component"),
-            ("/a/./b", "component . "),
-            ("/..", "component .. "),
-            ("/a:b", "colon"),
-            (&long_name, "limit=255 length=256"),
-            (&too_deep, "too deep"),
-            (&long_path, "too long"),
-        ] {
-            let fault = components(path).unwrap_err();
-            assert_eq!(fault.class, FaultClass::InvalidArgument);
-            assert!(fault.message.contains(why), "{path}: {}", fault.message);
-            assert!(fault.message.len() < 2_000);
-        }
-    }
-
-    #[test]
-    fn reserved_names_cannot_be_new() {
-        let tree = Tree::with_root("hdfs", "supergroup", 0o755, 0);
-        for (path, is_allowed) in [
-            ("/", true),
-            ("/a/.reserved", true),
-            ("/a/.snapshots", true),
-            ("/.snapshot", false),
-            ("/a/.snapshot/b", false),
-            ("/.reserved", false),
-            ("/.reserved/raw", false),
-        ] {
-            let checked = Resolved::new(&tree, path).unwrap().check_new_names();
-            assert_eq!(checked.is_ok(), is_allowed, "{path}");
-        }
-    }
-
-    #[test]
-    fn prefixes_are_slices_of_the_path() {
-        let tree = Tree::with_root("hdfs", "supergroup", 0o755, 0);
-        let resolved = Resolved::new(&tree, "/a/bc/d").unwrap();
-        assert_eq!(resolved.prefix(0), "/");
-        assert_eq!(resolved.prefix(2), "/a/bc");
-        assert_eq!(resolved.parent_path(), "/a/bc");
-        assert_eq!(resolved.name(), "d");
-        assert!(resolved.target().is_none() && resolved.parent().is_none());
-        assert!(Resolved::new(&tree, "/").unwrap().target().is_some());
-    }
 
     /// Whatever happened to directories since their places were remembered, a path leads where it would without hints.
     #[test]
@@ -358,8 +356,8 @@ mod tests {
         for _ in 0..3_000 {
             random = random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
             let [from, to] = [33, 48].map(|bits| &paths[(random >> bits) as usize % paths.len()]);
-            let place = |path| {
-                let resolved = Resolved::new(&tree, path).expect("valid");
+            let place = |path: &str| {
+                let resolved = Resolved::unchecked(&tree, path).expect("valid");
                 let parent = resolved.parent().map(|parent| parent.id);
                 (resolved.target().map(|target| target.id), parent)
             };
@@ -386,7 +384,7 @@ mod tests {
             without.hints = Default::default();
             for path in [from, to, &paths[(random >> 20) as usize % paths.len()]] {
                 let ids = |tree| {
-                    let resolved = Resolved::new(tree, path).expect("valid");
+                    let resolved = Resolved::unchecked(tree, path).expect("valid");
                     let ids = resolved.entries.iter().map(|entry| entry.id);
                     ids.collect::<alloc::vec::Vec<_>>()
                 };

@@ -8,7 +8,7 @@ use crate::path::Resolved;
 use crate::tree::{Entry, Tree};
 use alloc::format;
 use alloc::string::String;
-use hadal_proto::{Fault, FaultClass};
+use hadal_proto::{Fault, FaultClass, JavaException, check_new_path};
 use hadal_types::InodeId;
 
 /// Read.
@@ -21,7 +21,7 @@ pub(crate) const EXECUTE: u16 = 1;
 pub(crate) const ALL: u16 = 7;
 
 /// The rights that an operation needs. Zero means none.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub(crate) struct Access {
     /// The caller must own the target.
     pub(crate) owner: bool,
@@ -31,6 +31,44 @@ pub(crate) struct Access {
     pub(crate) parent: u16,
     /// Needed on the target, if it exists. [`crate::walk`] checks what is below it.
     pub(crate) target: u16,
+}
+
+impl Access {
+    /// Only the target's owner may do it.
+    pub(crate) const OWNER: Self = Self {
+        owner: true,
+        ..Self::target(0)
+    };
+    /// Adding an entry to the deepest existing directory.
+    pub(crate) const ADD: Self = Self {
+        ancestor: WRITE,
+        ..Self::target(0)
+    };
+    /// Removing the target from its directory.
+    pub(crate) const REMOVE: Self = Self {
+        parent: WRITE,
+        ..Self::target(0)
+    };
+
+    /// These bits on the target.
+    pub(crate) const fn target(bits: u16) -> Self {
+        Self {
+            owner: false,
+            ancestor: 0,
+            parent: 0,
+            target: bits,
+        }
+    }
+}
+
+/// What a call does with a path. HDFS resolves paths differently for each (`FSDirectory.DirOp`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Intent {
+    Read,
+    /// Changes or removes what is there.
+    Write,
+    /// Puts something new there.
+    Create,
 }
 
 /// Checks the rights of one caller.
@@ -44,7 +82,7 @@ pub(crate) struct Checker<'a> {
     pub(crate) enabled: bool,
 }
 
-impl Checker<'_> {
+impl<'a> Checker<'a> {
     /// Whether permissions do not apply to this caller.
     pub(crate) fn exempt(&self) -> bool {
         !self.enabled || self.caller.superuser
@@ -99,15 +137,43 @@ impl Checker<'_> {
         )))
     }
 
-    /// Checks search permission on every directory above the target. A file among them is an error for every caller.
-    pub(crate) fn traverse(&self, resolved: &Resolved<'_, '_>) -> Result<(), Fault> {
-        let above = resolved.entries.len().min(resolved.components.len());
-        for (depth, entry) in resolved.entries[..above].iter().enumerate() {
+    /// Follows a path for the caller, who needs search permission on every directory above the
+    /// target. The target itself need not exist.
+    pub(crate) fn resolve(&self, path: &'a str, intent: Intent) -> Result<Resolved<'a>, Fault> {
+        if intent == Intent::Create {
+            check_new_path(path)?;
+        }
+        let resolved = Resolved::unchecked(self.tree, path)?;
+        if resolved.is_raw && intent != Intent::Read {
+            self.superuser()?;
+        }
+        self.traverse(&resolved, intent)?;
+        Ok(resolved)
+    }
+
+    /// [Resolves](Self::resolve) a path and [checks](Self::check) the rights for it.
+    pub(crate) fn resolve_for(
+        &self,
+        path: &'a str,
+        intent: Intent,
+        access: Access,
+    ) -> Result<Resolved<'a>, Fault> {
+        let resolved = self.resolve(path, intent)?;
+        self.check(&resolved, access)?;
+        Ok(resolved)
+    }
+
+    /// Checks search permission on every directory above the target. A file among them is an error
+    /// for every caller.
+    pub(crate) fn traverse(&self, resolved: &Resolved<'_>, intent: Intent) -> Result<(), Fault> {
+        for (depth, entry) in resolved.ancestors().iter().enumerate() {
             if !entry.inode.is_dir() {
-                return Err(Fault::new(
-                    FaultClass::ParentNotDirectory,
-                    format!("{} (is not a directory)", resolved.prefix(depth)),
-                ));
+                let message = format!("{} (is not a directory)", resolved.prefix(depth));
+                let fault = Fault::new(FaultClass::ParentNotDirectory, message);
+                return Err(match intent {
+                    Intent::Create => fault,
+                    Intent::Read | Intent::Write => fault.thrown_as(JavaException::AccessControl),
+                });
             }
             if !self.exempt() {
                 self.need(*entry, EXECUTE)?;
@@ -116,9 +182,8 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// Checks all rights that an operation needs, traversal included, in HDFS's order.
-    pub(crate) fn check(&self, resolved: &Resolved<'_, '_>, access: Access) -> Result<(), Fault> {
-        self.traverse(resolved)?;
+    /// Checks the rights that an operation needs beyond traversal, in HDFS's order.
+    pub(crate) fn check(&self, resolved: &Resolved<'_>, access: Access) -> Result<(), Fault> {
         if self.exempt() {
             return Ok(());
         }
@@ -128,9 +193,8 @@ impl Checker<'_> {
         {
             self.sticky(parent, target)?;
         }
-        if access.ancestor != 0 && !resolved.is_root() {
-            let above = resolved.entries.len().min(resolved.components.len());
-            self.need(resolved.entries[above - 1], access.ancestor)?;
+        if let Some(ancestor) = resolved.ancestors().last() {
+            self.need(*ancestor, access.ancestor)?;
         }
         if let Some(parent) = parent {
             self.need(parent, access.parent)?;
@@ -139,8 +203,8 @@ impl Checker<'_> {
             self.need(target, access.target)?;
             if access.owner && !self.owns(target.inode) {
                 return Err(denied(format!(
-                    "Permission denied. user={} is not the owner of inode={}",
-                    self.caller.user, resolved.path
+                    "Permission denied. user={} is not the owner of inode={resolved}",
+                    self.caller.user
                 )));
             }
         }
@@ -157,6 +221,14 @@ impl Checker<'_> {
         };
         tree.whereabouts(id, InodeId::ROOT) == Whereabouts::Within
             && (self.exempt() || tree.upwards(id).all(allows))
+    }
+
+    /// The same checks without permissions, for what HDFS verifies before it looks at them.
+    pub(crate) fn permissive(self) -> Self {
+        Self {
+            enabled: false,
+            ..self
+        }
     }
 
     /// Checks that the caller is a superuser.
@@ -192,7 +264,7 @@ impl Checker<'_> {
     }
 }
 
-fn denied(message: String) -> Fault {
+pub(crate) fn denied(message: String) -> Fault {
     Fault::new(FaultClass::AccessDenied, message)
 }
 

@@ -1,21 +1,10 @@
 //! The retry cache: a mutating call runs at most once, even if its answer was lost and the client repeats it at another
 //! NameNode.
 //!
-//! Every edit names the call that it answers, and the answer follows from the edit alone. So replay rebuilds the cache,
-//! and images carry it:
-//!
-//! | Edit | Call | Outcome |
-//! |---|---|---|
-//! | `Mkdir` | Mkdirs | `Flag(true)`. Directories above it name no call, so the cache knows only whole paths |
-//! | `Create` | Create | the new file's status when it was created, with its first block if the call asked for one. The block's edit names no call |
-//! | `AddBlock` | AddBlock | the block. Targets are those of its pipeline, or newly chosen after a failover |
-//! | `AbandonBlock`, `UpdateLength`, `UpdatePipeline`, `Rename`, `SetPermission`, `SetOwner`, `SetTimes` | of the same name | `Done` |
-//! | `Close` | Complete | `Flag(true)` |
-//! | `AllocateStamp` | UpdateBlockForPipeline | the stamp |
-//! | `Append` | Append | the open file with its last block (`Block`; block 0 if none was reopened) |
-//! | `Truncate` | Truncate | `Flag(true)` (`Yes`), or `Flag(false)` (`Done`) if a block recovery was begun |
-//! | `Concat` | Concat | `Done` |
-//! | `Delete`, `Detach`, `SetReplication` | Delete, SetReplication | `Flag(true)` |
+//! Every edit names the call that it answers, and the answer follows from the edit alone. So replay
+//! rebuilds the cache, and images carry it. The cache keeps what the answer needs from the edit
+//! ([`Outcome`]), and the call table says which answer that makes ([`Retry`]). When a call makes several
+//! edits, only one of them names the call.
 //!
 //! A call that changed nothing (an error, `false`, a directory that existed) leaves no edit and no entry. To run it
 //! again is the same as to run it later.
@@ -38,6 +27,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use hadal_proto::client::{Response, Retry};
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_types::{BlockId, CallId, ClientId, GenerationStamp, InodeId, TxId};
 
@@ -49,10 +39,10 @@ pub(crate) const STEPS: u64 = 600;
 /// The answer to a call, in a form that follows from its edit.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
-    /// `Done`.
-    Done,
-    /// `Flag(true)`.
-    Yes,
+    /// The edit was applied, and the answer needs nothing from it.
+    Applied,
+    /// A truncation that started a block recovery.
+    Recovering,
     /// A new file.
     Created(Box<CreatedFile>),
     /// A new block of a file.
@@ -149,15 +139,71 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
         },
         EditOp::AllocateStamp { generation_stamp } => Outcome::Stamp(*generation_stamp),
         EditOp::Truncate {
+            recovering: Some(_),
+            ..
+        } => Outcome::Recovering,
+        EditOp::Truncate {
             recovering: None, ..
         }
         | EditOp::Mkdir { .. }
+        | EditOp::AbandonBlock { .. }
         | EditOp::Close { .. }
+        | EditOp::UpdateLength { .. }
+        | EditOp::UpdatePipeline { .. }
+        | EditOp::Rename { .. }
         | EditOp::Delete { .. }
         | EditOp::Detach { .. }
-        | EditOp::SetReplication { .. } => Outcome::Yes,
-        _ => Outcome::Done,
+        | EditOp::SetPermission { .. }
+        | EditOp::SetOwner { .. }
+        | EditOp::SetTimes { .. }
+        | EditOp::SetReplication { .. }
+        | EditOp::Concat { .. }
+        | EditOp::Outcome => Outcome::Applied,
+        // No client's call makes these.
+        EditOp::StartSegment { .. }
+        | EditOp::EndSegment
+        | EditOp::ReassignLease { .. }
+        | EditOp::Reclaim { .. }
+        | EditOp::SetBack { .. }
+        | EditOp::KeepOlder { .. }
+        | EditOp::StartUpgrade
+        | EditOp::FinishUpgrade { .. }
+        | EditOp::RollBack { .. } => return None,
+        #[cfg(debug_assertions)]
+        EditOp::Note { .. } => return None,
     })
+}
+
+impl Outcome {
+    /// Whether a retry of this kind gets `response` again from this outcome.
+    pub(crate) fn repeats(&self, retry: Retry, response: &Response) -> bool {
+        matches!(
+            (retry, self, response),
+            (Retry::Done, Self::Applied, Response::Done)
+                | (
+                    Retry::True | Retry::Truncated,
+                    Self::Applied,
+                    Response::Flag { value: true }
+                )
+                | (
+                    Retry::Truncated,
+                    Self::Recovering,
+                    Response::Flag { value: false }
+                )
+                | (Retry::Created, Self::Created(_), Response::Created { .. })
+                | (
+                    Retry::Appended,
+                    Self::Block { .. },
+                    Response::Appended { .. }
+                )
+                | (
+                    Retry::NewBlock,
+                    Self::Block { .. },
+                    Response::LocatedBlock { .. }
+                )
+                | (Retry::NewStamp, Self::Stamp(_), Response::NewStamp { .. })
+        )
+    }
 }
 
 /// The cache: outcomes in the order of their edits, indexed by (client, call).
@@ -328,7 +374,10 @@ mod tests {
         assert_eq!(cache.len(), 1_001);
         assert!(cache.get(ClientId(1), CallId(998)).is_none());
         let oldest = cache.get(ClientId(1), CallId(999)).unwrap();
-        assert_eq!((oldest.txid, &oldest.outcome), (TxId(1_000), &Outcome::Yes));
+        assert_eq!(
+            (oldest.txid, &oldest.outcome),
+            (TxId(1_000), &Outcome::Applied)
+        );
         let view = cache.view();
         for call in 2_000..3_500 {
             cache.record(TxId(call + 1), &edit(call, call));

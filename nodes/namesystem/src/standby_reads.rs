@@ -15,7 +15,7 @@ use alloc::string::String;
 use core::cell::OnceCell;
 use hadal_proto::client::{ClientCall, Reply, Response};
 use hadal_proto::{Fault, FaultClass, encode};
-use hadal_types::{FormatVersion, HaState, Planted, Tick, TxId};
+use hadal_types::{BlockId, FormatVersion, HaState, Planted, Tick, TxId};
 
 /// Most bytes of waiting calls, as encoded. A single call may be as large as a frame.
 const WAITING_BYTES_MAX: usize = 64 << 20;
@@ -173,16 +173,12 @@ impl Namesystem {
                 return self.begin_walk(pending, unfinished.walker, 0);
             }
         };
-        if let Ok(Response::Locations { locations }) = &outcome
-            && let Some(block) = locations
-                .blocks
-                .iter()
-                .find(|block| block.locations.is_empty() || block.corrupt)
+        if let Ok(response) = &outcome
+            && let Some(id) = unlocated_block(response)
             && !Planted::StaleStandbyReads.is_on()
         {
             // The DataNodes' reports may not have arrived here yet, and only the active NameNode knows the pipelines of
             // open blocks (HDFS-13924).
-            let id = block.block.id;
             outcome = Err(self.ask_active(format!("no good replica of {id} is known here")));
         }
         let txid = self.applied();
@@ -197,4 +193,15 @@ impl Namesystem {
         );
         Fault::new(FaultClass::Standby, message).with_hint(self.active_hint.clone())
     }
+}
+
+/// A block in the answer that its reader may need, and for which no good replica is known.
+fn unlocated_block(response: &Response) -> Option<BlockId> {
+    let mut blocks = response.located_files().flat_map(|file| {
+        // Whatever the range, a reader asks the replicas of an open block for the file's length.
+        let open = file.tail.iter().filter(|tail| tail.under_construction);
+        file.blocks.iter().chain(open)
+    });
+    let block = blocks.find(|block| block.locations.is_empty() || block.corrupt)?;
+    Some(block.block.id)
 }

@@ -3,6 +3,7 @@
 use crate::tree::{Entry, Tree};
 use alloc::string::String;
 use hadal_proto::client::FileStatus;
+use hadal_types::InodeId;
 
 pub(crate) fn file_status(tree: &Tree, entry: Entry<'_>) -> FileStatus {
     let inode = entry.inode;
@@ -22,5 +23,27 @@ pub(crate) fn file_status(tree: &Tree, entry: Entry<'_>) -> FileStatus {
         group: String::from(group),
         children: inode.child_count() as u64,
         under_construction: file.is_some_and(|file| file.is_open),
+        locations: None,
+    }
+}
+
+/// The status of a directory that exists only in name: `/.reserved`, or one of its entries.
+pub(crate) fn reserved_status(name: &str, permission: u16, group: &str) -> FileStatus {
+    FileStatus {
+        name: name.into(),
+        // HDFS shows -1.
+        inode: InodeId(u64::MAX),
+        is_dir: true,
+        length: 0,
+        replication: 0,
+        block_size: 0,
+        modified_ms: 0,
+        accessed_ms: 0,
+        permission,
+        owner: String::new(),
+        group: group.into(),
+        children: 0,
+        under_construction: false,
+        locations: None,
     }
 }

@@ -101,12 +101,7 @@ impl Namesystem {
         if !self.in_safe_mode() {
             return Ok(());
         }
-        let message = format!(
-            "Failed to {what} rolling upgrade. Name node is in safe mode. {}",
-            self.blocks.safe_mode_summary()
-        );
-        let ends = u64::from(self.blocks.safe_mode_ends_by_itself());
-        Err(Fault::new(FaultClass::SafeMode, message).with_value(ends))
+        Err(self.safe_mode_fault(&format!("Failed to {what} rolling upgrade")))
     }
 
     /// Pins a note to the namespace: the stand-in for whatever the next version adds.

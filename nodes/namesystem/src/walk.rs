@@ -71,7 +71,8 @@ impl Walker {
                 files: 0,
                 length: 0,
                 space_consumed: 0,
-                quota: None,
+                // HDFS gives the root a quota that is never reached, and `count -q` shows it.
+                quota: (top == InodeId::ROOT).then_some(i64::MAX as u64),
                 space_quota: None,
             },
         }
@@ -207,7 +208,10 @@ fn add_file(summary: &mut ContentSummary, file: FileRef<'_>) {
     let length = file.blocks.length();
     summary.files += 1;
     summary.length += length;
-    summary.space_consumed += length * u64::from(file.replication);
+    // A block that is being written counts with its full size.
+    let open = file.blocks.last().filter(|_| file.is_open);
+    let reserved = open.map_or(0, |last| file.block_size.saturating_sub(last.length));
+    summary.space_consumed += (length + reserved) * u64::from(file.replication);
 }
 
 /// Inodes and blocks visited in one step of a [`TreeWalk`]: few, because other threads may have to wait for the

@@ -1,5 +1,5 @@
-//! Calls that visit much of the namespace: content summaries, the check of a user's rights before a large delete, and
-//! the digest of everything. They walk a copy-on-write clone of the tree on another core while the namespace goes on.
+//! Calls that visit much of the namespace: content summaries, the check of a user's rights before a large delete or
+//! move to the trash, and the digest of everything. They walk a copy-on-write clone of the tree on another core while the namespace goes on.
 //!
 //! A read answers as of the moment in which it began. A delete cannot: somebody may change the directory during the
 //! walk. So it comes back with a list of those changes and checks them, if necessary in another walk, until what is
@@ -63,9 +63,9 @@ impl From<Fault> for Unanswered {
     }
 }
 
-/// The caller of a delete had the rights for everything below `top` when its walk began. `changed` is what changed
-/// since.
-pub(crate) struct CheckedDelete {
+/// The caller was allowed to delete everything below `top` when its walk began. `changed` is what
+/// changed since.
+pub(crate) struct CheckedSubtree {
     pub(crate) top: InodeId,
     pub(crate) changed: Vec<Visit>,
     /// Walks so far.
@@ -200,7 +200,7 @@ impl Walks {
             if let Running::Client {
                 pending, changed, ..
             } = running
-                && matches!(pending.call.request, Request::Delete { .. })
+                && pending.call.request.is_mutation()
                 && let Some(visits) = changed
             {
                 visits.push(Visit { inode, deep });
@@ -302,14 +302,14 @@ impl Namesystem {
                         rounds,
                     }),
                     Found::Tree(found),
-                ) => match (&pending.call.request, found) {
-                    (Request::Delete { .. }, Ok(_)) => {
-                        let checked = CheckedDelete {
+                ) => match (pending.call.request.is_mutation(), found) {
+                    (true, Ok(_)) => {
+                        let checked = CheckedSubtree {
                             top,
                             changed: changed.unwrap_or_else(|| everything(top)),
                             rounds: rounds + 1,
                         };
-                        self.resume_delete(now, wall_ms, *pending, checked);
+                        self.resume_mutation(now, wall_ms, *pending, checked);
                     }
                     (_, found) => {
                         let answer = found.map(|summary| Reply {
@@ -332,12 +332,12 @@ impl Namesystem {
         }
     }
 
-    fn resume_delete(
+    fn resume_mutation(
         &mut self,
         now: Tick,
         wall_ms: u64,
         pending: PendingCall,
-        checked: CheckedDelete,
+        checked: CheckedSubtree,
     ) {
         let PendingCall {
             ticket,
@@ -346,7 +346,7 @@ impl Namesystem {
         } = pending;
         if checked.rounds > ROUNDS_MAX {
             let message = format!(
-                "{} goes on changing while it is looked at; try again",
+                "{} keeps changing while its permissions are checked; try again",
                 self.state.tree.path_of(checked.top)
             );
             let fault = Fault::new(FaultClass::Busy, message).with_value(RETRY_AFTER_MS);

@@ -271,7 +271,7 @@ mod tests {
             role: Role::Client,
             name: "ann".into(),
         };
-        let mut call = ClientCall {
+        let call = ClientCall {
             client: ClientId(1),
             call: CallId(1),
             seen: TxId(0),
@@ -279,7 +279,7 @@ mod tests {
             proxied: None,
             request: Request::GetFileInfo { path: "/a".into() },
         };
-        let mut notes = CallNotes::new(&clock, &ClientPeer::new(ann, address), &mut call).unwrap();
+        let mut notes = CallNotes::new(&clock, &ClientPeer::new(ann, address), &call).unwrap();
         let outcome = Ok(Reply {
             txid: TxId(1),
             response: Response::Flag { value: true },

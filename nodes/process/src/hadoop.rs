@@ -34,7 +34,6 @@ pub(crate) fn beside_namenode(
     let access = access(&config.hadoop);
     let mut options = hadal_hadoop_namenode::Options::new(member.id.clone(), member.address);
     options.listen = SocketAddr::new(config.hadoop.listen, member.address.port());
-    options.superuser.clone_from(&config.cluster.superuser);
     options.access = access.clone();
     options.groups = groups;
     let page = console_options(config, identity, &access)?;

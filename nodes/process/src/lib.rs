@@ -15,6 +15,7 @@ mod hosts;
 mod journalnode;
 mod namenode;
 mod process;
+mod proxy_users;
 mod startup_options;
 mod watch;
 

@@ -4,7 +4,7 @@ use crate::process::{
     Endpoints, SideShard, identity, load_of_namenode, member, run_beside, run_daemon,
     transport_of_calls,
 };
-use crate::{NodeArgs, audit, groups, hadoop, helpers, hosts};
+use crate::{NodeArgs, audit, groups, hadoop, helpers, hosts, proxy_users};
 use anyhow::{Result, bail};
 use hadal_blocks::BlockConfig;
 use hadal_daemon::config::{Config, Member};
@@ -98,9 +98,25 @@ fn block_config(config: &Config) -> BlockConfig {
     }
 }
 
-fn namesystem_config(config: &Config) -> NamesystemConfig {
+/// The canonical form of an entry in `namenode.protected_directories`.
+fn protected_directory(path: &str) -> Result<String> {
+    if !path.starts_with('/') || path.starts_with("/.reserved/") {
+        bail!("namenode.protected_directories: `{path}' is not a plain absolute path");
+    }
+    let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
+    Ok(format!("/{}", names.join("/")))
+}
+
+fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
     let section = &config.namenode;
-    NamesystemConfig {
+    let protected = section.protected_directories.iter();
+    let protected = protected.map(|path| protected_directory(path));
+    let proxy_users = config.hadoop.proxy_users.iter().map(proxy_users::rule);
+    Ok(NamesystemConfig {
+        protected_directories: protected.collect::<Result<_>>()?,
+        protect_subdirectories: section.protect_subdirectories,
+        proxy_users: proxy_users.collect::<Result<_>>()?,
+        listing_limit: section.listing_limit,
         alone: config.cluster.namenodes.len() == 1,
         superuser: config.cluster.superuser.clone(),
         supergroup: config.cluster.supergroup.clone(),
@@ -117,7 +133,7 @@ fn namesystem_config(config: &Config) -> NamesystemConfig {
         packet_size: u32::try_from(section.packet_size.0).unwrap_or(u32::MAX),
         replication: section.replication,
         ..NamesystemConfig::default()
-    }
+    })
 }
 
 pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfig> {
@@ -148,7 +164,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
             renew_interval_ms: config.ha.renew_interval.0,
             not_become_active_in_safe_mode: config.ha.not_become_active_in_safe_mode,
         },
-        namesystem: namesystem_config(config),
+        namesystem: namesystem_config(config)?,
         blocks: block_config(config),
         token_life_ms: config.cluster.block_tokens.then_some(TOKEN_LIFE_MS),
         groups,
@@ -291,6 +307,9 @@ mod tests {
     fn both_lists_of_defaults_agree() {
         let config = Config::default();
         assert_eq!(block_config(&config), BlockConfig::default());
-        assert_eq!(namesystem_config(&config), NamesystemConfig::default());
+        assert_eq!(
+            namesystem_config(&config).unwrap(),
+            NamesystemConfig::default()
+        );
     }
 }

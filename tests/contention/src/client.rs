@@ -155,6 +155,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         CreateOptions {
             permission: 0o666,
             overwrite,
+            must_exist: false,
             create_parent: false,
             replication: Some(2),
             block_size: Some(self.habits.block_bytes),

@@ -30,7 +30,7 @@ mod exception {
 fuzz_target!(|url: &str| {
     let (path, query) = url.split_once('?').unwrap_or((url, ""));
     if let Ok(path) = file_path(path) {
-        assert!(path.starts_with('/') && !path.contains("//"));
+        assert!(path.starts_with('/'));
         let url = format!("{PREFIX}{}", escape_path(&path));
         assert_eq!(file_path(&url).unwrap(), path);
     }

@@ -24,6 +24,8 @@ use std::sync::{Arc, OnceLock};
 
 /// Entries asked for per page of a listing.
 const LISTING_PAGE: u32 = 1000;
+/// Blocks asked for in one call. Locating more would delay the calls of other clients.
+const LOCATIONS_PAGE: u32 = 250;
 /// Leases are renewed at least this often while files are open.
 const RENEWAL_MAX_MS: u64 = 30_000;
 /// Pause between two checks whether calls that may open a file are answered.
@@ -66,6 +68,11 @@ impl<R: Runtime> Clone for DistributedFileSystem<R> {
 
 pub(crate) fn unexpected(response: &Response) -> ClientError {
     ClientError::Protocol(format!("{} does not answer this call", response.name()))
+}
+
+fn no_such_path(path: &str) -> ClientError {
+    let message = format!("`{path}': No such file or directory");
+    Fault::new(FaultClass::NotFound, message).into()
 }
 
 /// Calls the NameNode. An answer that does not match the pattern is an error.
@@ -221,13 +228,18 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// # Errors
     /// [`ClientError`]; [`FaultClass::NotFound`] when there is nothing.
     pub async fn file_status(&self, path: &str) -> Result<FileStatus, ClientError> {
-        self.try_file_status(path).await?.ok_or_else(|| {
-            Fault::new(
-                FaultClass::NotFound,
-                format!("`{path}': No such file or directory"),
-            )
-            .into()
-        })
+        self.try_file_status(path)
+            .await?
+            .ok_or_else(|| no_such_path(path))
+    }
+
+    /// Checks that this client's user has `access` to a path: a sum of 4 (read), 2 (write) and
+    /// 1 (execute).
+    ///
+    /// # Errors
+    /// [`ClientError`]; [`FaultClass::AccessDenied`] if the user does not have that access.
+    pub async fn check_access(&self, path: &str, access: u8) -> Result<(), ClientError> {
+        call!(self, Request::CheckAccess { path: path.into(), access }, Response::Done => ())
     }
 
     /// After this call, reads of this client from standbys and observers ([`ClientOptions::read_from`]) show
@@ -253,8 +265,11 @@ impl<R: Runtime> DistributedFileSystem<R> {
             path: path.into(),
             start_after: start_after.into(),
             limit: LISTING_PAGE,
+            locations: false,
         };
-        call!(self, request, Response::Listing { entries, remaining } => (entries, remaining))
+        let listing = call!(self, request, Response::Listing { listing } => listing)?;
+        let listing = listing.ok_or_else(|| no_such_path(path))?;
+        Ok((listing.entries, listing.remaining))
     }
 
     /// A whole directory in name order, or the file itself.
@@ -303,7 +318,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         call!(self, request, Response::Flag { value } => value)
     }
 
-    /// Removes a path; `false` when there was nothing.
+    /// Removes a path. Returns `false` if the path does not exist, or is the root.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -324,8 +339,23 @@ impl<R: Runtime> DistributedFileSystem<R> {
             from: from.into(),
             to: to.into(),
             overwrite,
+            to_trash: false,
         };
-        call!(self, request, Response::Done | Response::Flag { .. } => ())
+        call!(self, request, Response::Done => ())
+    }
+
+    /// Renames a path to `to`, or moves it into `to` if that is a directory, in one atomic step like
+    /// Hadoop's `FileSystem.rename`. Returns `false` if the source does not exist, or if the
+    /// destination exists or has no parent.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn move_path(&self, from: &str, to: &str) -> Result<bool, ClientError> {
+        let request = Request::Move {
+            from: from.into(),
+            to: to.into(),
+        };
+        call!(self, request, Response::Flag { value } => value)
     }
 
     /// Sets permission bits.
@@ -372,7 +402,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         call!(self, request, Response::Done => ())
     }
 
-    /// Sets a file's replication; `false` for a directory.
+    /// Sets a file's replication. Returns `false` if there is no file at the path.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -461,14 +491,19 @@ impl<R: Runtime> DistributedFileSystem<R> {
     ) -> Result<LocatedBlocks, ClientError> {
         let end = offset.saturating_add(length);
         let mut all = self.locations_page(path, offset, end, reader_host).await?;
-        while let Some(next) = all.next_offset() {
+        let mut page_len = all.blocks.len();
+        // The range continues if the page is full and the file has a later block.
+        while page_len == LOCATIONS_PAGE as usize
+            && all.tail.is_some()
+            && let Some(next) = all.blocks.last().map(|it| it.offset + it.block.length)
+            && next < end
+        {
             // Another file may have the path by now.
             let file = inode_path(all.inode);
             let more = self.locations_page(&file, next, end, reader_host).await?;
-            if more.blocks.is_empty() {
-                break;
-            }
-            all.blocks.extend(more.blocks);
+            page_len = more.blocks.len();
+            let blocks = all.blocks.into_iter().chain(more.blocks).collect();
+            all = LocatedBlocks { blocks, ..more };
         }
         Ok(all)
     }
@@ -484,6 +519,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
             path: path.into(),
             offset,
             length: end.saturating_sub(offset),
+            limit: LOCATIONS_PAGE,
             reader_host,
         };
         call!(self, request, Response::Locations { locations } => locations)

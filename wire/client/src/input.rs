@@ -76,7 +76,9 @@ impl<R: Runtime> DfsInputStream<R> {
             inode: file.inode,
             file_length: end,
             under_construction: true,
+            is_readable: true,
             blocks: vec![block],
+            tail: None,
         };
         Self {
             position: end,
@@ -107,6 +109,7 @@ impl<R: Runtime> DfsInputStream<R> {
         let located = LocatedBlocks {
             pool: self.located.pool.clone(),
             blocks: Vec::new(),
+            tail: None,
             ..self.located
         };
         let mut placeholder = Self::new(self.dfs.clone(), &self.path, located);
@@ -355,8 +358,8 @@ impl<R: Runtime> DfsInputStream<R> {
         })?;
         // The NameNode does not know the visible length of an open block. This reader found it out when it opened the
         // file.
-        if let Some(known) = self.located.blocks.last()
-            && let Some(last) = located.blocks.last_mut()
+        if let Some(known) = self.located.last_block()
+            && let Some(last) = located.last_block_mut()
             && last.under_construction
             && last.block.id == known.block.id
         {

@@ -11,7 +11,7 @@ use futures_util::lock::Mutex as AsyncMutex;
 use futures_util::stream::FuturesUnordered;
 use hadal_datastream::{Failover, FinalError, Observers, ReadFrom, Verdict};
 use hadal_env::{Expect, Net, Runtime, until};
-use hadal_proto::client::{ClientCall, ClientProtocol, Reply, Request, Response};
+use hadal_proto::client::{ClientCall, ClientProtocol, Cost, Reply, Request, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{CallClient, ConnectionPool, KeptStream};
 use hadal_types::{CallId, ClientId, HaState, Role, Tick, TxId};
@@ -47,13 +47,6 @@ fn given_up(request: &Request, lost: u32) -> Option<ClientError> {
          was the reason"
     );
     Some(ClientError::Fault(Fault::new(FaultClass::Retry, message)))
-}
-
-fn may_walk(request: &Request) -> bool {
-    match request {
-        Request::Delete { recursive, .. } => *recursive,
-        other => matches!(other, Request::GetContentSummary { .. }),
-    }
 }
 
 /// All NameNodes of the name service.
@@ -168,7 +161,7 @@ impl<R: Runtime> Namenodes<R> {
                 }
                 Some(Either::Left(Ok(_))) | None => false,
             };
-            if is_lost && may_walk(&call.request) {
+            if is_lost && call.request.cost() == Cost::Walk {
                 lost += 1;
                 if let Some(error) = given_up(&call.request, lost) {
                     return Err(error);

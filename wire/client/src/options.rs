@@ -93,6 +93,8 @@ pub struct CreateOptions {
     pub permission: u16,
     /// Replace an existing file.
     pub overwrite: bool,
+    /// Fail if there is no file to replace.
+    pub must_exist: bool,
     /// Create missing directories above it.
     pub create_parent: bool,
     /// Number of replicas.
@@ -111,6 +113,7 @@ impl Default for CreateOptions {
         Self {
             permission: 0o644,
             overwrite: false,
+            must_exist: false,
             create_parent: true,
             replication: None,
             block_size: None,

@@ -77,7 +77,8 @@ pub struct Access {
 }
 
 impl Access {
-    /// Checks a client. Returns the user for whom Hadal is called.
+    /// Checks a client, and returns the user for whom Hadal is called. `real_user` is the service
+    /// that acts for `user`, if any. The NameNode decides whether the service may do that.
     ///
     /// # Errors
     /// [`Refusal`].
@@ -86,20 +87,23 @@ impl Access {
         client: Origin,
         protocol: HadoopProtocol,
         user: &str,
+        real_user: Option<&str>,
     ) -> Result<ProxiedUser, Refusal> {
         let peer = client.address;
         if !may_connect(&self.networks, peer) {
             return Err(Refusal::Address(peer));
         }
-        if user.is_empty() || user.len() > USER_LEN_MAX || user.contains(char::is_control) {
-            return Err(Refusal::NoName);
-        }
-        if self
-            .users
-            .as_ref()
-            .is_some_and(|users| !users.contains(user))
-        {
-            return Err(Refusal::User(user.to_owned()));
+        for name in std::iter::once(user).chain(real_user) {
+            if name.is_empty() || name.len() > USER_LEN_MAX || name.contains(char::is_control) {
+                return Err(Refusal::NoName);
+            }
+            if self
+                .users
+                .as_ref()
+                .is_some_and(|users| !users.contains(name))
+            {
+                return Err(Refusal::User(name.to_owned()));
+            }
         }
         Ok(ProxiedUser {
             name: user.to_owned(),
@@ -107,7 +111,7 @@ impl Access {
             client: Some(ProxiedClient {
                 address: peer,
                 protocol,
-                real_user: None,
+                real_user: real_user.map(str::to_owned),
             }),
         })
     }
@@ -140,7 +144,7 @@ mod tests {
     fn admit(access: &Access, peer: &str, user: &str) -> Result<ProxiedUser, Refusal> {
         let own = "192.0.2.2".parse().unwrap();
         let client = Origin::of(peer.parse().unwrap(), own);
-        access.admit(client, HadoopProtocol::Rpc, user)
+        access.admit(client, HadoopProtocol::Rpc, user, None)
     }
 
     #[test]

@@ -3,11 +3,13 @@
 //! `GetUserMappingsProtocol.proto`. Calls with messages of the same form share one type here.
 
 mod cluster;
+mod default_state;
 mod ha;
 mod namespace;
 mod writing;
 
 pub use cluster::*;
+pub use default_state::*;
 pub use ha::*;
 pub use namespace::*;
 pub use writing::*;

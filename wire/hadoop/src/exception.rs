@@ -1,6 +1,6 @@
 //! The Java exceptions that stand for Hadal's faults. Clients decide by their names what to do.
 
-use hadal_proto::{Fault, FaultClass};
+use hadal_proto::{Fault, FaultClass, JavaException};
 
 /// The role of the NameNode does not allow the call. The client should try another one.
 pub const STANDBY: &str = "org.apache.hadoop.ipc.StandbyException";
@@ -22,27 +22,62 @@ pub const FILE_NOT_FOUND: &str = "java.io.FileNotFoundException";
 pub const IO: &str = "java.io.IOException";
 /// The user lacks the permission.
 pub const ACCESS_CONTROL: &str = "org.apache.hadoop.security.AccessControlException";
-/// A path leads through a file.
-pub const PARENT_NOT_DIRECTORY: &str = "org.apache.hadoop.fs.ParentNotDirectoryException";
-/// A directory has entries.
-pub const NOT_EMPTY: &str = "org.apache.hadoop.fs.PathIsNotEmptyDirectoryException";
+/// An argument is invalid. A subclass of [`ILLEGAL_ARGUMENT`].
+pub const HADOOP_ILLEGAL_ARGUMENT: &str = "org.apache.hadoop.HadoopIllegalArgumentException";
+/// A path is malformed. A subclass of [`HADOOP_ILLEGAL_ARGUMENT`].
+pub const INVALID_PATH: &str = "org.apache.hadoop.fs.InvalidPathException";
+const SAFE_MODE: &str = "org.apache.hadoop.hdfs.server.namenode.SafeModeException";
 /// The client may not connect.
 pub const AUTHORIZATION: &str = "org.apache.hadoop.security.authorize.AuthorizationException";
 
 /// The class that HDFS throws in this case.
 #[must_use]
 pub fn class_of(fault: &Fault) -> &'static str {
+    fault.exception.map_or_else(|| usual_class(fault), name)
+}
+
+/// The class and message with which HDFS refuses to read a link at a path that is none.
+#[must_use]
+pub fn not_a_link(path: &str, exists: bool) -> (&'static str, String) {
+    match exists {
+        true => (IO, format!("Path {path} is not a symbolic link")),
+        false => (FILE_NOT_FOUND, format!("File does not exist: {path}")),
+    }
+}
+
+fn name(exception: JavaException) -> &'static str {
+    match exception {
+        JavaException::Io => IO,
+        JavaException::HadoopIllegalArgument => HADOOP_ILLEGAL_ARGUMENT,
+        JavaException::InvalidPath => INVALID_PATH,
+        JavaException::Assertion => "java.lang.AssertionError",
+        JavaException::AccessControl => ACCESS_CONTROL,
+        JavaException::PathComponentTooLong => {
+            "org.apache.hadoop.hdfs.protocol.FSLimitException$PathComponentTooLongException"
+        }
+        JavaException::PathIsNotDirectory => "org.apache.hadoop.fs.PathIsNotDirectoryException",
+        JavaException::StartAfterNotFound => {
+            "org.apache.hadoop.fs.DirectoryListingStartAfterNotFoundException"
+        }
+        JavaException::Acl => "org.apache.hadoop.hdfs.protocol.AclException",
+        JavaException::XAttrNotFound => "org.apache.hadoop.hdfs.protocol.XAttrNotFoundException",
+        JavaException::Snapshot => "org.apache.hadoop.hdfs.protocol.SnapshotException",
+        JavaException::SafeMode => SAFE_MODE,
+    }
+}
+
+fn usual_class(fault: &Fault) -> &'static str {
     match fault.class {
         // HDFS also throws this when a directory is where a file is expected.
         FaultClass::NotFound | FaultClass::IsDirectory => FILE_NOT_FOUND,
         FaultClass::AlreadyExists => "org.apache.hadoop.fs.FileAlreadyExistsException",
         FaultClass::AccessDenied => ACCESS_CONTROL,
-        FaultClass::ParentNotDirectory => PARENT_NOT_DIRECTORY,
-        FaultClass::NotEmpty => NOT_EMPTY,
+        FaultClass::ParentNotDirectory => "org.apache.hadoop.fs.ParentNotDirectoryException",
+        FaultClass::NotEmpty => "org.apache.hadoop.fs.PathIsNotEmptyDirectoryException",
         FaultClass::InvalidArgument | FaultClass::BadRequest => ILLEGAL_ARGUMENT,
         // Safe mode after a start ends by itself.
         FaultClass::SafeMode if fault.is_retriable() => RETRIABLE,
-        FaultClass::SafeMode => "org.apache.hadoop.hdfs.server.namenode.SafeModeException",
+        FaultClass::SafeMode => SAFE_MODE,
         FaultClass::Standby => STANDBY,
         FaultClass::JournalUnavailable
         | FaultClass::Busy

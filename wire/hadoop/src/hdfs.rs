@@ -3,7 +3,7 @@
 
 mod conversions;
 
-pub use conversions::{BYTES_PER_CHECKSUM, parse_storage};
+pub use conversions::{BYTES_PER_CHECKSUM, HOT_POLICY_ID, erasure_coding_label, parse_storage};
 
 use bytes::Bytes;
 
@@ -369,6 +369,9 @@ pub struct FsServerDefaultsProto {
     /// Where keys for encrypted files are; empty: nowhere.
     #[prost(string, optional, tag = "9")]
     pub key_provider_uri: Option<String>,
+    /// Id of the default storage policy.
+    #[prost(uint32, optional, tag = "10")]
+    pub policy_id: Option<u32>,
 }
 
 /// Counts and sizes below a path.
@@ -392,6 +395,9 @@ pub struct ContentSummaryProto {
     /// Space quota in bytes, `u64::MAX` (-1) without.
     #[prost(uint64, required, tag = "6")]
     pub space_quota: u64,
+    /// The path's erasure coding policy: `Replicated` for a file, empty for a directory without one.
+    #[prost(string, optional, tag = "12")]
+    pub erasure_coding_policy: Option<String>,
 }
 
 /// Quotas and what counts against them.

@@ -17,5 +17,6 @@ pub mod access;
 pub mod client;
 pub mod exception;
 pub mod hdfs;
+pub mod meta_info;
 pub mod rpc;
 pub mod transfer;

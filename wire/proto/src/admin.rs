@@ -1,6 +1,6 @@
 //! AdminProtocol: what operators, and tests of whole clusters, ask of any node.
 
-use crate::client::{FsStats, ReplicaTarget};
+use crate::client::{Audit, FsStats, ReplicaTarget};
 use crate::codec::{DecodeError, Input, Output, Wire, get_string, put_str};
 use crate::datanode::{HttpAddress, StorageReport};
 use crate::protocol::{Protocol, ProtocolId};
@@ -95,6 +95,33 @@ wire_enum! {
         /// namespace, which `NamenodeStats` shows.
         @since(FormatVersion::NEXT.0, cfg(debug_assertions))
         255 => SetNote { text: String },
+    }
+}
+
+impl Request {
+    /// How a NameNode's audit log records the request.
+    #[must_use]
+    pub fn audit(&self) -> Audit {
+        Audit::always(match self {
+            Self::SafeMode { action } => match action {
+                SafeModeAction::Get => "safemode_get",
+                SafeModeAction::Enter => "safemode_enter",
+                SafeModeAction::Leave => "safemode_leave",
+                SafeModeAction::ForceExit => "safemode_force_exit",
+            },
+            Self::RollingUpgrade { action } => match action {
+                UpgradeAction::Query => "queryRollingUpgrade",
+                UpgradeAction::Prepare => "startRollingUpgrade",
+                UpgradeAction::Finalize => "finalizeRollingUpgrade",
+            },
+            Self::RollEdits => "rollEditLog",
+            Self::SaveNamespace => "saveNamespace",
+            Self::DatanodeReport => "datanodeReport",
+            Self::RefreshNodes => "refreshNodes",
+            Self::SetBalancerBandwidth { .. } => "setBalancerBandwidth",
+            Self::RefreshUserToGroupsMappings => "refreshUserToGroupsMappings",
+            other => return Audit::denials(other.name()),
+        })
     }
 }
 

@@ -1,19 +1,25 @@
 //! ClientProtocol: what users ask of a NameNode.
 
+mod request;
+mod table;
+
+pub use request::Request;
+pub use table::{Audit, Cost, Kind, Paths, Retry};
+
 pub use crate::block_token::BlockToken;
 use crate::protocol::{Protocol, ProtocolId};
 pub use crate::proxied_user::{HadoopProtocol, ProxiedClient, ProxiedUser};
-use crate::{admin, wire_enum, wire_struct};
+use crate::{Fault, wire_enum, wire_struct};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::net::{IpAddr, SocketAddr};
+use core::net::SocketAddr;
 use hadal_types::{
     Block, BlockId, BlockPoolId, CallId, ClientId, DatanodeUuid, GenerationStamp, HaState, InodeId,
     StorageUuid, TxId, shard_of,
 };
 
-/// Longest path in bytes (HDFS: 8000 characters).
+/// Longest path that can be created, in UTF-16 code units (HDFS: `MAX_PATH_LENGTH`).
 pub const PATH_LEN_MAX: usize = 8000;
 /// Longest path component in bytes (HDFS: `dfs.namenode.fs-limits.max-component-length`).
 pub const NAME_LEN_MAX: usize = 255;
@@ -22,8 +28,10 @@ pub const PATH_DEPTH_MAX: usize = 1000;
 /// Most files in one RenewLease. A client with more calls several times, so that no call takes long.
 pub const RENEWED_FILES_MAX: usize = 1000;
 
-/// Most blocks in one answer to GetBlockLocations. Finding the replicas of more would hold up other calls for too long.
-pub const LOCATED_BLOCKS_MAX: usize = 250;
+/// HDFS's name for the only storage policy, which keeps every replica on a disk.
+pub const STORAGE_POLICY: &str = "HOT";
+/// HDFS's name for the erasure coding policy that stands for plain replication.
+pub const REPLICATION_POLICY: &str = "replication";
 
 /// The protocol between clients and NameNodes.
 pub struct ClientProtocol;
@@ -68,263 +76,17 @@ wire_struct! {
 }
 
 wire_enum! {
-    /// What a client may ask.
-    pub enum Request {
-        /// Status of a path; [`Response::FileInfo`] with `None` when there is nothing.
-        0 => GetFileInfo { path: String },
-        /// One page of a directory, in name order; for a file the file itself.
-        1 => GetListing {
-            path: String,
-            /// Name after which to go on; empty for the first page.
-            start_after: String,
-            /// Most entries wanted; the NameNode caps it at 1000.
-            limit: u32,
-        },
-        /// Counts and sizes below a path.
-        2 => GetContentSummary { path: String },
-        /// Creates a directory. `true` also when it is there already.
-        3 => Mkdirs { path: String, permission: u16, create_parent: bool },
-        /// Creates a file and takes its lease; answered by [`Response::Created`].
-        4 => Create {
-            path: String,
-            permission: u16,
-            /// Replaces an existing file.
-            overwrite: bool,
-            create_parent: bool,
-            replication: u16,
-            /// Bytes per block.
-            block_size: u64,
-            /// Asks for the first block in the same answer, which saves the call of AddBlock. Only for writers whose data follow at
-            /// once: an allocated block that was never written has no readable length and must be recovered.
-            first_block: bool,
-            /// As in AddBlock.
-            writer_host: Option<IpAddr>,
-        },
-        /// Allocates the next block of an open file, and commits `previous`.
-        5 => AddBlock {
-            path: String,
-            inode: InodeId,
-            /// The block before it with its final length.
-            previous: Option<Block>,
-            /// DataNodes that just failed this client.
-            exclude: Vec<DatanodeUuid>,
-            /// Where the writer runs, if that is known: a DataNode there gets the first replica.
-            writer_host: Option<IpAddr>,
-        },
-        /// Gives back a block that could not be written at all.
-        6 => AbandonBlock { path: String, inode: InodeId, block: Block },
-        /// Closes an open file. `false`: the last block lacks minimal replication, ask again.
-        7 => Complete { path: String, inode: InodeId, last: Option<Block> },
-        /// Records the length of the last block of an open file (hsync with update-length). Without a length nothing is recorded, and
-        /// the answer only says whether the caller still holds the lease.
-        8 => Fsync { path: String, inode: InodeId, last_block_length: Option<u64> },
-        /// A new generation stamp for a block whose pipeline failed. Hadoop's clients send neither path nor inode; then the file is
-        /// found by the block.
-        9 => UpdateBlockForPipeline { path: String, inode: InodeId, block: Block },
-        /// The nodes of the pipeline that goes on under the new stamp. Path and inode as in UpdateBlockForPipeline.
-        10 => UpdatePipeline {
-            path: String,
-            inode: InodeId,
-            old: Block,
-            /// Same id, new stamp, length acknowledged so far.
-            new: Block,
-            nodes: Vec<ReplicaTarget>,
-        },
-        /// A replacement for a failed pipeline node. With `count` 0: the `existing` nodes with the addresses and shards that they
-        /// have now.
-        11 => GetAdditionalDatanode {
-            path: String,
-            inode: InodeId,
-            block: Block,
-            existing: Vec<ReplicaTarget>,
-            exclude: Vec<DatanodeUuid>,
-            count: u8,
-        },
-        /// Blocks of a range of a file with their locations, nearest to the caller first. After [`LOCATED_BLOCKS_MAX`] there
-        /// can be more ([`LocatedBlocks::next_offset`]).
-        12 => GetBlockLocations { path: String, offset: u64, length: u64, reader_host: Option<IpAddr> },
-        /// Renames as HDFS's rename2 (`overwrite`) or, without it, refuses an existing target.
-        13 => Rename { from: String, to: String, overwrite: bool },
-        /// Removes; `false` when there is nothing.
-        14 => Delete { path: String, recursive: bool },
-        /// Sets permission bits (07777).
-        15 => SetPermission { path: String, permission: u16 },
-        /// Sets owner and group; empty leaves it.
-        16 => SetOwner { path: String, owner: String, group: String },
-        /// Sets times in ms since 1970; `None` leaves one as it is.
-        17 => SetTimes { path: String, modified_ms: Option<u64>, accessed_ms: Option<u64> },
-        /// Sets a file's replication; `false` for a directory.
-        18 => SetReplication { path: String, replication: u16 },
-        /// Renews the leases of these files, as far as this client holds them. Clients name only files with an open writer.
-        /// Otherwise a file whose writer was dropped would stay open as long as its program writes others.
-        19 => RenewLease {
-            /// At most [`RENEWED_FILES_MAX`].
-            files: Vec<InodeId>,
-        },
-        /// Starts lease recovery; `true` once the file is closed.
-        20 => RecoverLease { path: String },
-        /// Replicas found corrupt.
-        21 => ReportBadBlocks { blocks: Vec<BadReplica> },
-        /// Defaults a client uses for new files.
-        22 => GetServerDefaults,
-        /// Capacity and block counts of the whole cluster.
-        23 => GetFsStats,
-        /// State of this NameNode and who is active.
-        24 => GetServiceState,
-        /// Reopens a closed file for append and takes its lease; answered by [`Response::Appended`].
-        25 => Append {
-            path: String,
-            /// Begins a new block even when the last one is partial (HDFS's `CreateFlag.NEW_BLOCK`).
-            new_block: bool,
-            /// As in AddBlock.
-            writer_host: Option<IpAddr>,
-        },
-        /// Cuts a file to `length` bytes. [`Response::Flag`]: `true` when that is done. `false` when the last block is being
-        /// recovered to its new length; the file is open until then, which IsFileClosed tells. If the call is repeated with the
-        /// same length meanwhile, the answer is `false` again.
-        26 => Truncate { path: String, length: u64 },
-        /// Appends the blocks of `sources` to `target`, in order, and removes the sources. They must be closed files in the
-        /// target's directory.
-        27 => Concat { target: String, sources: Vec<String> },
-        /// A page of the files that are open for write, after an inode.
-        28 => ListOpenFiles { after: InodeId, path: String },
-        /// Whether a file is closed.
-        29 => IsFileClosed { path: String },
-        /// Waits until the active's last edit is committed, and returns its txid as [`Reply::txid`]. A client that reads from a
-        /// standby afterwards sees everything that was acknowledged to anybody before this call.
-        30 => Msync,
-        /// A page of the files that have a block without a good replica.
-        31 => ListCorruptFileBlocks { path: String, cookie: u64 },
-        /// As ListOpenFiles, but only files with a block that keeps a DataNode from being decommissioned. Only the active answers.
-        32 => ListFilesBlockingDecommission { after: InodeId, path: String },
-        /// Removes a file that this client began to write and does not need. [`Response::Flag`] is `false`, and nothing is removed,
-        /// when the path leads to another inode by now, or another client has taken the file over or changed it.
-        33 => Discard {
-            path: String,
-            inode: InodeId,
-            /// Its last block as the writer knows it.
-            last: Option<Block>,
-        },
-        /// Has a file closed, by lease recovery, that this client does not write any more. As RecoverLease, but nothing happens
-        /// when another client holds the lease by now.
-        34 => ReleaseLease { inode: InodeId },
-        /// Renews every lease of this client. For programs that speak Hadoop's protocol, where the call names no files.
-        35 => RenewAllLeases,
-        /// Whether the user is the superuser: answered by [`Response::Done`], else by a fault. Nodes ask this before they carry
-        /// an operator's request out for a user.
-        64 => CheckSuperuser {
-            /// That request, for the audit log.
-            request: Option<Box<admin::Request>>,
-        },
-    }
-}
-
-impl Request {
-    /// Whether the call changes the namespace: journaled, retry-cached, refused in safe mode.
-    #[must_use]
-    pub fn is_mutation(&self) -> bool {
-        matches!(
-            self,
-            Self::Mkdirs { .. }
-                | Self::Create { .. }
-                | Self::AddBlock { .. }
-                | Self::AbandonBlock { .. }
-                | Self::Complete { .. }
-                | Self::Fsync { .. }
-                | Self::UpdateBlockForPipeline { .. }
-                | Self::UpdatePipeline { .. }
-                | Self::Rename { .. }
-                | Self::Delete { .. }
-                | Self::SetPermission { .. }
-                | Self::SetOwner { .. }
-                | Self::SetTimes { .. }
-                | Self::SetReplication { .. }
-                | Self::RecoverLease { .. }
-                | Self::Append { .. }
-                | Self::Truncate { .. }
-                | Self::Concat { .. }
-                | Self::Discard { .. }
-                | Self::ReleaseLease { .. }
-        )
-    }
-
-    /// All paths in the request, so that they can be replaced.
-    pub fn paths_mut(&mut self) -> impl Iterator<Item = &mut String> {
-        let (first, second, more): (_, _, &mut [String]) = match self {
-            Self::GetFileInfo { path }
-            | Self::GetListing { path, .. }
-            | Self::GetContentSummary { path }
-            | Self::Mkdirs { path, .. }
-            | Self::Create { path, .. }
-            | Self::AddBlock { path, .. }
-            | Self::AbandonBlock { path, .. }
-            | Self::Complete { path, .. }
-            | Self::Fsync { path, .. }
-            | Self::UpdateBlockForPipeline { path, .. }
-            | Self::UpdatePipeline { path, .. }
-            | Self::GetAdditionalDatanode { path, .. }
-            | Self::GetBlockLocations { path, .. }
-            | Self::Delete { path, .. }
-            | Self::SetPermission { path, .. }
-            | Self::SetOwner { path, .. }
-            | Self::SetTimes { path, .. }
-            | Self::SetReplication { path, .. }
-            | Self::RecoverLease { path }
-            | Self::Append { path, .. }
-            | Self::Truncate { path, .. }
-            | Self::ListOpenFiles { path, .. }
-            | Self::IsFileClosed { path }
-            | Self::ListCorruptFileBlocks { path, .. }
-            | Self::ListFilesBlockingDecommission { path, .. }
-            | Self::Discard { path, .. } => (Some(path), None, &mut []),
-            Self::Rename { from, to, .. } => (Some(from), Some(to), &mut []),
-            Self::Concat { target, sources } => (Some(target), None, sources),
-            Self::RenewLease { .. }
-            | Self::RenewAllLeases
-            | Self::ReleaseLease { .. }
-            | Self::ReportBadBlocks { .. }
-            | Self::GetServerDefaults
-            | Self::GetFsStats
-            | Self::GetServiceState
-            | Self::CheckSuperuser { .. }
-            | Self::Msync => (None, None, &mut []),
-        };
-        first.into_iter().chain(second).chain(more)
-    }
-
-    /// Whether a standby or observer may answer it: it needs only the namespace and block locations.
-    #[must_use]
-    pub fn is_standby_read(&self) -> bool {
-        matches!(
-            self,
-            Self::GetFileInfo { .. }
-                | Self::GetListing { .. }
-                | Self::GetContentSummary { .. }
-                | Self::GetBlockLocations { .. }
-                | Self::GetServerDefaults
-                | Self::ListOpenFiles { .. }
-                | Self::IsFileClosed { .. }
-                | Self::CheckSuperuser { .. }
-        )
-    }
-}
-
-wire_enum! {
     /// What a NameNode answers.
     pub enum Response {
         /// Done; nothing to say.
         0 => Done,
         /// Yes or no, as the request's doc says.
         1 => Flag { value: bool },
-        /// To GetFileInfo.
+        /// To GetFileInfo and the other calls that ask about one inode.
         2 => FileInfo { status: Option<FileStatus> },
         /// To GetListing.
-        3 => Listing {
-            entries: Vec<FileStatus>,
-            /// How many entries follow this page.
-            remaining: u64,
-        },
-        /// To GetContentSummary.
+        3 => Listing { listing: Option<Listing> },
+        /// To GetContentSummary and GetQuotaUsage.
         4 => ContentSummary { summary: ContentSummary },
         /// To AddBlock and GetAdditionalDatanode.
         5 => LocatedBlock { block: Option<LocatedBlock> },
@@ -373,6 +135,111 @@ wire_enum! {
             /// block back (AbandonBlock).
             block: Option<LocatedBlock>,
         },
+        /// To GetBatchedListing.
+        15 => BatchedListing {
+            /// One for each path from the request's cursor on, as far as the page goes.
+            listings: Vec<PathListing>,
+            /// Where the next page starts; `None` if this is the last one.
+            next: Option<ListingCursor>,
+        },
+    }
+}
+
+impl Response {
+    /// The files whose blocks this answer locates for a reader.
+    pub fn located_files(&self) -> impl Iterator<Item = &LocatedBlocks> {
+        let (mut file, mut statuses, mut batch) = (None, &[][..], &[][..]);
+        match self {
+            Self::Locations { locations } => file = Some(locations),
+            Self::FileInfo { status } => statuses = status.as_slice(),
+            Self::Listing {
+                listing: Some(listing),
+            } => statuses = &listing.entries,
+            Self::BatchedListing { listings, .. } => batch = listings,
+            _ => {}
+        }
+        let batch = batch.iter().flat_map(|path| match path {
+            PathListing::Listed { listing } => &listing.entries[..],
+            PathListing::Failed { .. } => &[],
+        });
+        let listed = statuses.iter().chain(batch);
+        file.into_iter()
+            .chain(listed.filter_map(|status| status.locations.as_deref()))
+    }
+}
+
+wire_struct! {
+    /// One page of a directory.
+    pub struct Listing {
+        /// In name order.
+        pub entries: Vec<FileStatus>,
+        /// How many entries follow this page.
+        pub remaining: u64,
+        /// The path is a file, and the only entry is that file.
+        pub is_file: bool,
+    }
+}
+
+wire_enum! {
+    /// The outcome for one path of a batched listing.
+    pub enum PathListing {
+        /// The path's entries on this page.
+        0 => Listed { listing: Listing },
+        /// The path is missing or cannot be listed.
+        1 => Failed { fault: Fault },
+    }
+}
+
+wire_struct! {
+    /// A position in a batched listing.
+    #[derive(Default)]
+    pub struct ListingCursor {
+        /// Index into the request's paths.
+        pub path: u32,
+        /// The name in that path after which the listing continues; empty at its start.
+        pub start_after: String,
+    }
+}
+
+wire_struct! {
+    /// One entry of a POSIX access control list.
+    pub struct AclEntry {
+        /// Part of the default ACL that new children inherit, rather than of the access ACL.
+        pub is_default: bool,
+        /// Whom the entry applies to.
+        pub kind: AclKind,
+        /// A user or group; empty for the inode's own owner or group, the mask and others.
+        pub name: String,
+        /// A sum of 4 (read), 2 (write) and 1 (execute).
+        pub access: u8,
+    }
+}
+
+wire_enum! {
+    /// Whom an [`AclEntry`] applies to.
+    #[derive(Copy, PartialOrd, Ord)]
+    pub enum AclKind {
+        /// The owner, or a named user.
+        0 => User,
+        /// The owning group, or a named group.
+        1 => Group,
+        /// The upper limit for named users and for groups.
+        2 => Mask,
+        /// Users that no other entry applies to.
+        3 => Other,
+    }
+}
+
+wire_enum! {
+    /// What SetQuota does to one quota.
+    #[derive(Copy)]
+    pub enum QuotaChange {
+        /// Leaves the quota as it is.
+        0 => Keep,
+        /// Removes the quota.
+        1 => Clear,
+        /// Sets the quota, in names or in bytes.
+        2 => Set { limit: u64 },
     }
 }
 
@@ -395,7 +262,7 @@ wire_struct! {
         pub modified_ms: u64,
         /// Last access, ms since 1970.
         pub accessed_ms: u64,
-        /// Bits 07777.
+        /// Permission bits and the sticky bit (01777).
         pub permission: u16,
         /// Owner's name.
         pub owner: String,
@@ -405,6 +272,8 @@ wire_struct! {
         pub children: u64,
         /// Open for write.
         pub under_construction: bool,
+        /// A file's blocks, if the call asked for them. They are read together with the status.
+        pub locations: Option<Box<LocatedBlocks>>,
     }
 }
 
@@ -485,19 +354,31 @@ wire_struct! {
         pub file_length: u64,
         /// Open for write.
         pub under_construction: bool,
-        /// The blocks that overlap the range, in order.
+        /// The caller may read the file, so the blocks come with tokens.
+        pub is_readable: bool,
+        /// The blocks that overlap the range, in order. The last block of an open file may be
+        /// longer than recorded, so it counts as having no end.
         pub blocks: Vec<LocatedBlock>,
+        /// The file's last block, if it is not among `blocks`.
+        pub tail: Option<LocatedBlock>,
     }
 }
 
 impl LocatedBlocks {
-    /// The offset at which to ask for the next blocks; `None` if there are no more.
+    /// The file's last block, whatever the range was; `None` if the file has no blocks.
     #[must_use]
-    pub fn next_offset(&self) -> Option<u64> {
-        let last = self.blocks.last()?;
-        let is_cut =
-            self.blocks.len().is_multiple_of(LOCATED_BLOCKS_MAX) && !last.under_construction;
-        is_cut.then_some(last.offset + last.block.length)
+    pub fn last_block(&self) -> Option<&LocatedBlock> {
+        self.tail.as_ref().or(self.blocks.last())
+    }
+
+    /// As [`Self::last_block`].
+    pub fn last_block_mut(&mut self) -> Option<&mut LocatedBlock> {
+        self.tail.as_mut().or(self.blocks.last_mut())
+    }
+
+    /// Every block in the answer, including [`Self::tail`].
+    pub fn all_mut(&mut self) -> impl Iterator<Item = &mut LocatedBlock> {
+        self.blocks.iter_mut().chain(&mut self.tail)
     }
 }
 

@@ -84,6 +84,38 @@ wire_enum! {
     }
 }
 
+wire_enum! {
+    /// The exception that HDFS throws, for faults where the class alone does not determine it.
+    /// Hadoop's clients match on these; Hadal's own client needs only the class.
+    #[derive(Copy)]
+    pub enum JavaException {
+        /// A plain `IOException`.
+        0 => Io,
+        /// `HadoopIllegalArgumentException`.
+        1 => HadoopIllegalArgument,
+        /// `InvalidPathException`.
+        2 => InvalidPath,
+        /// `AssertionError`, which HDFS throws for a relative path.
+        3 => Assertion,
+        /// `AccessControlException`.
+        4 => AccessControl,
+        /// `PathComponentTooLongException`.
+        5 => PathComponentTooLong,
+        /// `PathIsNotDirectoryException`.
+        6 => PathIsNotDirectory,
+        /// `DirectoryListingStartAfterNotFoundException`.
+        7 => StartAfterNotFound,
+        /// `AclException`.
+        8 => Acl,
+        /// `XAttrNotFoundException`.
+        9 => XAttrNotFound,
+        /// `SnapshotException`.
+        10 => Snapshot,
+        /// `SafeModeException`, even though safe mode will end by itself.
+        11 => SafeMode,
+    }
+}
+
 wire_struct! {
     /// A remote error.
     pub struct Fault {
@@ -95,6 +127,8 @@ wire_struct! {
         pub value: u64,
         /// A name some classes carry (the active NameNode's id).
         pub hint: String,
+        /// What HDFS throws in this case, if that is not the usual exception for the class.
+        pub exception: Option<JavaException>,
     }
 }
 
@@ -110,6 +144,7 @@ impl Fault {
             message: message.into(),
             value: 0,
             hint: String::new(),
+            exception: None,
         }
     }
 
@@ -137,6 +172,15 @@ impl Fault {
     pub fn with_hint(self, hint: impl Into<String>) -> Self {
         Self {
             hint: hint.into(),
+            ..self
+        }
+    }
+
+    /// With the exception that Hadoop's clients get instead of the usual one for the class.
+    #[must_use]
+    pub fn thrown_as(self, exception: JavaException) -> Self {
+        Self {
+            exception: Some(exception),
             ..self
         }
     }

@@ -20,7 +20,7 @@ pub mod fault;
 pub mod frame;
 pub mod ha;
 pub mod image;
-mod inode_path;
+mod path;
 mod primitives;
 pub mod protocol;
 mod proxied_user;
@@ -29,6 +29,6 @@ pub mod transfer;
 pub mod upgrade;
 
 pub use codec::{DecodeError, Input, Output, Wire, decode, decode_kept, encode, encode_kept};
-pub use fault::{Fault, FaultClass};
-pub use inode_path::{inode_path, parse_inode_path};
+pub use fault::{Fault, FaultClass, JavaException};
+pub use path::{check_new_path, inode_path};
 pub use protocol::{Protocol, ProtocolId};

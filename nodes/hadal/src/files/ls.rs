@@ -233,6 +233,7 @@ mod tests {
             group: "supergroup".into(),
             children: 0,
             under_construction: false,
+            locations: None,
         }
     }
 

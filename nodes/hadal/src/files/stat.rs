@@ -168,6 +168,7 @@ mod tests {
             group: "us".into(),
             children: 0,
             under_construction: false,
+            locations: None,
         };
         let text = |format| formatted(format, "f", &status);
         assert_eq!(text(DEFAULT_FORMAT), "2026-11-21 00:04:05");

@@ -257,6 +257,7 @@ pub(super) mod tests {
             group: String::new(),
             children: 0,
             under_construction: false,
+            locations: None,
         };
         let located = LocatedBlocks {
             pool: BlockPoolId("BP-1".into()),
@@ -264,6 +265,8 @@ pub(super) mod tests {
             file_length: status.length,
             under_construction: false,
             blocks: replicas.iter().enumerate().map(block).collect(),
+            is_readable: true,
+            tail: None,
         };
         let leaving = Leaving {
             decommissioned: [String::from("dn8")].into(),

@@ -1,14 +1,12 @@
 //! Queries about the whole cluster, and administrative commands.
 
 use crate::answer::{Answer, Failure, parts, response};
-use crate::namespace::hot;
 use crate::rpc_call::RpcCall;
 use hadal_hadoop::client::{
-    CorruptFileBlocksProto, DatanodeReportType, DatanodeStorageReportProto, EmptyProto, FlagProto,
+    CorruptFileBlocksProto, DatanodeReportType, DatanodeStorageReportProto, FlagProto,
     GetDatanodeReportRequestProto, GetDatanodeReportResponseProto,
-    GetDatanodeStorageReportResponseProto, GetFsEcBlockGroupStatsResponseProto,
-    GetFsReplicatedBlockStatsResponseProto, GetFsStatsResponseProto,
-    GetServerDefaultsResponseProto, GetStoragePoliciesResponseProto, HaServiceState,
+    GetDatanodeStorageReportResponseProto, GetFsReplicatedBlockStatsResponseProto,
+    GetFsStatsResponseProto, GetServerDefaultsResponseProto, HaServiceState,
     HaServiceStateResponseProto, ListCorruptFileBlocksRequestProto,
     ListCorruptFileBlocksResponseProto, ListOpenFilesRequestProto, ListOpenFilesResponseProto,
     NumberProto, OpenFileProto, OpenFilesType, RollingUpgradeAction, RollingUpgradeInfoProto,
@@ -27,57 +25,6 @@ use hadal_proto::upgrade::UpgradeAction;
 use hadal_types::{HaState, InodeId, StorageUuid};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Methods of HDFS that Hadal does not support.
-const UNSUPPORTED: &[&str] = &[
-    "addCacheDirective",
-    "addCachePool",
-    "addErasureCodingPolicies",
-    "allowSnapshot",
-    "cancelDelegationToken",
-    "createEncryptionZone",
-    "createSnapshot",
-    "createSymlink",
-    "deleteSnapshot",
-    "disableErasureCodingPolicy",
-    "disallowSnapshot",
-    "enableErasureCodingPolicy",
-    "finalizeUpgrade",
-    "getBatchedListing",
-    "getCurrentEditLogTxid",
-    "getECTopologyResultForPolicies",
-    "getEditsFromTxid",
-    "getLinkTarget",
-    "getSnapshotDiffReport",
-    "getSnapshotDiffReportListing",
-    "getSnapshotListing",
-    "listCacheDirectives",
-    "listCachePools",
-    "listEncryptionZones",
-    "listReencryptionStatus",
-    "modifyAclEntries",
-    "modifyCacheDirective",
-    "modifyCachePool",
-    "reencryptEncryptionZone",
-    "removeAcl",
-    "removeAclEntries",
-    "removeCacheDirective",
-    "removeCachePool",
-    "removeDefaultAcl",
-    "removeErasureCodingPolicy",
-    "removeXAttr",
-    "renameSnapshot",
-    "renewDelegationToken",
-    "restoreFailedStorage",
-    "satisfyStoragePolicy",
-    "setAcl",
-    "setErasureCodingPolicy",
-    "setQuota",
-    "setXAttr",
-    "unsetErasureCodingPolicy",
-    "unsetStoragePolicy",
-    "upgradeStatus",
-];
-
 pub(crate) fn ha_state(state: HaState) -> HaServiceState {
     match state {
         HaState::Initializing => HaServiceState::Initializing,
@@ -88,67 +35,28 @@ pub(crate) fn ha_state(state: HaState) -> HaServiceState {
 }
 
 impl RpcCall<'_> {
-    pub(crate) async fn cluster(&self, method: &str) -> Answer {
-        match method {
-            "getServerDefaults" => self.get_server_defaults().await,
-            "getStoragePolicies" => response(&GetStoragePoliciesResponseProto {
-                policies: vec![hot()],
-            }),
-            "getFsStats" => self.get_fs_stats().await,
-            "getFsReplicatedBlockStats" => self.get_fs_replicated_block_stats().await,
-            // No file is erasure-coded.
-            "getFsECBlockGroupStats" => response(&GetFsEcBlockGroupStatsResponseProto::default()),
-            // These answers say that there is no such thing: no policy, key, token, zone or snapshot.
-            "getErasureCodingPolicy"
-            | "getErasureCodingPolicies"
-            | "getErasureCodingCodecs"
-            | "getDataEncryptionKey"
-            | "getDelegationToken"
-            | "getEZForPath"
-            | "getSnapshottableDirListing" => response(&EmptyProto {}),
-            "rollingUpgrade" => self.rolling_upgrade().await,
-            "getHAServiceState" => {
-                let state = ha_state(self.service_state().await?).into();
-                response(&HaServiceStateResponseProto { state })
-            }
-            "msync" => {
-                self.ask(Request::Msync).await?;
-                response(&EmptyProto {})
-            }
-            "listCorruptFileBlocks" => self.list_corrupt_file_blocks().await,
-            "listOpenFiles" => self.list_open_files().await,
-            "getDatanodeReport" => self.get_datanode_report().await,
-            "getDatanodeStorageReport" => self.get_datanode_storage_report().await,
-            "setSafeMode" => self.set_safe_mode().await,
-            "saveNamespace" => {
-                self.operate(admin::Request::SaveNamespace).await?;
-                response(&FlagProto { result: true })
-            }
-            "rollEdits" => {
-                let rolled = self.operate(admin::Request::RollEdits).await?;
-                let value = parts!(rolled, admin::Response::AtTxid { txid } => txid.0);
-                response(&NumberProto { value })
-            }
-            "refreshNodes" => {
-                self.operate(admin::Request::RefreshNodes).await?;
-                response(&EmptyProto {})
-            }
-            "setBalancerBandwidth" => self.set_balancer_bandwidth().await,
-            "getSlowDatanodeReport" => self.get_slow_datanode_report().await,
-            "metaSave" => {
-                let TextProto { value: file } = self.request()?;
-                self.operate(admin::Request::MetaSave { file }).await?;
-                response(&EmptyProto {})
-            }
-            other if UNSUPPORTED.contains(&other) => Err(Failure::unsupported(other)),
-            other => {
-                let protocol = &self.call.method.declaring_class_protocol_name;
-                Err(Failure::no_such_method(other, protocol))
-            }
-        }
+    pub(crate) async fn get_ha_service_state(&self) -> Answer {
+        let state = ha_state(self.service_state().await?).into();
+        response(&HaServiceStateResponseProto { state })
     }
 
-    async fn get_server_defaults(&self) -> Answer {
+    pub(crate) async fn save_namespace(&self) -> Answer {
+        self.operate(admin::Request::SaveNamespace).await?;
+        response(&FlagProto { result: true })
+    }
+
+    pub(crate) async fn roll_edits(&self) -> Answer {
+        let rolled = self.operate(admin::Request::RollEdits).await?;
+        let value = parts!(rolled, admin::Response::AtTxid { txid } => txid.0);
+        response(&NumberProto { value })
+    }
+
+    pub(crate) async fn meta_save(&self) -> Answer {
+        let TextProto { value: file } = self.request()?;
+        self.administer(admin::Request::MetaSave { file }).await
+    }
+
+    pub(crate) async fn get_server_defaults(&self) -> Answer {
         let defaults = self.ask(Request::GetServerDefaults).await?;
         let defaults = parts!(defaults, Response::Defaults { defaults } => defaults);
         response(&GetServerDefaultsResponseProto {
@@ -161,7 +69,7 @@ impl RpcCall<'_> {
         Ok(parts!(stats, Response::FsStats { stats } => stats))
     }
 
-    async fn get_fs_stats(&self) -> Answer {
+    pub(crate) async fn get_fs_stats(&self) -> Answer {
         let stats = self.fs_stats().await?;
         response(&GetFsStatsResponseProto {
             capacity: stats.capacity,
@@ -173,7 +81,7 @@ impl RpcCall<'_> {
         })
     }
 
-    async fn get_fs_replicated_block_stats(&self) -> Answer {
+    pub(crate) async fn get_fs_replicated_block_stats(&self) -> Answer {
         let stats = self.fs_stats().await?;
         response(&GetFsReplicatedBlockStatsResponseProto {
             low_redundancy: stats.under_replicated,
@@ -183,7 +91,7 @@ impl RpcCall<'_> {
         })
     }
 
-    async fn rolling_upgrade(&self) -> Answer {
+    pub(crate) async fn rolling_upgrade(&self) -> Answer {
         let asked: RollingUpgradeRequestProto = self.request()?;
         let action = match RollingUpgradeAction::try_from(asked.action) {
             Ok(RollingUpgradeAction::Query) => UpgradeAction::Query,
@@ -216,7 +124,7 @@ impl RpcCall<'_> {
         Ok(parts!(state, Response::ServiceState { state, .. } => state))
     }
 
-    async fn list_corrupt_file_blocks(&self) -> Answer {
+    pub(crate) async fn list_corrupt_file_blocks(&self) -> Answer {
         let asked: ListCorruptFileBlocksRequestProto = self.request()?;
         let cookie = asked.cookie.unwrap_or_default();
         let page = self.ask(Request::ListCorruptFileBlocks {
@@ -233,7 +141,7 @@ impl RpcCall<'_> {
         })
     }
 
-    async fn list_open_files(&self) -> Answer {
+    pub(crate) async fn list_open_files(&self) -> Answer {
         let asked: ListOpenFilesRequestProto = self.request()?;
         let mut after = InodeId(u64::try_from(asked.id).unwrap_or(0));
         let path = asked.path.unwrap_or_default();
@@ -268,7 +176,7 @@ impl RpcCall<'_> {
     }
 
     /// DataNodes whose network or disks are much slower than those of the others.
-    async fn get_slow_datanode_report(&self) -> Answer {
+    pub(crate) async fn get_slow_datanode_report(&self) -> Answer {
         let nodes = self.all_datanodes().await?;
         let slow = nodes.iter().filter(|node| !node.slow.is_empty());
         let di = slow.map(datanode_info).collect();
@@ -291,13 +199,13 @@ impl RpcCall<'_> {
             .collect())
     }
 
-    async fn get_datanode_report(&self) -> Answer {
+    pub(crate) async fn get_datanode_report(&self) -> Answer {
         let nodes = self.datanodes().await?;
         let di = nodes.iter().map(datanode_info).collect();
         response(&GetDatanodeReportResponseProto { di })
     }
 
-    async fn get_datanode_storage_report(&self) -> Answer {
+    pub(crate) async fn get_datanode_storage_report(&self) -> Answer {
         let nodes = self.datanodes().await?;
         let reports = nodes.iter().map(|node| DatanodeStorageReportProto {
             datanode_info: datanode_info(node),
@@ -308,7 +216,7 @@ impl RpcCall<'_> {
         })
     }
 
-    async fn set_safe_mode(&self) -> Answer {
+    pub(crate) async fn set_safe_mode(&self) -> Answer {
         let asked: SetSafeModeRequestProto = self.request()?;
         if asked.checked.unwrap_or(false) && self.service_state().await? != HaState::Active {
             let message = "safe mode is asked of the active NameNode, which this is not";
@@ -331,15 +239,14 @@ impl RpcCall<'_> {
         response(&FlagProto { result })
     }
 
-    async fn set_balancer_bandwidth(&self) -> Answer {
+    pub(crate) async fn set_balancer_bandwidth(&self) -> Answer {
         let asked: SetBalancerBandwidthRequestProto = self.request()?;
         let Ok(bytes_per_s) = u64::try_from(asked.bandwidth) else {
             let message = "Bandwidth should not be negative";
             return Err(Failure::new(exception::ILLEGAL_ARGUMENT, message));
         };
-        self.operate(admin::Request::SetBalancerBandwidth { bytes_per_s })
-            .await?;
-        response(&EmptyProto {})
+        self.administer(admin::Request::SetBalancerBandwidth { bytes_per_s })
+            .await
     }
 }
 

@@ -5,6 +5,7 @@
 
 use crate::answer::Failure;
 use crate::input::{ClientError, Input};
+use crate::methods;
 use crate::rpc_call::{RpcCall, Session};
 use crate::server::Shared;
 use bytes::BytesMut;
@@ -126,15 +127,9 @@ fn admit(
 ) -> Result<Session, Refusal> {
     let who = context.user_info.clone().unwrap_or_default();
     let access = &shared.options.access;
-    let admit = |name: &str| access.admit(origin, HadoopProtocol::Rpc, short_name(name));
-    let mut user = admit(&who.effective_user.unwrap_or_default())?;
-    // A service that acts for a user must be allowed to connect itself.
-    if let Some(real) = &who.real_user {
-        let real = admit(real)?;
-        if let Some(client) = &mut user.client {
-            client.real_user = Some(real.name);
-        }
-    }
+    let name = who.effective_user.unwrap_or_default();
+    let real_user = who.real_user.as_deref().map(short_name);
+    let user = access.admit(origin, HadoopProtocol::Rpc, short_name(&name), real_user)?;
     Ok(Session {
         user,
         host: origin.address,
@@ -202,6 +197,7 @@ fn weight(call: &Call) -> u32 {
     let has_long_answer = matches!(
         call.method.method_name.as_str(),
         "getListing"
+            | "getBatchedListing"
             | "getBlockLocations"
             | "getLocatedFileInfo"
             | "getDatanodeReport"
@@ -217,7 +213,7 @@ fn weight(call: &Call) -> u32 {
 async fn answer(shared: &Shared, session: &Session, call: &Call) -> BytesMut {
     let rpc_call = RpcCall::new(shared, session, call);
     let mut out = BytesMut::new();
-    match rpc_call.answer().await {
+    match methods::answer(&rpc_call).await {
         Ok(body) => {
             let state = call.header.state_id.and(rpc_call.state());
             put_success(&mut out, &call.header, state, &body);

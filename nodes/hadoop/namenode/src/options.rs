@@ -17,8 +17,6 @@ pub struct Options {
     pub name: String,
     /// The NameNode's own (UDP) address.
     pub namenode: SocketAddr,
-    /// The name of the superuser, for requests of the server itself.
-    pub superuser: String,
     /// Who may connect.
     pub access: Access,
     /// The groups of users. They must be the same as the NameNode's.
@@ -38,7 +36,6 @@ impl Options {
             listen: namenode,
             name: name.into(),
             namenode,
-            superuser: "hdfs".into(),
             access: Access::default(),
             groups: Arc::new(|_| Vec::new()),
             connections_max: 10_000,
@@ -53,7 +50,6 @@ impl fmt::Debug for Options {
             .field("listen", &self.listen)
             .field("name", &self.name)
             .field("namenode", &self.namenode)
-            .field("superuser", &self.superuser)
             .field("access", &self.access)
             .field("connections_max", &self.connections_max)
             .field("client_timeout_ms", &self.client_timeout_ms)

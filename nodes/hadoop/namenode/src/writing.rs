@@ -1,7 +1,7 @@
 //! Calls for writing files: create, append, blocks, pipelines and leases.
 
 use crate::answer::{Answer, Failure, parts, response};
-use crate::namespace::permission;
+use crate::namespace::{non_negative, permission, replication};
 use crate::rpc_call::RpcCall;
 use hadal_env::uptime;
 use hadal_hadoop::client::{
@@ -16,8 +16,10 @@ use hadal_hadoop::hdfs::{
     DatanodeInfoProto, ExtendedBlockProto, HdfsFileStatusProto, LocatedBlockProto, TokenProto,
     parse_storage,
 };
-use hadal_proto::client::{LocatedBlock, ReplicaTarget, Request, Response};
-use hadal_proto::{Fault, FaultClass, inode_path};
+use hadal_proto::client::{
+    LocatedBlock, REPLICATION_POLICY, ReplicaTarget, Request, Response, STORAGE_POLICY,
+};
+use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockPoolId, DatanodeUuid, GenerationStamp, InodeId};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -103,27 +105,29 @@ impl RpcCall<'_> {
         let asked: CreateRequestProto = self.request()?;
         let flag = CreateFlag(asked.create_flag);
         let ec_policy = asked.ec_policy_name.unwrap_or_default();
-        if !ec_policy.is_empty() {
+        if !ec_policy.is_empty() && flag.should_replicate() {
+            let message = "SHOULD_REPLICATE flag and ecPolicyName are exclusive parameters. \
+                           Set both is not allowed!";
+            return Err(Failure::new(exception::HADOOP_ILLEGAL_ARGUMENT, message));
+        }
+        if !ec_policy.is_empty() && !ec_policy.eq_ignore_ascii_case(REPLICATION_POLICY) {
             return Err(Failure::unsupported(&format!(
                 "erasure coding policy {ec_policy}"
             )));
         }
         let storage_policy = asked.storage_policy.unwrap_or_default();
-        if !storage_policy.is_empty() && !storage_policy.eq_ignore_ascii_case("HOT") {
+        if !storage_policy.is_empty() && !storage_policy.eq_ignore_ascii_case(STORAGE_POLICY) {
             return Err(Failure::unsupported(&format!(
                 "storage policy {storage_policy}"
             )));
-        }
-        if !flag.create() && self.status(&asked.src).await?.is_none() {
-            let message = format!("Can't overwrite non-existent {}", asked.src);
-            return Err(Failure::new(exception::FILE_NOT_FOUND, message));
         }
         let request = Request::Create {
             path: asked.src,
             permission: permission(asked.masked),
             overwrite: flag.overwrite(),
+            must_exist: !flag.create(),
             create_parent: asked.create_parent,
-            replication: u16::try_from(asked.replication).unwrap_or(u16::MAX),
+            replication: replication(asked.replication),
             block_size: asked.block_size,
             first_block: false,
             writer_host: None,
@@ -162,9 +166,9 @@ impl RpcCall<'_> {
 
     pub(crate) async fn add_block(&self) -> Answer {
         let asked: AddBlockRequestProto = self.request()?;
-        let mut previous = block(asked.previous.as_ref());
+        let previous = block(asked.previous.as_ref());
         let inode = inode(asked.file_id);
-        let add = |previous| Request::AddBlock {
+        let add = || Request::AddBlock {
             path: asked.src.clone(),
             inode,
             previous,
@@ -172,56 +176,19 @@ impl RpcCall<'_> {
             writer_host: self.writer_host(!asked.flags.is_empty()),
         };
         let client = &asked.client_name;
-        let mut added = settled!(
-            self.ask_writer(client, add(previous)).await,
+        let added = settled!(
+            self.ask_writer(client, add()).await,
             Err(Fault {
                 class: FaultClass::NotReplicatedYet,
                 ..
             })
         );
-        let is_refused = |fault: &Fault| fault.class == FaultClass::InvalidArgument;
-        if previous.is_none() && added.as_ref().is_err_and(is_refused) {
-            // After an append to a file whose last block is full, clients do not name the previous block.
-            let is_any = keeps_stamps(client);
-            previous = self.last_block(&asked.src, inode, is_any).await?;
-            if previous.is_some() {
-                added = self.ask_writer(client, add(previous)).await;
-            }
-        }
         let added = parts!(added?, Response::LocatedBlock { block: Some(block) } => block);
         let block = match &asked.previous {
             Some(previous) => LocatedBlockProto::new(&previous.pool(), &added),
             None => self.located(&added).await?,
         };
         response(&LocatedBlockResponseProto { block })
-    }
-
-    /// The last block of a file, if it is full or `is_any` is set. Whether the caller may write the file is checked by
-    /// the NameNode when it gets the next request.
-    async fn last_block(
-        &self,
-        path: &str,
-        inode: InodeId,
-        is_any: bool,
-    ) -> Result<Option<Block>, Failure> {
-        let path = match inode {
-            InodeId(0) => path.to_owned(),
-            inode => inode_path(inode),
-        };
-        let status = self.ask_for_myself(Request::GetFileInfo { path: path.clone() });
-        let status = parts!(status.await?, Response::FileInfo { status } => status);
-        let Some(status) = status else {
-            return Ok(None);
-        };
-        let located = self.ask_for_myself(Request::GetBlockLocations {
-            path,
-            offset: status.length.saturating_sub(1),
-            length: 1,
-            reader_host: None,
-        });
-        let located = parts!(located.await?, Response::Locations { locations } => locations);
-        let last = located.blocks.last().map(|last| last.block);
-        Ok(last.filter(|last| is_any || last.length >= status.block_size))
     }
 
     pub(crate) async fn abandon_block(&self) -> Answer {
@@ -250,17 +217,24 @@ impl RpcCall<'_> {
         response(&FlagProto { result })
     }
 
-    /// Truncation within a block completes only when the DataNodes are done. Java's shell compares the file's length to
-    /// find that out, and the new length shows at once. So the answer is delayed a little.
     pub(crate) async fn truncate(&self) -> Answer {
         let asked: TruncateRequestProto = self.request()?;
+        let Some(length) = non_negative(asked.new_length) else {
+            let length = asked.new_length.cast_signed();
+            let message = format!("Cannot truncate to a negative file size: {length}.");
+            return Err(Failure::new(exception::HADOOP_ILLEGAL_ARGUMENT, message));
+        };
         let request = Request::Truncate {
             path: asked.src.clone(),
-            length: asked.new_length,
+            length,
         };
         let cut = self.ask_writer(&asked.client_name, request).await?;
-        let is_done = parts!(cut, Response::Flag { value } => value);
-        let result = is_done || self.is_soon_closed(&asked.src).await;
+        let result = parts!(cut, Response::Flag { value } => value);
+        if !result {
+            // `hdfs dfs -truncate -w` waits for the new length, which Hadal shows before the
+            // DataNodes are done. Delaying the answer gives that command its meaning back.
+            self.is_soon_closed(&asked.src).await;
+        }
         response(&FlagProto { result })
     }
 

@@ -19,18 +19,20 @@ pub(crate) fn admit(
     client: Origin,
     parameters: &Parameters,
 ) -> Result<ProxiedUser, RemoteException> {
-    for name in ["doas", "delegation"] {
-        if parameters.text(name).is_some() {
-            let message = format!("the parameter {name} is not supported");
-            return Err(RemoteException::new(UNSUPPORTED, message));
-        }
+    if parameters.text("delegation").is_some() {
+        let message = "delegation tokens are not supported";
+        return Err(RemoteException::new(UNSUPPORTED, message));
     }
     let name = parameters.text("user.name").unwrap_or(NOBODY);
-    if !is_user_name(name) {
-        let why = format!("\"{name}\" does not belong to the domain {USER_NAMES}");
-        return Err(RemoteException::parameter("user.name", why));
+    let proxied = parameters.text("doas").filter(|proxied| *proxied != name);
+    for (parameter, name) in [("user.name", Some(name)), ("doas", proxied)] {
+        if let Some(name) = name.filter(|name| !is_user_name(name)) {
+            let why = format!("\"{name}\" does not belong to the domain {USER_NAMES}");
+            return Err(RemoteException::parameter(parameter, why));
+        }
     }
-    let admitted = access.admit(client, HadoopProtocol::WebHdfs, name);
+    let (user, real_user) = proxied.map_or((name, None), |proxied| (proxied, Some(name)));
+    let admitted = access.admit(client, HadoopProtocol::WebHdfs, user, real_user);
     admitted.map_err(|refusal| RemoteException::new(AUTHORIZATION, refusal.to_string()))
 }
 
@@ -80,10 +82,21 @@ mod tests {
         ] {
             assert!(admit(&access, "10.0.0.1", query).is_err(), "{query}");
         }
-        for query in ["user.name=a&doas=b", "delegation=abc"] {
-            let error = admit(&access, "10.0.0.1", query).unwrap_err();
-            assert_eq!(error.class, UNSUPPORTED);
-        }
+        let error = admit(&access, "10.0.0.1", "delegation=abc").unwrap_err();
+        assert_eq!(error.class, UNSUPPORTED);
+    }
+
+    #[test]
+    fn doas_names_the_user_and_user_name_the_service() {
+        let names = |query| {
+            let user = admit(&Access::default(), "10.0.0.1", query).unwrap();
+            (user.name, user.client.unwrap().real_user)
+        };
+        assert_eq!(
+            names("user.name=hive&doas=ann"),
+            ("ann".into(), Some("hive".into()))
+        );
+        assert_eq!(names("user.name=ann&doas=ann"), ("ann".into(), None));
     }
 
     #[test]

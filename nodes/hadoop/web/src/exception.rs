@@ -4,13 +4,14 @@ use crate::json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hadal_client::ClientError;
-use hadal_hadoop::exception::{RETRIABLE, class_of};
+use hadal_hadoop::exception::{HADOOP_ILLEGAL_ARGUMENT, INVALID_PATH, RETRIABLE, class_of};
 
 pub(crate) use hadal_hadoop::exception::{
     AUTHORIZATION, FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, STANDBY, UNSUPPORTED,
 };
 
 pub(crate) const END_OF_FILE: &str = "java.io.EOFException";
+pub(crate) const SECURITY: &str = "java.lang.SecurityException";
 
 /// An error response. Java's clients create an exception of this class from it. Others look at the last part of its
 /// name.
@@ -37,11 +38,13 @@ impl RemoteException {
     }
 
     /// The HTTP status, by HDFS's rule (`ExceptionHandler`). All classes that are left here are subclasses of
-    /// `IOException`.
+    /// `IOException` or `SecurityException`.
     pub(crate) fn status(&self) -> StatusCode {
         match self.class {
             FILE_NOT_FOUND => StatusCode::NOT_FOUND,
-            ILLEGAL_ARGUMENT | UNSUPPORTED => StatusCode::BAD_REQUEST,
+            ILLEGAL_ARGUMENT | HADOOP_ILLEGAL_ARGUMENT | INVALID_PATH | UNSUPPORTED => {
+                StatusCode::BAD_REQUEST
+            }
             _ => StatusCode::FORBIDDEN,
         }
     }

@@ -7,14 +7,12 @@ use axum::response::IntoResponse;
 use hadal_client::{
     ContentSummary, FileChecksum, FileStatus, FsStats, LocatedBlock, LocatedBlocks, ServerDefaults,
 };
-use hadal_hadoop::hdfs::BYTES_PER_CHECKSUM;
-use hadal_proto::client::ReplicaTarget;
+use hadal_hadoop::hdfs::{BYTES_PER_CHECKSUM, HOT_POLICY_ID, erasure_coding_label};
+use hadal_proto::client::{ReplicaTarget, STORAGE_POLICY};
 use serde_json::{Value, json};
 
 /// The number of CRC32C in HDFS's `DataChecksum`.
 const CRC32C: u8 = 2;
-/// The number of the storage policy with all replicas on disks.
-const HOT: u8 = 7;
 /// `io.file.buffer.size`, for which Hadal has no setting.
 const FILE_BUFFER_BYTES: u32 = 4096;
 
@@ -53,7 +51,7 @@ pub(crate) fn file_status(status: &FileStatus, suffix: &str) -> Value {
         "accessTime": status.accessed_ms,
         "blockSize": status.block_size,
         "childrenNum": status.children,
-        "fileId": status.inode.0,
+        "fileId": status.inode.0.cast_signed(),
         "group": status.group,
         "length": status.length,
         "modificationTime": status.modified_ms,
@@ -63,6 +61,43 @@ pub(crate) fn file_status(status: &FileStatus, suffix: &str) -> Value {
         "replication": status.replication,
         "storagePolicy": 0,
         "type": if status.is_dir { "DIRECTORY" } else { "FILE" },
+    })
+}
+
+/// A status with its full path, in the form that GETTRASHROOTS uses.
+pub(crate) fn trash_root(status: &FileStatus, path: &str) -> Value {
+    json!({
+        "access_time": status.accessed_ms,
+        "block_replication": status.replication,
+        "blocksize": status.block_size,
+        "group": status.group,
+        "isdir": status.is_dir,
+        "length": status.length,
+        "modification_time": status.modified_ms,
+        "owner": status.owner,
+        "path": path,
+        "permission": format!("{:o}", status.permission),
+    })
+}
+
+pub(crate) fn acl_status(status: &FileStatus) -> Value {
+    json!({"AclStatus": {
+        "entries": [],
+        "group": status.group,
+        "owner": status.owner,
+        "permission": format!("{:o}", status.permission),
+        "stickyBit": status.permission & 0o1000 != 0,
+    }})
+}
+
+pub(crate) fn hot_policy() -> Value {
+    json!({
+        "copyOnCreateFile": false,
+        "creationFallbacks": [],
+        "id": HOT_POLICY_ID,
+        "name": STORAGE_POLICY,
+        "replicationFallbacks": ["ARCHIVE"],
+        "storageTypes": ["DISK"],
     })
 }
 
@@ -82,7 +117,7 @@ fn quota(quota: Option<u64>) -> i64 {
 pub(crate) fn content_summary(summary: &ContentSummary) -> Value {
     json!({"ContentSummary": {
         "directoryCount": summary.directories,
-        "ecPolicy": if summary.directories == 0 { "Replicated" } else { "" },
+        "ecPolicy": erasure_coding_label(summary),
         "fileCount": summary.files,
         "length": summary.length,
         "quota": quota(summary.quota),
@@ -111,7 +146,7 @@ pub(crate) fn server_defaults(defaults: &ServerDefaults) -> Value {
         "blockSize": defaults.block_size,
         "bytesPerChecksum": BYTES_PER_CHECKSUM,
         "checksumType": CRC32C,
-        "defaultStoragePolicyId": HOT,
+        "defaultStoragePolicyId": HOT_POLICY_ID,
         "encryptDataTransfer": false,
         "fileBufferSize": FILE_BUFFER_BYTES,
         "keyProviderUri": "",
@@ -158,18 +193,15 @@ pub(crate) fn block_locations(located: &LocatedBlocks) -> Value {
     json!({"BlockLocations": {"BlockLocation": locations}})
 }
 
-/// `blocks` are the requested ones, `last` is the last one of the file.
-pub(crate) fn located_blocks(
-    located: &LocatedBlocks,
-    last: Option<&LocatedBlock>,
-    datanodes: &[Datanode],
-) -> Value {
+pub(crate) fn located_blocks(located: &LocatedBlocks, datanodes: &[Datanode]) -> Value {
+    let last = located.last_block();
+    let open = last.filter(|last| last.under_construction);
     let pool = &located.pool.0;
     let block = |block: &LocatedBlock| located_block(pool, block, datanodes);
     let blocks: Vec<Value> = located.blocks.iter().map(block).collect();
     json!({"LocatedBlocks": {
-        "fileLength": located.file_length,
-        "isLastBlockComplete": last.is_none_or(|last| !last.under_construction),
+        "fileLength": located.file_length - open.map_or(0, |open| open.block.length),
+        "isLastBlockComplete": last.is_some() && open.is_none(),
         "isUnderConstruction": located.under_construction,
         "lastLocatedBlock": last.map(block),
         "locatedBlocks": blocks,
@@ -270,6 +302,7 @@ mod tests {
             group: "supergroup".into(),
             children: 0,
             under_construction: false,
+            locations: None,
         }
     }
 
@@ -320,6 +353,8 @@ mod tests {
             file_length: 100,
             under_construction: false,
             blocks: vec![block],
+            is_readable: true,
+            tail: None,
         }
     }
 
@@ -448,7 +483,7 @@ mod tests {
     fn located_blocks_have_what_javas_client_reads() {
         let located = located();
         let nodes = [Datanode::of(&datanode()).unwrap()];
-        let value = located_blocks(&located, located.blocks.last(), &nodes);
+        let value = located_blocks(&located, &nodes);
         let value = &value["LocatedBlocks"];
         let fields = [
             ("fileLength", "integer"),

@@ -16,6 +16,7 @@ mod access;
 mod clients;
 mod datanode;
 mod datanodes;
+mod default_state;
 mod exception;
 mod hosts;
 mod json;

@@ -2,7 +2,7 @@
 
 use crate::access::NOBODY;
 use crate::datanodes::{Datanodes, Excluded, holder};
-use crate::exception::{ILLEGAL_ARGUMENT, IO, RemoteException, STANDBY};
+use crate::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException, SECURITY, STANDBY};
 use crate::json;
 use crate::namespace::Asked;
 use crate::operation::Operation;
@@ -18,9 +18,11 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use hadal_client::{
-    ClientError, ClientOptions, Dfs, LocatedBlock, LocatedBlocks, NamenodeAddress, ProxiedUser,
+    ClientError, ClientOptions, Dfs, FaultClass, LocatedBlocks, NamenodeAddress, ProxiedUser,
     connect,
 };
+use hadal_hadoop::exception::AUTHORIZATION;
+use hadal_proto::{check_new_path, client};
 use hadal_types::HaState;
 use std::sync::Arc;
 
@@ -96,6 +98,9 @@ impl Namenode {
             self.data
         };
         let dfs = self.nameservice.client(&asked.user)?;
+        if asked.real_user().is_some() {
+            check_impersonation(&dfs).await?;
+        }
         match (asked.operation, data) {
             (
                 Operation::Open
@@ -149,29 +154,10 @@ impl Namenode {
     /// of the file for an append.
     async fn datanode_for(&self, dfs: &Dfs, asked: &Admitted) -> Result<String, RemoteException> {
         let excluded = Excluded::parse(asked.parameters.text("excludedatanodes"));
-        let range = match asked.operation {
-            Operation::Create => None,
-            Operation::Open => {
-                let offset = asked.parameters.number("offset", i64::MAX as u64)?;
-                Some((offset.unwrap_or(0), 1))
-            }
-            _ => {
-                let length = dfs.file_status(&asked.path).await?.length;
-                Some((length.saturating_sub(1), 1))
-            }
-        };
+        check_new_path(&asked.path).map_err(ClientError::Fault)?;
         let nodes = self.datanodes.all().await?;
-        if let Some((offset, length)) = range {
-            let located = locations(dfs, asked, Some((offset, length))).await?;
-            let size = located.file_length;
-            if offset >= size && size > 0 && !located.under_construction {
-                let message = format!(
-                    "Offset={offset} out of the range [0, {size}); {}, path={}",
-                    asked.parameters.op(),
-                    asked.path
-                );
-                return Err(RemoteException::new(IO, message));
-            }
+        if let Some(offset) = offset_of_interest(dfs, asked).await? {
+            let located = locations(dfs, asked, Some((offset, 1))).await?;
             let replicas = located.blocks.first().map(|block| &*block.locations);
             if let Some(node) = holder(&nodes, replicas.unwrap_or_default(), &excluded) {
                 return Ok(node.http.to_string());
@@ -191,7 +177,7 @@ impl Namenode {
         let op = asked.parameters.op();
         let mut first = vec![
             ("op", &*op),
-            ("user.name", &*asked.user.name),
+            ("user.name", asked.real_user().unwrap_or(&asked.user.name)),
             ("namenoderpcaddress", &*self.nameservice.authority),
         ];
         first.extend(more);
@@ -247,21 +233,46 @@ impl Namenode {
     ) -> Result<Response, RemoteException> {
         let nodes = self.datanodes.all().await?;
         let located = locations(dfs, asked, None).await?;
-        let size = located.file_length;
-        let is_last = |block: &LocatedBlock| {
-            block.under_construction || block.offset + block.block.length == size
-        };
-        let last = match located.blocks.last().filter(|last| is_last(last)) {
-            Some(last) => Some(last.clone()),
-            None if size == 0 => None,
-            None => {
-                let end = locations(dfs, asked, Some((size - 1, 1))).await?;
-                end.blocks.last().cloned()
-            }
-        };
-        let value = json::located_blocks(&located, last.as_ref(), &nodes);
+        let value = json::located_blocks(&located, &nodes);
         Ok(json::answer(&value).into_response())
     }
+}
+
+/// Fails if the client's service may not act for its user. The NameNode checks that on every call,
+/// but some operations make none.
+async fn check_impersonation(dfs: &Dfs) -> Result<(), RemoteException> {
+    match dfs.call(client::Request::GetServerDefaults).await {
+        Err(ClientError::Fault(fault)) if fault.class == FaultClass::Forbidden => {
+            let message =
+                format!("Failed to obtain user group information: {AUTHORIZATION}: {fault}");
+            Err(RemoteException::new(SECURITY, message))
+        }
+        outcome => Ok(outcome.map(drop)?),
+    }
+}
+
+/// The byte of the file whose DataNode should serve the request; `None` if any DataNode will do.
+async fn offset_of_interest(dfs: &Dfs, asked: &Admitted) -> Result<Option<u64>, RemoteException> {
+    if asked.operation == Operation::Create {
+        return Ok(None);
+    }
+    let path = &asked.path;
+    let Some(status) = dfs.try_file_status(path).await? else {
+        let message = format!("File {path} not found.");
+        return Err(RemoteException::new(FILE_NOT_FOUND, message));
+    };
+    let size = status.length;
+    if asked.operation != Operation::Open {
+        return Ok(size.checked_sub(1));
+    }
+    let offset = asked.parameters.number("offset", i64::MAX as u64)?;
+    let offset = offset.unwrap_or(0);
+    // An open file may be longer than the NameNode knows.
+    if offset >= size && size > 0 && !status.under_construction {
+        let message = format!("Offset={offset} out of the range [0, {size}); OPEN, path={path}");
+        return Err(RemoteException::new(IO, message));
+    }
+    Ok((size > 0).then_some(offset))
 }
 
 /// The blocks in the range of offset and length, or in the range that the request names. Replicas near the client come

@@ -1,6 +1,7 @@
 //! The operations that a NameNode's server answers itself.
 
-use crate::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, RemoteException};
+use crate::default_state::access_bits;
+use crate::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException};
 use crate::json;
 use crate::operation::{Operation, unsupported};
 use crate::parameters::Parameters;
@@ -9,7 +10,9 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
-use hadal_client::{ClientError, Dfs, FaultClass, FileStatus};
+use hadal_client::{Dfs, FaultClass, FileStatus};
+use hadal_hadoop::exception::not_a_link;
+use hadal_proto::client::{self, Listing, Request};
 use serde_json::Value;
 
 /// The default permission of new directories and of SETPERMISSION, as in HDFS.
@@ -39,15 +42,28 @@ impl Asked<'_> {
             Operation::ListStatus => return self.list().await,
             Operation::ListStatusBatch => {
                 let after = parameters.text("startafter").unwrap_or_default();
-                let (entries, remaining) = dfs.list_page(path, after).await?;
-                json::directory_listing(&self.entries(&entries).await?, remaining)
+                let page = page(dfs, path, after).await?;
+                json::directory_listing(&entries(&page), page.remaining)
             }
             Operation::GetContentSummary => {
                 json::content_summary(&dfs.content_summary(path).await?)
             }
-            Operation::GetQuotaUsage => json::quota_usage(&dfs.content_summary(path).await?),
+            Operation::GetQuotaUsage => match dfs
+                .call(Request::GetQuotaUsage { path: path.into() })
+                .await?
+            {
+                client::Response::ContentSummary { summary } => json::quota_usage(&summary),
+                other => return Err(unexpected(&other)),
+            },
+            Operation::GetLinkTarget => {
+                let exists = dfs.try_file_status(path).await?.is_some();
+                let (class, message) = not_a_link(path, exists);
+                return Err(RemoteException::new(class, message));
+            }
+            Operation::GetTrashRoots => self.trash_roots().await?,
+            Operation::Feature(operation) => return self.feature(operation).await,
             Operation::GetHomeDirectory => json::path(&format!("/user/{user}")),
-            Operation::GetTrashRoot => json::path(&format!("/user/{user}/.Trash")),
+            Operation::GetTrashRoot => json::path(&trash_root(user)),
             Operation::GetServerDefaults => json::server_defaults(&dfs.server_defaults().await?),
             Operation::GetStatus => json::fs_status(&dfs.fs_stats().await?),
             Operation::CheckAccess => return self.check_access().await,
@@ -58,14 +74,7 @@ impl Asked<'_> {
                 let permission = self.permission()?;
                 json::boolean(dfs.mkdirs(path, permission, true).await?)
             }
-            Operation::Rename => match self.rename_options()? {
-                None => json::boolean(self.rename().await?),
-                Some(overwrite) => {
-                    let to = parameters.path("destination")?;
-                    dfs.rename(path, &to, overwrite).await?;
-                    return done();
-                }
-            },
+            Operation::Rename => return self.rename().await,
             Operation::SetReplication => {
                 let replication = match parameters.replication()? {
                     Some(replication) => replication,
@@ -101,7 +110,10 @@ impl Asked<'_> {
                 let length = parameters.number("newlength", i64::MAX as u64)?;
                 json::boolean(dfs.truncate(path, length.unwrap_or(0)).await?)
             }
-            Operation::Delete => json::boolean(self.delete().await?),
+            Operation::Delete => {
+                let recursive = parameters.flag("recursive", false)?;
+                json::boolean(dfs.delete(path, recursive).await?)
+            }
             Operation::Open
             | Operation::Create
             | Operation::Append
@@ -125,161 +137,132 @@ impl Asked<'_> {
         Ok(permission.unwrap_or(DIRECTORY_PERMISSION))
     }
 
-    /// The entries of a page. When a file itself is listed, its entry has no name.
-    async fn entries(&self, entries: &[FileStatus]) -> Result<Vec<Value>, RemoteException> {
-        let name = name_of(self.path);
-        if let [only] = entries
-            && only.name == name
-            && !only.is_dir
-            && !self.status().await?.is_dir
-        {
-            return Ok(vec![json::file_status(only, "")]);
-        }
-        Ok(values(entries))
-    }
-
     /// Sends a whole directory, page by page as the client reads it.
     async fn list(&self) -> Result<Response, RemoteException> {
-        let (entries, remaining) = self.dfs.list_page(self.path, "").await?;
-        let first = joined(&self.entries(&entries).await?);
-        let begin = format!("{{\"FileStatuses\":{{\"FileStatus\":[{first}");
+        let first = page(self.dfs, self.path, "").await?;
         let pages = Pages::Text {
-            text: begin,
-            after: next_page(&entries, remaining),
+            text: format!("{{\"FileStatuses\":{{\"FileStatus\":[{}", joined(&first)),
+            after: next_page(&first),
         };
         let (dfs, path) = (self.dfs.clone(), self.path.to_owned());
         let body = stream::try_unfold(pages, move |pages| {
             let (dfs, path) = (dfs.clone(), path.clone());
-            async move { pages.next(&dfs, &path).await }
+            // The status line is already sent. The error cuts the body off, which the client notices.
+            async move { pages.next(&dfs, &path).await.map_err(|error| error.message) }
         });
         let headers = [(CONTENT_TYPE, "application/json")];
         Ok((headers, Body::from_stream(body)).into_response())
     }
 
-    /// `None`: the older rename, which returns true or false. Otherwise whether an existing target is replaced.
-    fn rename_options(&self) -> Result<Option<bool>, RemoteException> {
+    /// Without options this is HDFS's original rename, which answers `true` or `false`.
+    async fn rename(&self) -> Result<Response, RemoteException> {
+        let to = self.parameters.path("destination")?;
         let Some(options) = self.parameters.text("renameoptions") else {
-            return Ok(None);
+            let moved = self.dfs.move_path(self.path, &to).await?;
+            return Ok(json::answer(&json::boolean(moved)).into_response());
         };
-        let mut overwrite = false;
+        let (mut overwrite, mut to_trash) = (false, false);
         for option in options.split(',') {
             match &*option.trim().to_ascii_uppercase() {
                 "OVERWRITE" => overwrite = true,
-                "NONE" | "TO_TRASH" => {}
+                "TO_TRASH" => to_trash = true,
+                "NONE" => {}
                 _ => {
-                    let why = format!("{option} is no option");
+                    let why = format!("{option} is not a rename option");
                     return Err(RemoteException::parameter("renameoptions", why));
                 }
             }
         }
-        Ok(Some(overwrite))
-    }
-
-    /// The older rename of HDFS: moves into the target if that is a directory, and returns `false` where the newer one
-    /// has an error.
-    async fn rename(&self) -> Result<bool, RemoteException> {
-        let (dfs, from) = (self.dfs, self.path);
-        let mut to = self.parameters.path("destination")?;
-        let target = dfs.try_file_status(&to).await?;
-        if target.is_some_and(|target| target.is_dir) {
-            to = format!("{}/{}", to.trim_end_matches('/'), name_of(from));
-        }
-        if to == from {
-            return Ok(dfs.try_file_status(from).await?.is_some());
-        }
-        let is_below = to
-            .strip_prefix(from)
-            .is_some_and(|rest| rest.starts_with('/'));
-        if from == "/" || is_below {
-            return Ok(false);
-        }
-        match dfs.rename(from, &to, false).await {
-            Ok(()) => Ok(true),
-            Err(ClientError::Fault(fault)) => match fault.class {
-                FaultClass::NotFound | FaultClass::AlreadyExists => Ok(false),
-                // The target is a directory and the source a file, or the other way round.
-                FaultClass::InvalidArgument if dfs.try_file_status(&to).await?.is_some() => {
-                    Ok(false)
-                }
-                _ => Err(ClientError::Fault(fault).into()),
-            },
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    async fn delete(&self) -> Result<bool, RemoteException> {
-        let recursive = self.parameters.flag("recursive", false)?;
-        match self.dfs.delete(self.path, recursive).await {
-            // HDFS returns `false` for the root instead of an error.
-            Err(error)
-                if self.path == "/" && error.class() == Some(FaultClass::InvalidArgument) =>
-            {
-                Ok(false)
-            }
-            outcome => Ok(outcome?),
-        }
-    }
-
-    /// Whether the user has this access to the path. There is no call for that, so the NameNode is asked for something
-    /// that needs the same permission. For writing, that is setting the times to what they are. Only the permission to
-    /// execute a file cannot be checked that way.
-    async fn check_access(&self) -> Result<Response, RemoteException> {
-        let action = self.parameters.required("fsaction")?;
-        let is_valid = action.len() == 3
-            && action
-                .chars()
-                .zip("rwx".chars())
-                .all(|(given, bit)| given == bit || given == '-');
-        if !is_valid {
-            let why = format!("\"{action}\" does not belong to the domain [r-][w-][x-]");
-            return Err(RemoteException::parameter("fsaction", why));
-        }
-        let (dfs, path) = (self.dfs, self.path);
-        let status = self.status().await?;
-        if action.contains('x') {
-            if !status.is_dir {
-                return Err(unsupported("CHECKACCESS with the execution of a file"));
-            }
-            // Somebody who may search the directory gets "not found" here, others get "access denied".
-            let inside = format!("{}/-", path.trim_end_matches('/'));
-            dfs.try_file_status(&inside).await?;
-        }
-        if action.contains('r') {
-            if status.is_dir {
-                drop(dfs.list_page(path, "").await?);
-            } else {
-                drop(dfs.locations(path, 0, 0).await?);
-            }
-        }
-        if action.contains('w') {
-            dfs.set_times(path, None, None).await?;
-        }
+        let request = Request::Rename {
+            from: self.path.into(),
+            to,
+            overwrite,
+            to_trash,
+        };
+        self.dfs.call(request).await?;
         done()
     }
+
+    async fn check_access(&self) -> Result<Response, RemoteException> {
+        let action = self.parameters.required("fsaction")?;
+        let access = access_bits(action).ok_or_else(|| {
+            let why = format!("\"{action}\" does not belong to the domain [r-][w-][x-]");
+            RemoteException::parameter("fsaction", why)
+        })?;
+        self.dfs.check_access(self.path, access).await?;
+        done()
+    }
+
+    /// The trash directories that exist: the user's own, or everybody's. HDFS also assembles this
+    /// from several calls.
+    async fn trash_roots(&self) -> Result<Value, RemoteException> {
+        let mut users = vec![self.user.to_owned()];
+        if self.parameters.flag("allusers", false)? {
+            users = match self.dfs.list("/user").await {
+                Ok(homes) => homes.into_iter().map(|home| home.name).collect(),
+                Err(error) if error.is_not_found() => Vec::new(),
+                Err(error) => return Err(error.into()),
+            };
+        }
+        let mut roots = Vec::new();
+        for user in users {
+            let path = trash_root(&user);
+            match self.dfs.try_file_status(&path).await {
+                Ok(status) => roots.extend(status.map(|it| json::trash_root(&it, &path))),
+                Err(error) if error.class() == Some(FaultClass::ParentNotDirectory) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(serde_json::json!({"Paths": (!roots.is_empty()).then_some(roots)}))
+    }
+}
+
+fn trash_root(user: &str) -> String {
+    format!("/user/{user}/.Trash")
 }
 
 /// An empty response.
-fn done() -> Result<Response, RemoteException> {
+pub(crate) fn done() -> Result<Response, RemoteException> {
     Ok(StatusCode::OK.into_response())
 }
 
-fn name_of(path: &str) -> &str {
-    path.rsplit('/').next().unwrap_or_default()
+/// The error for an answer of the NameNode that does not match the request.
+pub(crate) fn unexpected(response: &client::Response) -> RemoteException {
+    let message = format!("unexpected answer from the NameNode: {}", response.name());
+    RemoteException::new(IO, message)
 }
 
-fn values(entries: &[FileStatus]) -> Vec<Value> {
-    let value = |entry: &FileStatus| json::file_status(entry, &entry.name);
-    entries.iter().map(value).collect()
+/// The entries of a path after the name `after`, as far as one page goes.
+async fn page(dfs: &Dfs, path: &str, after: &str) -> Result<Listing, RemoteException> {
+    let request = Request::GetListing {
+        path: path.into(),
+        start_after: after.into(),
+        limit: 0,
+        locations: false,
+    };
+    match dfs.call(request).await? {
+        client::Response::Listing { listing } => listing.ok_or_else(|| {
+            RemoteException::new(FILE_NOT_FOUND, format!("File {path} does not exist."))
+        }),
+        other => Err(unexpected(&other)),
+    }
 }
 
-fn joined(entries: &[Value]) -> String {
-    let entries: Vec<String> = entries.iter().map(Value::to_string).collect();
+/// When a file itself is listed, its entry has no name.
+fn entries(page: &Listing) -> Vec<Value> {
+    let value =
+        |entry: &FileStatus| json::file_status(entry, if page.is_file { "" } else { &entry.name });
+    page.entries.iter().map(value).collect()
+}
+
+fn joined(page: &Listing) -> String {
+    let entries: Vec<String> = entries(page).iter().map(Value::to_string).collect();
     entries.join(",\n")
 }
 
 /// The name after which the listing continues.
-fn next_page(entries: &[FileStatus], remaining: u64) -> Option<String> {
-    let last = entries.last().filter(|_| remaining > 0);
+fn next_page(page: &Listing) -> Option<String> {
+    let last = page.entries.last().filter(|_| page.remaining > 0);
     last.map(|last| last.name.clone())
 }
 
@@ -297,14 +280,13 @@ enum Pages {
 }
 
 impl Pages {
-    async fn next(self, dfs: &Dfs, path: &str) -> Result<Option<(String, Self)>, ClientError> {
+    async fn next(self, dfs: &Dfs, path: &str) -> Result<Option<(String, Self)>, RemoteException> {
         let (mut text, after) = match self {
             Self::Text { text, after } => (text, after),
             Self::Rest { after } => {
-                let (entries, remaining) = dfs.list_page(path, &after).await?;
-                let begin = if entries.is_empty() { "" } else { ",\n" };
-                let text = format!("{begin}{}", joined(&values(&entries)));
-                (text, next_page(&entries, remaining))
+                let page = page(dfs, path, &after).await?;
+                let begin = if page.entries.is_empty() { "" } else { ",\n" };
+                (format!("{begin}{}", joined(&page)), next_page(&page))
             }
             Self::End => return Ok(None),
         };

@@ -31,6 +31,33 @@ pub(crate) enum Operation {
     Concat,
     Truncate,
     Delete,
+    GetLinkTarget,
+    GetTrashRoots,
+    Feature(Feature),
+}
+
+/// Operations on features of HDFS of which Hadal has only the default state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Feature {
+    GetAclStatus,
+    SetAcl,
+    ModifyAclEntries,
+    RemoveAclEntries,
+    RemoveDefaultAcl,
+    RemoveAcl,
+    GetXAttrs,
+    ListXAttrs,
+    SetQuota,
+    GetAllStoragePolicy,
+    GetStoragePolicy,
+    SetStoragePolicy,
+    UnsetStoragePolicy,
+    GetEcPolicy,
+    SetEcPolicy,
+    UnsetEcPolicy,
+    GetSnapshottableDirectoryList,
+    DisallowSnapshot,
+    GetDelegationToken,
 }
 
 /// The other operations of HDFS.
@@ -38,19 +65,11 @@ const OTHERS: [(&str, &[&str]); 4] = [
     (
         "GET",
         &[
-            "GETACLSTATUS",
-            "GETALLSTORAGEPOLICY",
-            "GETDELEGATIONTOKEN",
-            "GETECPOLICY",
+            "GETECCODECS",
             "GETECPOLICIES",
-            "GETLINKTARGET",
             "GETSNAPSHOTDIFF",
             "GETSNAPSHOTDIFFLISTING",
             "GETSNAPSHOTLIST",
-            "GETSNAPSHOTTABLEDIRECTORYLIST",
-            "GETSTORAGEPOLICY",
-            "GETXATTRS",
-            "LISTXATTRS",
             "NULL",
         ],
     ),
@@ -62,26 +81,16 @@ const OTHERS: [(&str, &[&str]); 4] = [
             "CREATESNAPSHOT",
             "CREATESYMLINK",
             "DISABLEECPOLICY",
-            "DISALLOWSNAPSHOT",
             "ENABLEECPOLICY",
-            "MODIFYACLENTRIES",
             "NULL",
-            "REMOVEACL",
-            "REMOVEACLENTRIES",
-            "REMOVEDEFAULTACL",
             "REMOVEXATTR",
             "RENAMESNAPSHOT",
             "RENEWDELEGATIONTOKEN",
             "SATISFYSTORAGEPOLICY",
-            "SETACL",
-            "SETECPOLICY",
-            "SETQUOTA",
-            "SETQUOTABYSTORAGETYPE",
-            "SETSTORAGEPOLICY",
             "SETXATTR",
         ],
     ),
-    ("POST", &["NULL", "UNSETECPOLICY", "UNSETSTORAGEPOLICY"]),
+    ("POST", &["NULL"]),
     ("DELETE", &["DELETESNAPSHOT", "NULL"]),
 ];
 
@@ -115,6 +124,29 @@ impl Operation {
             ("POST", "CONCAT") => Self::Concat,
             ("POST", "TRUNCATE") => Self::Truncate,
             ("DELETE", "DELETE") => Self::Delete,
+            ("GET", "GETLINKTARGET") => Self::GetLinkTarget,
+            ("GET", "GETTRASHROOTS") => Self::GetTrashRoots,
+            ("GET", "GETACLSTATUS") => Self::Feature(Feature::GetAclStatus),
+            ("PUT", "SETACL") => Self::Feature(Feature::SetAcl),
+            ("PUT", "MODIFYACLENTRIES") => Self::Feature(Feature::ModifyAclEntries),
+            ("PUT", "REMOVEACLENTRIES") => Self::Feature(Feature::RemoveAclEntries),
+            ("PUT", "REMOVEDEFAULTACL") => Self::Feature(Feature::RemoveDefaultAcl),
+            ("PUT", "REMOVEACL") => Self::Feature(Feature::RemoveAcl),
+            ("GET", "GETXATTRS") => Self::Feature(Feature::GetXAttrs),
+            ("GET", "LISTXATTRS") => Self::Feature(Feature::ListXAttrs),
+            ("PUT", "SETQUOTA" | "SETQUOTABYSTORAGETYPE") => Self::Feature(Feature::SetQuota),
+            ("GET", "GETALLSTORAGEPOLICY") => Self::Feature(Feature::GetAllStoragePolicy),
+            ("GET", "GETSTORAGEPOLICY") => Self::Feature(Feature::GetStoragePolicy),
+            ("PUT", "SETSTORAGEPOLICY") => Self::Feature(Feature::SetStoragePolicy),
+            ("POST", "UNSETSTORAGEPOLICY") => Self::Feature(Feature::UnsetStoragePolicy),
+            ("GET", "GETECPOLICY") => Self::Feature(Feature::GetEcPolicy),
+            ("PUT", "SETECPOLICY") => Self::Feature(Feature::SetEcPolicy),
+            ("POST", "UNSETECPOLICY") => Self::Feature(Feature::UnsetEcPolicy),
+            ("GET", "GETSNAPSHOTTABLEDIRECTORYLIST") => {
+                Self::Feature(Feature::GetSnapshottableDirectoryList)
+            }
+            ("PUT", "DISALLOWSNAPSHOT") => Self::Feature(Feature::DisallowSnapshot),
+            ("GET", "GETDELEGATIONTOKEN") => Self::Feature(Feature::GetDelegationToken),
             (method, name) => {
                 let mut others = OTHERS.iter().filter(|(known, _)| *known == method);
                 return Err(if others.any(|(_, names)| names.contains(&name)) {
@@ -153,7 +185,7 @@ mod tests {
 
     #[test]
     fn what_is_missing_says_so_by_name() {
-        for (method, name) in [(Method::PUT, "SETACL"), (Method::GET, "NULL")] {
+        for (method, name) in [(Method::PUT, "SETXATTR"), (Method::GET, "NULL")] {
             let error = Operation::parse(&method, name).unwrap_err();
             assert_eq!(error.class, UNSUPPORTED);
             assert_eq!(error.message, format!("op={name} is not supported"));

@@ -15,19 +15,13 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 /// The same for paths.
 const ESCAPED_IN_PATHS: &AsciiSet = &ESCAPED.remove(b'/');
 
-/// The path of a file, from that of a URL. Programs write `//` and trailing slashes, which Hadal does not accept.
+/// The path of a file, from that of a URL.
 pub(crate) fn file_path(url_path: &str) -> Result<String, RemoteException> {
     let path = url_path.strip_prefix(PREFIX).unwrap_or(url_path);
     let path = percent_decode_str(path).decode_utf8().map_err(|_| {
         RemoteException::new(ILLEGAL_ARGUMENT, format!("the path {path} is not UTF-8"))
     })?;
-    Ok(tidy(&path))
-}
-
-/// An absolute path without empty components.
-fn tidy(path: &str) -> String {
-    let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
-    format!("/{}", names.join("/"))
+    Ok(format!("/{}", path.strip_prefix('/').unwrap_or(&path)))
 }
 
 /// A file's path, escaped for a URL.
@@ -64,6 +58,12 @@ impl Parameters {
             .next()
             .map(|(_, value)| value.as_str())
             .filter(|value| !value.is_empty())
+    }
+
+    /// Every value of a parameter that may be repeated.
+    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+        let found = self.0.iter().filter(move |(known, _)| known == name);
+        found.map(|(_, value)| value.as_str())
     }
 
     pub(crate) fn required(&self, name: &str) -> Result<&str, RemoteException> {
@@ -176,7 +176,7 @@ impl Parameters {
 
 fn absolute(name: &str, path: &str) -> Result<String, RemoteException> {
     if path.starts_with('/') {
-        return Ok(tidy(path));
+        return Ok(path.to_owned());
     }
     let why = format!("{name} = \"{path}\" is not an absolute path.");
     Err(RemoteException::parameter(name, why))
@@ -191,12 +191,12 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_decoded_and_tidied() {
+    fn paths_are_decoded() {
         for (url, path) in [
             ("/webhdfs/v1", "/"),
             ("/webhdfs/v1/", "/"),
             ("/webhdfs/v1/a%20b/c+d", "/a b/c+d"),
-            ("/webhdfs/v1//a//b/", "/a/b"),
+            ("/webhdfs/v1//a//b/", "//a//b/"),
             ("/webhdfs/v1/%C3%BC%25", "/ü%"),
             ("/webhdfs/v1/webhdfs/v1", "/webhdfs/v1"),
         ] {
@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn paths_in_parameters_are_absolute() {
         let found = parse("destination=/a/b/&sources=/a,/b%2fc&wrong=a");
-        assert_eq!(found.path("destination").unwrap(), "/a/b");
+        assert_eq!(found.path("destination").unwrap(), "/a/b/");
         assert_eq!(found.paths("sources").unwrap(), ["/a", "/b/c"]);
         assert!(found.path("wrong").is_err());
         let missing = found.path("other").unwrap_err().message;

@@ -33,6 +33,13 @@ pub(crate) struct Admitted {
     pub(crate) host: Option<String>,
 }
 
+impl Admitted {
+    /// The service that acts for the user (`doas`), if any.
+    pub(crate) fn real_user(&self) -> Option<&str> {
+        self.user.client.as_ref()?.real_user.as_deref()
+    }
+}
+
 /// A nameservice as WebHDFS serves it: who may use it, and the connections to its nodes.
 pub(crate) struct Nameservice {
     clients: Arc<Clients>,

@@ -154,8 +154,11 @@ async fn store(
 fn create_options(parameters: &Parameters) -> Result<CreateOptions, RemoteException> {
     let flags = parameters.text("createflag").unwrap_or_default();
     let mut overwrite = parameters.flag("overwrite", false)?;
+    // Without any flags a file is created, as if there were just `create`.
+    let mut must_exist = !flags.is_empty();
     for flag in flags.split(',').map(str::trim) {
         match &*flag.to_ascii_lowercase() {
+            "create" => must_exist = false,
             "overwrite" => overwrite = true,
             "append" => {
                 let message = "createflag=append is not supported: use op=APPEND";
@@ -164,7 +167,6 @@ fn create_options(parameters: &Parameters) -> Result<CreateOptions, RemoteExcept
             // Blocks are always durable before they are acknowledged. The other flags are only wishes for the placement
             // of replicas.
             ""
-            | "create"
             | "sync_block"
             | "new_block"
             | "lazy_persist"
@@ -181,6 +183,7 @@ fn create_options(parameters: &Parameters) -> Result<CreateOptions, RemoteExcept
     Ok(CreateOptions {
         permission: parameters.permission("permission")?.unwrap_or(0o644),
         overwrite,
+        must_exist,
         create_parent: parameters.flag("createparent", true)?,
         replication: parameters.replication()?,
         block_size: parameters.number("blocksize", i64::MAX as u64)?,
@@ -204,6 +207,7 @@ mod tests {
         let expected = CreateOptions {
             permission: 0o600,
             overwrite: true,
+            must_exist: false,
             create_parent: false,
             replication: Some(2),
             block_size: Some(1 << 20),

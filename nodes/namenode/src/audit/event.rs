@@ -1,7 +1,6 @@
 //! What the audit log says about one operation.
 
-use super::command::Command;
-use hadal_proto::client::{HadoopProtocol, ProxiedClient, Reply, Request};
+use hadal_proto::client::{Audit, HadoopProtocol, Paths, ProxiedClient, Reply, Request};
 use hadal_proto::{Fault, admin};
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
@@ -79,7 +78,7 @@ pub(crate) struct AuditEvent {
     pub(crate) at_ms: u64,
     /// Whether the user had the permission.
     allowed: bool,
-    command: Command,
+    command: Audit,
     is_of_node: bool,
     protocol: &'static str,
     /// Four parts: the file whose owner and permission the line shows, if any; the user; the line from `ugi` to `perm`; owner and
@@ -91,22 +90,13 @@ pub(crate) struct AuditEvent {
 }
 
 impl AuditEvent {
-    /// A call. The line shows the paths as the caller wrote them. The request stays as it is.
-    pub(crate) fn new(asker: &Asker, request: &mut Request) -> Self {
-        let command = Command::of(request);
-        let file = match &mut *request {
-            _ if !command.shows_ownership => None,
-            Request::Concat { target, .. } => Some(target),
-            other => other.paths_mut().last(),
-        };
-        let mut event = Self::begin(asker, command, file.map_or("", |path| path));
-        if let Request::Concat { target, sources } = request {
-            let sources = format!("[{}]", sources.join(", "));
-            event.put_paths(Some(&sources), Some(target));
-        } else {
-            let mut paths = request.paths_mut().map(|path| &**path);
-            event.put_paths(paths.next(), paths.next());
-        }
+    /// A call. The line shows the paths as the caller wrote them.
+    pub(crate) fn new(asker: &Asker, request: &Request) -> Self {
+        let (command, [source, target]) = (request.audit(), request.paths());
+        let file = target.single().or(source.single());
+        let file = file.filter(|_| command.shows_ownership);
+        let mut event = Self::begin(asker, command, file.unwrap_or_default());
+        event.put_paths(source, target);
         event
     }
 
@@ -117,19 +107,19 @@ impl AuditEvent {
         address: IpAddr,
         request: &admin::Request,
     ) -> Option<Self> {
-        let command = Command::of_operator(request);
-        if !command.is_logged() {
+        let command = request.audit();
+        if !command.logs_success() {
             return None;
         }
         let asker = Asker::new(user, Origin::Certificate(address));
         let mut event = Self::begin(&asker, command, "");
-        event.put_paths(None, None);
+        event.put_paths(Paths::None, Paths::None);
         event.at_ms = at_ms;
         Some(event)
     }
 
     /// Writes the line up to the operation.
-    fn begin(asker: &Asker, command: Command, file: &str) -> Self {
+    fn begin(asker: &Asker, command: Audit, file: &str) -> Self {
         let mut text = String::with_capacity(TEXT_LEN);
         text.push_str(file);
         text.push_str(&asker.text);
@@ -153,7 +143,7 @@ impl AuditEvent {
     }
 
     /// Continues the line up to owner and permission.
-    fn put_paths(&mut self, source: Option<&str>, target: Option<&str>) {
+    fn put_paths(&mut self, source: Paths<'_>, target: Paths<'_>) {
         self.text.push_str("\tsrc=");
         put_path(&mut self.text, source);
         self.text.push_str("\tdst=");
@@ -215,10 +205,11 @@ impl fmt::Display for AuditEvent {
     }
 }
 
-fn put_path(line: &mut String, path: Option<&str>) {
-    match path {
-        None | Some("") => line.push_str("null"),
-        Some(path) => put_escaped(line, path),
+fn put_path(line: &mut String, paths: Paths<'_>) {
+    match paths {
+        Paths::None | Paths::One("") => line.push_str("null"),
+        Paths::One(path) => put_escaped(line, path),
+        Paths::Many(paths) => put_escaped(line, &format!("[{}]", paths.join(", "))),
     }
 }
 
@@ -307,8 +298,8 @@ mod tests {
     #[test]
     fn lines_are_those_of_hdfs() {
         let rpc = |address| client(address, HadoopProtocol::Rpc, None);
-        let event = |user, client: &ProxiedClient, mut request| {
-            AuditEvent::new(&Asker::new(user, Origin::Proxied(client)), &mut request)
+        let event = |user, client: &ProxiedClient, request| {
+            AuditEvent::new(&Asker::new(user, Origin::Proxied(client)), &request)
         };
         let path = |path: &str| path.to_owned();
         let status = event(
@@ -334,6 +325,7 @@ mod tests {
                 block_size: 1 << 27,
                 first_block: false,
                 writer_host: None,
+                must_exist: false,
             },
         );
         create.set_ownership("root", "hdfs", 0o644);
@@ -344,10 +336,9 @@ mod tests {
         let mut rename = event(
             "hive",
             &rpc("10.0.0.151"),
-            Request::Rename {
+            Request::Move {
                 from: path("/apps/hive/_tmp.-ext-10002"),
                 to: path("/apps/hive/-ext-10002"),
-                overwrite: false,
             },
         );
         rename.set_ownership("hive", "hive", 0o771);
@@ -362,6 +353,7 @@ mod tests {
                 from: path("/a"),
                 to: path("/b"),
                 overwrite: true,
+                to_trash: false,
             },
         );
         denied.set_ownership("hive", "hive", 0o771);
@@ -374,24 +366,25 @@ mod tests {
 
     #[test]
     fn native_clients_are_known_by_certificate() {
-        let mut concat = Request::Concat {
+        let concat = Request::Concat {
             target: "/c".into(),
             sources: vec!["/a".to_owned(), "/b".to_owned()],
         };
         let origin = Origin::Certificate("2001:db8::1".parse().unwrap());
         assert_eq!(
-            AuditEvent::new(&Asker::new("ann", origin), &mut concat).to_string(),
+            AuditEvent::new(&Asker::new("ann", origin), &concat).to_string(),
             "allowed=true\tugi=ann (auth:CERTIFICATE)\tip=/2001:db8:0:0:0:0:0:1\tcmd=concat\tsrc=[/a, /b]\tdst=/c\tperm=null\tproto=hadal"
         );
     }
 
     #[test]
     fn owner_and_permission_are_those_of_what_was_changed() {
-        let new = |mut request| AuditEvent::new(&Asker::new("ann", Origin::Node), &mut request);
+        let new = |request| AuditEvent::new(&Asker::new("ann", Origin::Node), &request);
         let rename = new(Request::Rename {
             from: "/a".into(),
             to: "/b".into(),
             overwrite: false,
+            to_trash: false,
         });
         assert_eq!((rename.user(), rename.file()), ("ann", Some("/b")));
         let read = new(Request::GetFileInfo { path: "/a".into() });

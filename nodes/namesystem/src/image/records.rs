@@ -69,8 +69,8 @@ pub(crate) fn put_retry(out: &mut Vec<u8>, entry: &RetryEntry) {
     put(out, entry.time_ms);
     put(out, entry.recorded_ms);
     match &entry.outcome {
-        Outcome::Done => put(out, 0),
-        Outcome::Yes => put(out, 1),
+        Outcome::Applied => put(out, 0),
+        Outcome::Recovering => put(out, 1),
         Outcome::Created(file) => {
             put(out, 2);
             put(out, file.inode.0);
@@ -359,8 +359,8 @@ impl<'a> Reader<'a> {
         let time_ms = self.number()?;
         let recorded_ms = self.number()?;
         let outcome = match self.number()? {
-            0 => Outcome::Done,
-            1 => Outcome::Yes,
+            0 => Outcome::Applied,
+            1 => Outcome::Recovering,
             2 => Outcome::Created(Box::new(CreatedFile {
                 inode: InodeId(self.number()?),
                 name: String::from(self.text()?),

@@ -5,13 +5,13 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::lease::is_namenode;
 use crate::output::{Answer, Event};
-use crate::walks::{CheckedDelete, PendingCall, Unanswered};
+use crate::walks::{CheckedSubtree, PendingCall, Unanswered};
 use alloc::format;
 use core::cell::OnceCell;
 use core::net::SocketAddr;
 use hadal_proto::admin::SafeModeAction;
-use hadal_proto::client::{ClientCall, Reply, Request, Response};
-use hadal_proto::{Fault, FaultClass, admin, datanode};
+use hadal_proto::client::{ClientCall, Kind, Reply, Request, Response};
+use hadal_proto::{Fault, FaultClass, JavaException, admin, datanode};
 use hadal_types::{ClientId, HaState, Planted, Principal, Tick};
 
 impl Namesystem {
@@ -31,7 +31,7 @@ impl Namesystem {
         self.answer_client(now, wall_ms, caller, ticket, call, None);
     }
 
-    /// As [`Self::handle_client`]. `checked` is set if the call is a delete that comes back from a walk.
+    /// As [`Self::handle_client`]. `checked` is set if the call is a mutation that comes back from a walk.
     pub(crate) fn answer_client(
         &mut self,
         now: Tick,
@@ -39,7 +39,7 @@ impl Namesystem {
         caller: &Caller,
         ticket: u64,
         call: ClientCall,
-        checked: Option<CheckedDelete>,
+        checked: Option<CheckedSubtree>,
     ) {
         // Who is active, and refusals that depend on nothing else, need no barrier.
         if matches!(call.request, Request::GetServiceState) {
@@ -157,9 +157,10 @@ impl Namesystem {
         &mut self,
         context: Context<'_>,
         request: Request,
-        checked: Option<CheckedDelete>,
+        checked: Option<CheckedSubtree>,
     ) -> Result<Reply, Unanswered> {
-        if request.is_mutation() {
+        let (kind, applied_before) = (request.kind(), self.applied());
+        if let Kind::Mutation { refusal, retry } = kind {
             if context.client() == ClientId::default() || is_namenode(context.client()) {
                 return Err(Unanswered::Fault(Fault::new(
                     FaultClass::BadRequest,
@@ -175,7 +176,7 @@ impl Namesystem {
             {
                 let (txid, outcome) = (entry.txid, entry.outcome.clone());
                 let time_ms = entry.time_ms;
-                let response = self.repeat(context, time_ms, outcome, &request)?;
+                let response = self.repeat(context, time_ms, (retry, outcome), &request)?;
                 let txid = match response {
                     // The call made two edits, and the cache knows the first. The block's edit follows it.
                     Response::Created { block: Some(_), .. } => txid.next(),
@@ -184,24 +185,41 @@ impl Namesystem {
                 return Ok(Reply { txid, response });
             }
             if self.blocks.in_safe_mode() {
-                let fault = Fault::new(
-                    FaultClass::SafeMode,
-                    // All on one line, because `dfs` shows only the first line.
-                    format!(
-                        "Cannot run {}. Name node is in safe mode. {}",
-                        request.name(),
-                        self.blocks.safe_mode_summary()
-                    ),
-                );
-                let ends = u64::from(self.blocks.safe_mode_ends_by_itself());
-                return Err(fault.with_value(ends).into());
+                let mut paths = request.paths().into_iter();
+                let path = paths.find_map(|path| path.single()).unwrap_or_default();
+                return Err(self.safe_mode_fault(&format!("{refusal}{path}")).into());
             }
         }
         let response = self.begin_call(context, request, checked)?;
+        if cfg!(debug_assertions)
+            && let Kind::Mutation { retry, .. } = kind
+            && let Some(entry) = self.state.retry.get(context.client(), context.call)
+            && entry.txid > applied_before
+        {
+            assert!(
+                entry.outcome.repeats(retry, &response),
+                "the call table says {retry:?}, but the answer is {response:?}"
+            );
+        }
         Ok(Reply {
             txid: self.applied(),
             response,
         })
+    }
+
+    /// HDFS's error for something that safe mode prevents. `what` is its first sentence.
+    pub(crate) fn safe_mode_fault(&self, what: &str) -> Fault {
+        let message = format!(
+            "{what}. Name node is in safe mode.\n{}",
+            self.blocks.safe_mode_summary()
+        );
+        let ends_by_itself = u64::from(self.blocks.safe_mode_ends_by_itself());
+        let fault = Fault::new(FaultClass::SafeMode, message).with_value(ends_by_itself);
+        // Only with high availability do Hadoop's clients know how to handle a RetriableException.
+        match self.config.alone {
+            true => fault.thrown_as(JavaException::SafeMode),
+            false => fault,
+        }
     }
 
     /// Takes a DataNode's call from the address `origin`. Its answer leaves at once, because the block manager itself holds back commands whose

@@ -3,8 +3,7 @@
 use super::recovery::Opening;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
-use crate::path::Resolved;
-use crate::permission::{Access, WRITE};
+use crate::permission::{Access, Intent, WRITE};
 use crate::status::file_status;
 use alloc::boxed::Box;
 use alloc::format;
@@ -48,28 +47,21 @@ impl Namesystem {
 
     /// Finds the file to append to. The checks come in HDFS's order.
     fn check_append(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
-        let resolved = Resolved::new(&self.state.tree, path)?;
         let checker = self.checker(context.caller);
-        checker.traverse(&resolved)?;
+        let resolved = checker.resolve(path, Intent::Write)?;
         let target = resolved.target();
         if target.is_some_and(|target| target.inode.is_dir()) {
             return Err(Fault::new(
                 FaultClass::AlreadyExists,
-                format!("Cannot append to directory {path}; already exists as a directory."),
+                format!("Cannot append to directory {resolved}; already exists as a directory."),
             ));
         }
-        checker.check(
-            &resolved,
-            Access {
-                target: WRITE,
-                ..Access::default()
-            },
-        )?;
+        checker.check(&resolved, Access::target(WRITE))?;
         let target = target.ok_or_else(|| {
             Fault::new(
                 FaultClass::NotFound,
                 format!(
-                    "Failed to append to non-existent file {path} for client {}",
+                    "Failed to append to non-existent file {resolved} for client {}",
                     context.client()
                 ),
             )
@@ -104,7 +96,7 @@ impl Namesystem {
             .filter(|last| last.id == reopened && !self.blocks.is_complete(last.id))
             .map(|last| {
                 let found = self.blocks.locate(last.id, writer_host);
-                let mut found = found.unwrap_or_else(|| super::read::unlocated(last));
+                let mut found = found.unwrap_or_else(|| super::locations::unlocated(last));
                 found.block = last;
                 found.offset = file.blocks.length() - last.length;
                 found.under_construction = true;

@@ -4,32 +4,22 @@ use super::invalid;
 use crate::context::Context;
 use crate::inode::PERMISSION_MASK;
 use crate::namesystem::Namesystem;
-use crate::path::Resolved;
-use crate::permission::{Access, WRITE};
+use crate::permission::{Access, Intent, WRITE};
 use alloc::format;
 use alloc::string::ToString;
-use hadal_proto::Fault;
 use hadal_proto::client::{NAME_LEN_MAX, Response};
 use hadal_proto::edit::EditOp;
+use hadal_proto::{Fault, FaultClass};
 use hadal_types::{InodeId, U48};
 
-const OWNER: Access = Access {
-    owner: true,
-    ancestor: 0,
-    parent: 0,
-    target: 0,
-};
-const WRITABLE: Access = Access {
-    owner: false,
-    target: WRITE,
-    ..OWNER
-};
-
 impl Namesystem {
-    fn target(&self, context: Context<'_>, path: &str, access: Access) -> Result<InodeId, Fault> {
-        let resolved = Resolved::new(&self.state.tree, path)?;
-        self.checker(context.caller).check(&resolved, access)?;
-        Ok(resolved.require()?.id)
+    /// The inode at a path, which the caller must own.
+    fn owned(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
+        let checker = self.checker(context.caller);
+        let resolved = checker.resolve(path, Intent::Write)?;
+        resolved.refuse_reserved()?;
+        checker.check(&resolved, Access::OWNER)?;
+        Ok(resolved.require_or("cannot find ")?.id)
     }
 
     pub(super) fn set_permission(
@@ -38,7 +28,7 @@ impl Namesystem {
         path: &str,
         permission: u16,
     ) -> Result<Response, Fault> {
-        let inode = self.target(context, path, OWNER)?;
+        let inode = self.owned(context, path)?;
         self.edit(
             context,
             EditOp::SetPermission {
@@ -64,7 +54,7 @@ impl Namesystem {
                 )));
             }
         }
-        let inode = self.target(context, path, OWNER)?;
+        let inode = self.owned(context, path)?;
         self.checker(context.caller).chown(owner, group)?;
         let tree = &self.state.tree;
         let entry = tree.get(inode).expect("resolved just now");
@@ -93,10 +83,15 @@ impl Namesystem {
                 )));
             }
         }
-        let inode = self.target(context, path, WRITABLE)?;
-        let entry = self.state.tree.get(inode).expect("resolved just now");
+        let checker = self.checker(context.caller);
+        let resolved = checker.resolve_for(path, Intent::Write, Access::target(WRITE))?;
+        let Some(entry) = resolved.target() else {
+            let message = format!("File/Directory {resolved} does not exist.");
+            return Err(Fault::new(FaultClass::NotFound, message));
+        };
+        drop(resolved);
         let op = EditOp::SetTimes {
-            inode,
+            inode: entry.id,
             modified_ms: modified_ms.unwrap_or(entry.inode.modified_ms()),
             accessed_ms: accessed_ms.unwrap_or(entry.inode.accessed_ms()),
         };
@@ -111,9 +106,12 @@ impl Namesystem {
         replication: u16,
     ) -> Result<Response, Fault> {
         self.check_replication(path, replication)?;
-        let inode = self.target(context, path, WRITABLE)?;
-        let entry = self.state.tree.get(inode).expect("resolved just now");
-        let Some(file) = entry.inode.file() else {
+        let checker = self.checker(context.caller);
+        let target = checker
+            .resolve_for(path, Intent::Write, Access::target(WRITE))?
+            .target();
+        let Some((inode, file)) = target.and_then(|entry| Some((entry.id, entry.inode.file()?)))
+        else {
             return Ok(Response::Flag { value: false });
         };
         if file.replication != replication {

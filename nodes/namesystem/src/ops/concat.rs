@@ -1,18 +1,18 @@
 //! concat (HDFS's `FSDirConcatOp`): moves blocks from one file to another. No byte is copied.
 
-use super::invalid;
+use super::{illegal, invalid, refused};
 use crate::context::Context;
 use crate::namesystem::Namesystem;
-use crate::path::{Resolved, resolve_inode_path};
-use crate::permission::{Access, READ, WRITE};
+use crate::path::{Resolved, has_reserved_prefix, names};
+use crate::permission::{Access, Intent, READ, WRITE};
 use crate::tree::{Entry, Tree};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use hadal_proto::Fault;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
-use hadal_proto::{Fault, parse_inode_path};
 use hadal_types::InodeId;
 
 impl Namesystem {
@@ -39,47 +39,44 @@ impl Namesystem {
         if sources.is_empty() {
             return Err(invalid("No sources given".to_string()));
         }
-        // No source is empty.
+        let mut paths = core::iter::once(target).chain(sources.iter().map(String::as_str));
+        if let Some(path) = paths.find(|path| has_reserved_prefix(path)) {
+            return Err(refused(format!(
+                "Concat operation doesn't support .reserved relative path : {path}"
+            )));
+        }
+        // Each source has at least one block.
         if sources.len() > self.config.max_blocks_per_file {
-            return Err(invalid(format!(
+            return Err(illegal(format!(
                 "concat: {} sources are over the limit on maximum number of blocks \
                  (dfs.namenode.fs-limits.max-blocks-per-file): {}",
                 sources.len(),
                 self.config.max_blocks_per_file
             )));
         }
-        let tree = &self.state.tree;
         let checker = self.checker(context.caller);
-        let resolved = Resolved::new(tree, target)?;
-        checker.check(
-            &resolved,
-            Access {
-                target: WRITE,
-                ..Access::default()
-            },
-        )?;
+        let resolved = checker.resolve_for(target, Intent::Write, Access::target(WRITE))?;
         let joined = resolved.require_file()?;
         let into = joined.inode.file().expect("required to be a file");
         if into.is_open {
-            return Err(invalid(format!(
-                "concat: target file {target} is open for write"
+            return Err(illegal(format!(
+                "concat: target file {target} is under construction"
             )));
         }
         let mut blocks = into.blocks.len();
-        let mut seen = BTreeSet::new();
         let mut inodes = Vec::with_capacity(sources.len());
         for source in sources {
             let (inode, count) = self.check_source(context, source, &resolved)?;
-            if !seen.insert(inode) {
-                return Err(invalid(
-                    "concat: at least two of the source files are the same".to_string(),
-                ));
-            }
             blocks += count;
             inodes.push(inode);
         }
+        if inodes.iter().collect::<BTreeSet<_>>().len() < inodes.len() {
+            return Err(illegal(
+                "concat: at least two of the source files are the same".to_string(),
+            ));
+        }
         if blocks > self.config.max_blocks_per_file {
-            return Err(invalid(format!(
+            return Err(illegal(format!(
                 "concat: {target} would have {blocks} blocks, over the limit on maximum number of blocks \
                  (dfs.namenode.fs-limits.max-blocks-per-file): {}",
                 self.config.max_blocks_per_file
@@ -96,52 +93,42 @@ impl Namesystem {
         &self,
         context: Context<'_>,
         source: &str,
-        resolved: &Resolved<'_, '_>,
+        resolved: &Resolved<'_>,
     ) -> Result<(InodeId, usize), Fault> {
         let (tree, checker) = (&self.state.tree, self.checker(context.caller));
-        let (joined, target) = (resolved.last(), resolved.path);
+        let joined = resolved.last();
         let directory = resolved.parent().expect("a file is in a directory");
         let Some(entry) = file_beside(tree, resolved, source) else {
             // The call fails, so there is time to find out why.
-            let mut path = source.to_string();
-            resolve_inode_path(tree, &mut path)?;
-            let elsewhere = Resolved::new(tree, &path)?;
-            let access = Access {
-                parent: WRITE,
-                target: READ,
-                ..Access::default()
-            };
-            checker.check(&elsewhere, access)?;
+            let elsewhere = checker.resolve_for(source, Intent::Write, Access::target(READ))?;
+            checker.check(&elsewhere, Access::REMOVE)?;
             elsewhere.require_file()?;
-            return Err(invalid(format!(
-                "Source file {source} is not in the same directory with the target {target}"
+            return Err(illegal(format!(
+                "Source file {source} is not in the same directory with the target {resolved}"
             )));
         };
         // The source's bytes become readable under another name, and its own name disappears. The way to the directory was
         // checked with the target.
         if !checker.exempt() {
+            checker.need(entry, READ)?;
             checker.sticky(directory, entry)?;
             checker.need(directory, WRITE)?;
-            checker.need(entry, READ)?;
         }
         let file = entry.inode.file().expect("required to be a file");
         if entry.id == joined.id {
-            return Err(invalid(format!(
-                "concat: the src file {source} is the same with the target file {target}"
+            return Err(illegal(format!(
+                "concat: the src file {source} is the same with the target file {resolved}"
             )));
         }
-        if file.is_open {
-            return Err(invalid(format!(
-                "concat: source file {source} is open for write"
+        if file.is_open || file.blocks.len() == 0 {
+            return Err(illegal(format!(
+                "concat: source file {source} is invalid or empty or underConstruction"
             )));
-        }
-        if file.blocks.len() == 0 {
-            return Err(invalid(format!("concat: source file {source} is empty")));
         }
         let into = joined.inode.file().expect("required to be a file");
         let (theirs, ours) = (file.block_size, into.block_size);
         if theirs > ours {
-            return Err(invalid(format!(
+            return Err(illegal(format!(
                 "concat: source file {source} has preferred block size {theirs} which is greater than the target \
                  file's preferred block size {ours}"
             )));
@@ -152,20 +139,13 @@ impl Namesystem {
 
 /// The file at `source`, if it is in the directory of `target`. This compares the paths: to follow thousands of deep ones
 /// would take too long.
-fn file_beside<'t>(tree: &'t Tree, target: &Resolved<'_, '_>, source: &str) -> Option<Entry<'t>> {
-    let directory = target.parent()?;
-    let (start, below) = parse_inode_path(source).unwrap_or((InodeId::ROOT, source));
-    let entry = match below.rsplit_once('/') {
-        None => tree.get(start)?,
-        Some((between, name)) => {
-            let levels = between.bytes().filter(|byte| *byte == b'/').count();
-            let depth = target.components.len().checked_sub(1 + levels)?;
-            let (above, _) = target.path.rsplit_once('/')?;
-            if target.entries[depth].id != start || !above.ends_with(between) {
-                return None;
-            }
-            tree.child(directory.inode, name)?
-        }
-    };
-    (entry.inode.parent() == directory.id.0 && !entry.inode.is_dir()).then_some(entry)
+fn file_beside<'t>(tree: &'t Tree, target: &Resolved<'_>, source: &str) -> Option<Entry<'t>> {
+    let (directory, name) = source.trim_end_matches('/').rsplit_once('/')?;
+    let (_, expected) = target.components.split_last()?;
+    if !source.starts_with('/') || !names(directory).eq(expected.iter().copied()) {
+        return None;
+    }
+    let directory = tree.get(target.parent()?.id)?;
+    let entry = tree.child(directory.inode, name)?;
+    (!entry.inode.is_dir()).then_some(entry)
 }

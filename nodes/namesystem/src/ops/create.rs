@@ -1,13 +1,13 @@
 //! create.
 
-use super::namespace::{Missing, parent_missing};
+use super::namespace::{Missing, implicit_permission, parent_missing};
 use super::recovery::Opening;
-use super::{created_status, invalid};
+use super::{created_status, refused};
 use crate::context::Context;
 use crate::inode::{PERMISSION_MASK, REPLICATION_MAX};
 use crate::namesystem::Namesystem;
-use crate::path::Resolved;
-use crate::permission::{Access, WRITE};
+use crate::path::{Resolved, check_length, has_reserved_prefix, invalid_path};
+use crate::permission::{Access, Intent, WRITE};
 use crate::retry::{Outcome, outcome_of};
 use alloc::boxed::Box;
 use alloc::format;
@@ -16,13 +16,13 @@ use core::net::IpAddr;
 use hadal_proto::client::Response;
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::InodeId;
 
 /// What the client asked for.
 #[derive(Clone, Copy)]
 pub(super) struct NewFile {
     pub(super) permission: u16,
     pub(super) overwrite: bool,
+    pub(super) must_exist: bool,
     pub(super) create_parent: bool,
     pub(super) replication: u16,
     pub(super) block_size: u64,
@@ -37,9 +37,17 @@ impl Namesystem {
         path: &str,
         new: NewFile,
     ) -> Result<Response, Fault> {
-        self.check_block_size(new.block_size)?;
-        self.check_replication(path, new.replication)?;
-        if let Some(existing) = self.check_create(context, path, new)?
+        let (missing, above, name, replaced) = {
+            let resolved = self.check_create(context, path, new)?;
+            (
+                Missing::of(self, &resolved, resolved.components.len() - 1),
+                // Directories created on the way get their parent's mode.
+                implicit_permission(resolved.last().inode.permission()),
+                resolved.name().to_string(),
+                resolved.target().map(|target| target.id),
+            )
+        };
+        if let Some(existing) = replaced
             && !new.overwrite
         {
             // A writer that is gone must not block the name for ever. So recover its lease, even though this call
@@ -50,26 +58,8 @@ impl Namesystem {
                 format!("{path} for client {} already exists", context.client()),
             ));
         }
-        let (missing, above, name, replaced) = {
-            let resolved = Resolved::new(&self.state.tree, path)?;
-            let depth = resolved.components.len() - 1;
-            // Directories made on the way get their parent's mode (HDFS createAncestorDirectories).
-            let above = resolved.last().inode.permission() | 0o300;
-            (
-                Missing::of(self, &resolved, depth),
-                above,
-                resolved.name().to_string(),
-                resolved.target().map(|target| target.id),
-            )
-        };
-        let (parent, group) = match replaced {
-            Some(replaced) => self.parent_of(replaced),
-            None => {
-                let group = missing.group.clone();
-                let parent = self.make_directories(context.without_call(), missing, above, above);
-                (parent, group)
-            }
-        };
+        let group = missing.group.clone();
+        let parent = self.make_directories(context.without_call(), missing, above, above)?;
         let op = EditOp::Create {
             parent,
             inode: self.next_inode(),
@@ -104,56 +94,50 @@ impl Namesystem {
         })
     }
 
-    /// Checks everything that does not depend on leases. Returns the file that already has the name, if any.
-    fn check_create(
-        &self,
-        context: Context<'_>,
-        path: &str,
+    /// Checks everything that does not depend on leases.
+    fn check_create<'a>(
+        &'a self,
+        context: Context<'a>,
+        path: &'a str,
         new: NewFile,
-    ) -> Result<Option<InodeId>, Fault> {
-        let resolved = Resolved::new(&self.state.tree, path)?;
+    ) -> Result<Resolved<'a>, Fault> {
+        check_length("create", path)?;
+        let is_in_reserved = path == "/.reserved" || path.starts_with("/.reserved/");
+        if is_in_reserved && !has_reserved_prefix(path) {
+            return Err(invalid_path(path));
+        }
         let checker = self.checker(context.caller);
-        checker.traverse(&resolved)?;
-        resolved.check_new_names()?;
-        let target = resolved.target();
-        if target.is_some_and(|target| target.inode.is_dir()) {
-            return Err(Fault::new(
-                FaultClass::AlreadyExists,
-                format!("{path} already exists as a directory"),
-            ));
+        let resolved = checker.resolve_for(path, Intent::Create, Access::ADD)?;
+        match resolved.target() {
+            Some(target) if target.inode.is_dir() => {
+                let message = format!("{resolved} already exists as a directory");
+                return Err(Fault::new(FaultClass::AlreadyExists, message));
+            }
+            Some(_) if new.overwrite => checker.check(&resolved, Access::target(WRITE))?,
+            None if !new.create_parent && resolved.parent().is_none() => {
+                return Err(parent_missing(&resolved));
+            }
+            None if new.must_exist => {
+                let message = format!("Can't overwrite non-existent {path}");
+                return Err(Fault::new(FaultClass::NotFound, message));
+            }
+            Some(_) | None => {}
         }
-        if target.is_none() && resolved.parent().is_none() && !new.create_parent {
-            return Err(parent_missing(resolved.parent_path()));
-        }
-        checker.check(
-            &resolved,
-            Access {
-                ancestor: WRITE,
-                target: if new.overwrite { WRITE } else { 0 },
-                ..Access::default()
-            },
-        )?;
-        Ok(target.map(|target| target.id))
-    }
-
-    fn parent_of(&self, id: InodeId) -> (InodeId, alloc::string::String) {
-        let tree = &self.state.tree;
-        let entry = tree.get(id).expect("resolved just now");
-        let parent = InodeId(entry.inode.parent());
-        let directory = tree.get(parent).expect("parents exist");
-        (parent, tree.owner(directory.inode).1.to_string())
+        self.check_block_size(new.block_size)?;
+        self.check_replication(path, new.replication)?;
+        Ok(resolved)
     }
 
     fn check_block_size(&self, block_size: u64) -> Result<(), Fault> {
         let (min, max) = (self.config.min_block_size, self.config.max_block_size);
         if block_size < min {
-            return Err(invalid(format!(
-                "Specified block size is less than configured minimum value (dfs.namenode.fs-limits.min-block-size): {block_size} < {min}"
+            return Err(refused(format!(
+                "Specified block size {block_size} is less than configured minimum value dfs.namenode.fs-limits.min-block-size={min}"
             )));
         }
         if block_size > max {
-            return Err(invalid(format!(
-                "Specified block size is more than the maximum: {block_size} > {max}"
+            return Err(refused(format!(
+                "Specified block size {block_size} is more than the maximum of {max}"
             )));
         }
         Ok(())
@@ -166,12 +150,12 @@ impl Namesystem {
             self.config.max_replication.min(REPLICATION_MAX),
         );
         if replication > max {
-            return Err(invalid(format!(
+            return Err(refused(format!(
                 "Requested replication factor of {replication} exceeds maximum of {max} for {path}"
             )));
         }
         if replication < min {
-            return Err(invalid(format!(
+            return Err(refused(format!(
                 "Requested replication factor of {replication} is less than the required minimum of {min} for {path}"
             )));
         }

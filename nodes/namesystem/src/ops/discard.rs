@@ -2,8 +2,7 @@
 
 use crate::context::Context;
 use crate::namesystem::Namesystem;
-use crate::path::Resolved;
-use crate::permission::{Access, WRITE};
+use crate::permission::{Access, Intent};
 use crate::tree::Entry;
 use hadal_proto::Fault;
 use hadal_proto::client::Response;
@@ -32,18 +31,13 @@ impl Namesystem {
         inode: InodeId,
         last: Option<Block>,
     ) -> Result<bool, Fault> {
-        let resolved = Resolved::new(&self.state.tree, path)?;
         let checker = self.checker(context.caller);
-        checker.traverse(&resolved)?;
+        let resolved = checker.resolve(path, Intent::Write)?;
         let target = resolved.target().filter(|target| target.id == inode);
         if !target.is_some_and(|target| self.is_unchanged(context, target, last)) {
             return Ok(false);
         }
-        let removable = Access {
-            parent: WRITE,
-            ..Access::default()
-        };
-        checker.check(&resolved, removable)?;
+        checker.check(&resolved, Access::REMOVE)?;
         Ok(true)
     }
 

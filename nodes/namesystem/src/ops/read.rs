@@ -1,23 +1,21 @@
-//! Reads.
+//! Reads of single inodes and of the whole cluster.
 
 use crate::ancestors::Whereabouts;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
-use crate::path::{Resolved, missing};
-use crate::permission::{Access, EXECUTE, READ};
-use crate::status::file_status;
+use crate::path::Resolved;
+use crate::permission::{ALL, Access, EXECUTE, Intent, READ};
+use crate::status::{file_status, reserved_status};
 use crate::walk::{Rights, Walker};
 use crate::walks::Progress;
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::IpAddr;
-use hadal_proto::Fault;
-use hadal_proto::client::{
-    BadReplica, BlockToken, LOCATED_BLOCKS_MAX, LocatedBlock, LocatedBlocks, OpenFile, Response,
-    ServerDefaults,
-};
-use hadal_types::{Block, BlockId, InodeId};
+use hadal_proto::client::{BadReplica, OpenFile, Response, ServerDefaults};
+use hadal_proto::{Fault, FaultClass};
+use hadal_types::{BlockId, InodeId};
 
 /// Most open files per page.
 const OPEN_FILES_PAGE: usize = 1000;
@@ -25,8 +23,6 @@ const OPEN_FILES_PAGE: usize = 1000;
 const OPEN_FILES_BYTES: usize = 1 << 20;
 /// Most replicas that a client can call corrupt in one call. Those of files in deep directories count several times.
 const SUSPECTS_MAX: u64 = 1000;
-/// A page of a listing ends after as many blocks as this number of the largest files have. Each block counts for a length.
-const LARGEST_FILES_PAGE: usize = 25;
 /// Files with missing blocks per page (HDFS: 100).
 const CORRUPT_FILES_PAGE: usize = 100;
 
@@ -40,73 +36,98 @@ pub(super) enum OpenFiles {
 
 impl Namesystem {
     pub(super) fn get_file_info(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
-        let tree = &self.state.tree;
-        let resolved = Resolved::new(tree, path)?;
-        self.checker(caller).traverse(&resolved)?;
-        Ok(Response::FileInfo {
-            status: resolved.target().map(|entry| file_status(tree, entry)),
-        })
+        let status = self.look_up(caller, path)?.and_then(|resolved| {
+            if resolved.is_reserved() {
+                return Some(reserved_status(resolved.name(), 0o1770, ""));
+            }
+            Some(file_status(&self.state.tree, resolved.target()?))
+        });
+        Ok(Response::FileInfo { status })
     }
 
-    pub(super) fn get_listing(
+    pub(super) fn get_located_file_info(
         &self,
         caller: &Caller,
         path: &str,
-        start_after: &str,
-        limit: u32,
+        for_reading: bool,
+        reader_host: Option<IpAddr>,
     ) -> Result<Response, Fault> {
-        let tree = &self.state.tree;
-        let resolved = Resolved::new(tree, path)?;
-        let checker = self.checker(caller);
-        checker.traverse(&resolved)?;
-        let entry = resolved.require()?;
-        if !entry.inode.is_dir() {
-            return Ok(Response::Listing {
-                entries: alloc::vec![file_status(tree, entry)],
-                remaining: 0,
-            });
+        let found = self.look_up(caller, path)?.and_then(|resolved| {
+            let entry = resolved.target()?;
+            Some((entry, entry.inode.file()?, resolved))
+        });
+        let Some((entry, file, resolved)) = found else {
+            return self.get_file_info(caller, path);
+        };
+        // HDFS skips this check, and hands block tokens to any user who can see the file.
+        if for_reading {
+            self.checker(caller)
+                .check(&resolved, Access::target(READ))?;
         }
-        checker.check(
-            &resolved,
-            Access {
-                target: READ | EXECUTE,
-                ..Access::default()
-            },
-        )?;
-        let most = self.config.listing_limit;
-        let limit = if limit == 0 { most } else { limit.min(most) } as usize;
-        let (left, entries) = tree.children_after(entry.inode, start_after);
-        let blocks_max = self.config.max_blocks_per_file;
-        let blocks_max = blocks_max.saturating_mul(LARGEST_FILES_PAGE);
-        let (mut page, mut blocks) = (Vec::with_capacity(limit.min(left)), 0);
-        for entry in entries.take(limit) {
-            page.push(file_status(tree, entry));
-            blocks += entry.inode.file().map_or(0, |file| file.blocks.len());
-            if blocks >= blocks_max {
-                break;
-            }
-        }
-        Ok(Response::Listing {
-            remaining: (left - page.len()) as u64,
-            entries: page,
+        let mut locations = self.locate_file(entry.id, file, reader_host);
+        locations.is_readable = for_reading;
+        let mut status = file_status(&self.state.tree, entry);
+        status.locations = Some(Box::new(locations));
+        Ok(Response::FileInfo {
+            status: Some(status),
         })
+    }
+
+    /// Resolves a path for its status. When the path leads through a file, HDFS tells the superuser
+    /// that nothing is there (`None`), and other users that access is denied.
+    fn look_up<'a>(
+        &'a self,
+        caller: &'a Caller,
+        path: &'a str,
+    ) -> Result<Option<Resolved<'a>>, Fault> {
+        match self.checker(caller).resolve(path, Intent::Read) {
+            Err(fault) if caller.superuser && fault.class == FaultClass::ParentNotDirectory => {
+                Ok(None)
+            }
+            resolved => resolved.map(Some),
+        }
+    }
+
+    pub(super) fn get_preferred_block_size(
+        &self,
+        caller: &Caller,
+        path: &str,
+    ) -> Result<Response, Fault> {
+        let resolved = self.checker(caller).resolve(path, Intent::Read)?;
+        let status = Some(file_status(&self.state.tree, resolved.require_file()?));
+        Ok(Response::FileInfo { status })
+    }
+
+    pub(super) fn check_access(
+        &self,
+        caller: &Caller,
+        path: &str,
+        access: u8,
+    ) -> Result<Response, Fault> {
+        let access = Access::target(u16::from(access) & ALL);
+        let resolved = self
+            .checker(caller)
+            .resolve_for(path, Intent::Read, access)?;
+        resolved.require_or("Path not found: ")?;
+        Ok(Response::Done)
     }
 
     /// Counts what is below a path. The caller must be allowed to list every directory there.
-    pub(super) fn get_content_summary(
+    /// `missing` starts the message for a path that does not exist.
+    pub(super) fn summarize(
         &self,
         caller: &Caller,
         path: &str,
+        missing: &str,
     ) -> Result<Progress, Fault> {
         let checker = self.checker(caller);
-        let resolved = Resolved::new(&self.state.tree, path)?;
-        checker.traverse(&resolved)?;
+        let resolved = checker.resolve(path, Intent::Read)?;
         let rights = Rights {
             access: READ | EXECUTE,
             ignore_empty: false,
         };
         let rights = (!checker.exempt()).then_some(rights);
-        let mut walker = Walker::new(resolved.require()?.id, rights);
+        let mut walker = Walker::new(resolved.require_or(missing)?.id, rights);
         if !walker.run(&checker, &mut { self.config.inodes_at_once })? {
             return Ok(Progress::Unfinished(walker));
         }
@@ -114,77 +135,8 @@ impl Namesystem {
         Ok(Progress::Done(Response::ContentSummary { summary }))
     }
 
-    pub(super) fn get_block_locations(
-        &mut self,
-        caller: &Caller,
-        path: &str,
-        offset: u64,
-        length: u64,
-        reader_host: Option<IpAddr>,
-    ) -> Result<Response, Fault> {
-        let Self {
-            state,
-            blocks,
-            config,
-            ..
-        } = self;
-        let tree = &state.tree;
-        let resolved = Resolved::new(tree, path)?;
-        crate::permission::Checker {
-            tree,
-            caller,
-            enabled: config.permissions_enabled,
-        }
-        .check(
-            &resolved,
-            Access {
-                target: READ,
-                ..Access::default()
-            },
-        )?;
-        let entry = resolved.require_file()?;
-        let file = entry.inode.file().expect("required just now");
-        let end = offset.saturating_add(length);
-        let last = file.blocks.len().saturating_sub(1);
-        let mut start = 0u64;
-        let mut located = Vec::new();
-        for (at, block) in file.blocks.iter().enumerate() {
-            let next = start + block.length;
-            // Every range includes the open block: it may be longer than recorded. A client that opens the file asks
-            // the DataNodes for its length.
-            let open = file.is_open && at == last;
-            if open || (start < end && next > offset) {
-                let mut found = blocks
-                    .locate(block.id, reader_host)
-                    .or_else(|| blocks.locate_removed(block.id))
-                    .unwrap_or_else(|| unlocated(block));
-                // If this tree is the committed one, the block manager may be ahead of it.
-                found.block = block;
-                found.offset = start;
-                found.under_construction = open;
-                located.push(found);
-                if located.len() == LOCATED_BLOCKS_MAX {
-                    break;
-                }
-            } else if start >= end && !file.is_open {
-                break;
-            }
-            start = next;
-        }
-        Ok(Response::Locations {
-            locations: LocatedBlocks {
-                pool: config.info.block_pool_id.clone(),
-                inode: entry.id,
-                file_length: file.blocks.length(),
-                under_construction: file.is_open,
-                blocks: located,
-            },
-        })
-    }
-
     pub(super) fn is_file_closed(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
-        let resolved = Resolved::new(&self.state.tree, path)?;
-        self.checker(caller).traverse(&resolved)?;
+        let resolved = self.checker(caller).resolve(path, Intent::Read)?;
         let entry = resolved.require_file()?;
         Ok(Response::Flag {
             value: !entry.inode.file().is_some_and(|file| file.is_open),
@@ -199,7 +151,10 @@ impl Namesystem {
         which: OpenFiles,
     ) -> Result<Response, Fault> {
         self.checker(caller).superuser()?;
-        let top = self.filter(path)?;
+        let Some(top) = self.filter(path)? else {
+            let (files, next) = (Vec::new(), None);
+            return Ok(Response::OpenFiles { files, next });
+        };
         let tree = &self.state.tree;
         let open = self
             .state
@@ -253,7 +208,10 @@ impl Namesystem {
         cookie: u64,
     ) -> Result<Response, Fault> {
         self.checker(caller).superuser()?;
-        let top = self.filter(path)?;
+        let Some(top) = self.filter(path)? else {
+            let paths = Vec::new();
+            return Ok(Response::CorruptFiles { paths, cookie });
+        };
         let tree = &self.state.tree;
         let after = (cookie != 0).then_some(BlockId(cookie));
         let budget = usize::try_from(self.config.inodes_at_once).unwrap_or(usize::MAX);
@@ -295,15 +253,14 @@ impl Namesystem {
         self.state.tree.whereabouts(file, top) != Whereabouts::Outside
     }
 
-    fn filter(&self, path: &str) -> Result<InodeId, Fault> {
+    /// The inode below which a list is wanted. The path is only a filter, so if it does not exist
+    /// (`None`), nothing matches.
+    fn filter(&self, path: &str) -> Result<Option<InodeId>, Fault> {
         if path.is_empty() {
-            return Ok(InodeId::ROOT);
+            return Ok(Some(InodeId::ROOT));
         }
-        let resolved = Resolved::new(&self.state.tree, path)?;
-        match resolved.target() {
-            Some(entry) => Ok(entry.id),
-            None => Err(missing(path)),
-        }
+        let resolved = Resolved::unchecked(&self.state.tree, path)?;
+        Ok(resolved.target().map(|entry| entry.id))
     }
 
     pub(super) fn server_defaults(&self) -> Response {
@@ -324,18 +281,5 @@ impl Namesystem {
         Response::FsStats {
             stats: self.current_fs_stats(),
         }
-    }
-}
-
-/// A block without any known replica.
-pub(super) fn unlocated(block: Block) -> LocatedBlock {
-    LocatedBlock {
-        block,
-        offset: 0,
-        locations: Vec::new(),
-        corrupt: false,
-        under_construction: false,
-        corrupt_replicas: 0,
-        token: BlockToken::default(),
     }
 }

@@ -7,8 +7,7 @@ use crate::context::Context;
 use crate::lease::{NAMENODE_HOLDER, TRUNCATE_HOLDER, is_namenode};
 use crate::namesystem::Namesystem;
 use crate::output::Event;
-use crate::path::{Resolved, resolve_inode_path};
-use crate::permission::{Access, WRITE};
+use crate::permission::{Access, Intent, WRITE};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -122,9 +121,7 @@ impl Namesystem {
             let value = holder.is_none();
             return Ok(Response::Flag { value });
         }
-        let mut path = inode_path(inode);
-        resolve_inode_path(&self.state.tree, &mut path)?;
-        self.recover_lease(context, &path)
+        self.recover_lease(context, &inode_path(inode))
     }
 
     pub(super) fn recover_lease(
@@ -133,13 +130,14 @@ impl Namesystem {
         path: &str,
     ) -> Result<Response, Fault> {
         let inode = {
-            let resolved = Resolved::new(&self.state.tree, path)?;
-            let writable = Access {
-                target: WRITE,
-                ..Access::default()
-            };
-            self.checker(context.caller).check(&resolved, writable)?;
-            resolved.require_file()?.id
+            let checker = self.checker(context.caller);
+            let resolved = checker.resolve(path, Intent::Write)?;
+            let inode = resolved.require_file()?.id;
+            // A closed file needs no recovery, and so no permission.
+            if self.state.leases.holder(inode).is_some() {
+                checker.check(&resolved, Access::target(WRITE))?;
+            }
+            inode
         };
         let value = match self.release_lease(context.now, context.wall_ms, inode) {
             Ok(closed) => closed,

@@ -1,135 +1,175 @@
-//! rename: HDFS's rename2.
+//! HDFS's two renames. They share their checks, but the original one answers `false` where
+//! `rename2` fails.
 
-use super::invalid;
+use super::namespace::Below;
+use super::refused;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
-use crate::path::Resolved;
-use crate::permission::{Access, WRITE};
+use crate::path::{Resolved, check_length, invalid_path};
+use crate::permission::{Access, Intent};
 use crate::tree::Entry;
+use crate::walks::{CheckedSubtree, Progress};
 use alloc::format;
 use alloc::string::ToString;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
-use hadal_proto::{Fault, FaultClass};
+use hadal_proto::{Fault, FaultClass, JavaException};
+
+/// The options of [`Request::Rename`](hadal_proto::client::Request::Rename).
+#[derive(Clone, Copy)]
+pub(super) struct Options {
+    pub(super) overwrite: bool,
+    pub(super) to_trash: bool,
+}
 
 impl Namesystem {
+    /// `rename2`. A move to the trash needs the same rights as a delete, which may take a walk;
+    /// `checked` is the result of that walk.
     pub(super) fn rename(
         &mut self,
         context: Context<'_>,
         from: &str,
         to: &str,
-        overwrite: bool,
-    ) -> Result<Response, Fault> {
-        let op = self.check_rename(context, from, to, overwrite)?;
+        options: Options,
+        checked: Option<CheckedSubtree>,
+    ) -> Result<Progress, Fault> {
+        let op = {
+            let checker = self.checker(context.caller);
+            let (source, target) = self.resolve_rename(context, from, to)?;
+            checker.check(&source, Access::REMOVE)?;
+            if options.to_trash
+                && let Some(moved) = source.target()
+                && let Below::Unchecked(walker) = self.look_below(&checker, moved, checked)?
+            {
+                return Ok(Progress::Unfinished(walker));
+            }
+            checker.check(&target, Access::ADD)?;
+            let moved = movable(&source)?;
+            if source.components == target.components {
+                let message = format!("The source {source} and destination {target} are the same");
+                return Err(Fault::new(FaultClass::AlreadyExists, message));
+            }
+            refuse_reserved(&target)?;
+            let parent = new_parent(&source, &target, options.overwrite)?;
+            // To replace is to remove, so the sticky bit applies. HDFS does not check it here.
+            checker.check(&target, Access::REMOVE)?;
+            rename_edit(moved, parent, &target)?
+        };
         self.edit(context, op);
-        Ok(Response::Done)
+        Ok(Progress::Done(Response::Done))
     }
 
-    fn check_rename(
-        &self,
+    /// The original `rename`, on which job committers rely.
+    pub(super) fn move_path(
+        &mut self,
         context: Context<'_>,
         from: &str,
         to: &str,
-        overwrite: bool,
-    ) -> Result<EditOp, Fault> {
-        let tree = &self.state.tree;
+    ) -> Result<Response, Fault> {
+        let answer = |value| Ok(Response::Flag { value });
+        let op = {
+            let checker = self.checker(context.caller);
+            let (source, mut target) = self.resolve_rename(context, from, to)?;
+            checker.check(&source, Access::REMOVE)?;
+            if target.target().is_some_and(|entry| entry.inode.is_dir()) {
+                target.push(source.name());
+                checker.traverse(&target, Intent::Create)?;
+            }
+            checker.check(&target, Access::ADD)?;
+            let Ok(moved) = movable(&source) else {
+                return answer(false);
+            };
+            if source.components == target.components {
+                return answer(true);
+            }
+            refuse_reserved(&target)?;
+            let Ok(parent) = new_parent(&source, &target, false) else {
+                return answer(false);
+            };
+            rename_edit(moved, parent, &target)?
+        };
+        self.edit(context, op);
+        answer(true)
+    }
+
+    fn resolve_rename<'a>(
+        &'a self,
+        context: Context<'a>,
+        from: &'a str,
+        to: &'a str,
+    ) -> Result<(Resolved<'a>, Resolved<'a>), Fault> {
+        check_length("rename", to)?;
         let checker = self.checker(context.caller);
-        let (source, target) = (Resolved::new(tree, from)?, Resolved::new(tree, to)?);
-        checker.check(
-            &source,
-            Access {
-                parent: WRITE,
-                ..Access::default()
-            },
-        )?;
-        checker.check(
-            &target,
-            Access {
-                ancestor: WRITE,
-                ..Access::default()
-            },
-        )?;
-        let Some(moved) = source.target() else {
-            return Err(Fault::new(
-                FaultClass::NotFound,
-                format!("rename source {from} is not found."),
-            ));
-        };
-        if source.is_root() {
-            return Err(invalid("rename source cannot be the root".to_string()));
-        }
-        if target.is_root() {
-            return Err(invalid("rename destination cannot be the root".to_string()));
-        }
-        target.check_new_names()?;
-        if from == to {
-            return Err(Fault::new(
-                FaultClass::AlreadyExists,
-                format!("The source {from} and destination {to} are the same"),
-            ));
-        }
-        if to
-            .strip_prefix(from)
-            .is_some_and(|rest| rest.starts_with('/'))
-        {
-            return Err(invalid(format!(
-                "Rename destination {to} is a directory or file under source {from}"
-            )));
-        }
-        let Some(parent) = target.parent() else {
-            return Err(Fault::new(
-                FaultClass::NotFound,
-                format!("rename destination parent {to} not found."),
-            ));
-        };
-        if !parent.inode.is_dir() {
-            return Err(Fault::new(
-                FaultClass::ParentNotDirectory,
-                format!("rename destination parent {to} is a file."),
-            ));
-        }
-        if let Some(existing) = target.target() {
-            check_overwrite((moved, from), (existing, to), overwrite)?;
-            // To replace is to remove, so the sticky bit applies. HDFS does not check it here.
-            checker.check(
-                &target,
-                Access {
-                    parent: WRITE,
-                    ..Access::default()
-                },
-            )?;
-        }
-        Ok(EditOp::Rename {
-            inode: moved.id,
-            to_parent: parent.id,
-            to_name: target.name().to_string(),
-            replaced: target.target().map(|existing| existing.id),
-        })
+        let source = checker.resolve(from, Intent::Write)?;
+        let target = checker.resolve(to, Intent::Create)?;
+        self.check_unprotected(&source)?;
+        Ok((source, target))
     }
 }
 
-/// Whether what is moved may take the place of what exists. Both come with their paths.
-fn check_overwrite(
-    (moved, from): (Entry<'_>, &str),
-    (existing, to): (Entry<'_>, &str),
+fn movable<'a>(source: &Resolved<'a>) -> Result<Entry<'a>, Fault> {
+    if source.is_root() {
+        return Err(refused("rename source cannot be the root".to_string()));
+    }
+    source.target().ok_or_else(|| {
+        let message = format!("rename source {source} is not found.");
+        Fault::new(FaultClass::NotFound, message)
+    })
+}
+
+fn refuse_reserved(target: &Resolved<'_>) -> Result<(), Fault> {
+    match target.is_reserved() {
+        true => Err(invalid_path("Cannot rename to or from /.reserved")),
+        false => Ok(()),
+    }
+}
+
+/// The directory into which the source moves, if the source can take the target's place.
+fn new_parent<'a>(
+    source: &Resolved<'_>,
+    target: &Resolved<'a>,
     overwrite: bool,
-) -> Result<(), Fault> {
-    if existing.inode.is_dir() != moved.inode.is_dir() {
-        return Err(invalid(format!(
-            "Source {from} and destination {to} must both be directories"
+) -> Result<Entry<'a>, Fault> {
+    if target.components.starts_with(&source.components) {
+        return Err(refused(format!(
+            "Rename destination {target} is a directory or file under source {source}"
         )));
     }
-    if !overwrite {
-        return Err(Fault::new(
-            FaultClass::AlreadyExists,
-            format!("rename destination {to} already exists"),
-        ));
+    if target.is_root() {
+        return Err(refused("rename destination cannot be the root".to_string()));
     }
-    if existing.inode.child_count() > 0 {
-        return Err(Fault::new(
-            FaultClass::NotEmpty,
-            format!("rename cannot overwrite non empty destination directory {to}"),
-        ));
+    if let Some(existing) = target.target() {
+        if existing.inode.is_dir() != source.last().inode.is_dir() {
+            return Err(refused(format!(
+                "Source {source} and destination {target} must both be directories"
+            )));
+        }
+        if !overwrite {
+            let message = format!("rename destination {target} already exists");
+            return Err(Fault::new(FaultClass::AlreadyExists, message));
+        }
+        if existing.inode.child_count() > 0 {
+            let message = format!("rename destination directory is not empty: {target}");
+            return Err(Fault::new(FaultClass::NotEmpty, message).thrown_as(JavaException::Io));
+        }
     }
-    Ok(())
+    target.parent().ok_or_else(|| {
+        let message = format!("rename destination parent {target} not found.");
+        Fault::new(FaultClass::NotFound, message)
+    })
+}
+
+fn rename_edit(
+    moved: Entry<'_>,
+    parent: Entry<'_>,
+    target: &Resolved<'_>,
+) -> Result<EditOp, Fault> {
+    debug_assert!(parent.inode.is_dir(), "traversal checked that");
+    target.check_new_name(target.components.len() - 1)?;
+    Ok(EditOp::Rename {
+        inode: moved.id,
+        to_parent: parent.id,
+        to_name: target.name().to_string(),
+        replaced: target.target().map(|existing| existing.id),
+    })
 }

@@ -3,15 +3,14 @@
 //! Replicas are cut in place and keep their block id. While a rolling upgrade is open, DataNodes first set a copy aside. (HDFS gives the
 //! shorter copy a new block id.)
 
-use super::invalid;
+use super::illegal;
 use super::recovery::{Attempts, Opening};
 use crate::context::Context;
 use crate::inode::BlocksRef;
 use crate::lease::TRUNCATE_HOLDER;
 use crate::namesystem::Namesystem;
 use crate::output::Event;
-use crate::path::Resolved;
-use crate::permission::{Access, WRITE};
+use crate::permission::{Access, Intent, WRITE};
 use alloc::format;
 use hadal_proto::Fault;
 use hadal_proto::client::Response;
@@ -41,7 +40,7 @@ impl Namesystem {
             return Ok(Response::Flag { value: true });
         }
         if length > old {
-            return Err(invalid(format!(
+            return Err(illegal(format!(
                 "Cannot truncate to a larger file size. Current size: {old}, truncate size: {length}."
             )));
         }
@@ -82,12 +81,8 @@ impl Namesystem {
     }
 
     fn check_truncate(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
-        let resolved = Resolved::new(&self.state.tree, path)?;
-        let writable = Access {
-            target: WRITE,
-            ..Access::default()
-        };
-        self.checker(context.caller).check(&resolved, writable)?;
+        let checker = self.checker(context.caller);
+        let resolved = checker.resolve_for(path, Intent::Write, Access::target(WRITE))?;
         Ok(resolved.require_file()?.id)
     }
 }

@@ -1,18 +1,18 @@
 //! Calls of a writer: blocks, pipelines, closing.
 
-use super::invalid;
-use super::read::unlocated;
+use super::locations::unlocated;
+use super::{refused, reused_call_id};
 use crate::context::Context;
 use crate::inode::FileRef;
 use crate::namesystem::Namesystem;
-use crate::path::Resolved;
+use crate::permission::Intent;
 use alloc::format;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 use hadal_blocks::PlacementRequest;
 use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget, Request, Response};
 use hadal_proto::edit::EditOp;
-use hadal_proto::{Fault, FaultClass};
+use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{Block, BlockId, BlockState, DatanodeUuid, GenerationStamp, InodeId};
 
 /// What a writer's call needs to know of its open file.
@@ -43,20 +43,32 @@ impl OpenFile {
 
 impl Namesystem {
     /// The inode of a writer's call. By id, so that a rename meanwhile does not matter; by path if the id is 0.
-    fn file_of(&self, path: &str, inode: InodeId) -> Result<InodeId, Fault> {
+    fn file_of(&self, context: Context<'_>, path: &str, inode: InodeId) -> Result<InodeId, Fault> {
         if inode != InodeId::default() {
             return Ok(inode);
         }
-        Ok(Resolved::new(&self.state.tree, path)?.require_file()?.id)
+        let checker = self.checker(context.caller);
+        Ok(checker.resolve(path, Intent::Write)?.require()?.id)
     }
 
-    /// The inode of a call that may name its file by one of its blocks alone.
-    pub(super) fn file_by_block(&self, path: &str, inode: InodeId, block: BlockId) -> InodeId {
+    /// The inode of a call that may name its file by nothing but the block that it writes.
+    pub(super) fn file_by_block(
+        &self,
+        path: &str,
+        inode: InodeId,
+        block: Block,
+    ) -> Result<InodeId, Fault> {
         if inode != InodeId::default() || !path.is_empty() {
-            return inode;
+            return Ok(inode);
         }
-        let stored = self.blocks.stored(block);
-        stored.map_or(inode, |stored| stored.inode)
+        let Some(stored) = self.blocks.stored(block.id) else {
+            let fault = Fault::new(FaultClass::NotFound, format!("{block} does not exist."));
+            return Err(fault.thrown_as(JavaException::Io));
+        };
+        if stored.state == BlockState::Complete {
+            return Err(block_is_complete(block));
+        }
+        Ok(stored.inode)
     }
 
     /// Checks that the caller may write this file: it is open and the caller holds its lease.
@@ -66,7 +78,7 @@ impl Namesystem {
         path: &str,
         inode: InodeId,
     ) -> Result<OpenFile, Fault> {
-        let inode = self.file_of(path, inode)?;
+        let inode = self.file_of(context, path, inode)?;
         let expired = |what: &str| {
             Fault::new(
                 FaultClass::LeaseExpired,
@@ -116,7 +128,7 @@ impl Namesystem {
         known: Block,
     ) -> Result<(), Fault> {
         if reported.generation_stamp != known.generation_stamp {
-            return Err(invalid(format!(
+            return Err(refused(format!(
                 "Commit block with mismatching GS. NN has {known}, client submits {reported} for {path}"
             )));
         }
@@ -126,7 +138,7 @@ impl Namesystem {
             _ => open.block_size,
         };
         if reported.length < known.length || reported.length > most {
-            return Err(invalid(format!(
+            return Err(refused(format!(
                 "Commit or complete block {reported} of {path}: its length must be between the recorded {} and {most}",
                 known.length
             )));
@@ -157,7 +169,7 @@ impl Namesystem {
                 let block = self.locate_last(open, last, exclude, writer_host)?;
                 return Ok(Response::LocatedBlock { block: Some(block) });
             }
-            return Err(invalid(format!(
+            return Err(refused(format!(
                 "Cannot allocate block in {path}: passed 'previous' block {} does not match actual last block in file {}",
                 shown(previous),
                 shown(open.last)
@@ -187,7 +199,7 @@ impl Namesystem {
         writer_host: Option<IpAddr>,
     ) -> Result<LocatedBlock, Fault> {
         if open.blocks >= self.config.max_blocks_per_file {
-            return Err(invalid(format!(
+            return Err(refused(format!(
                 "File has reached the limit on maximum number of blocks (dfs.namenode.fs-limits.max-blocks-per-file): {} >= {}",
                 open.blocks, self.config.max_blocks_per_file
             )));
@@ -321,13 +333,7 @@ impl Namesystem {
             ..
         } = request
         else {
-            return Err(Fault::new(
-                FaultClass::BadRequest,
-                format!(
-                    "this call id was used for an AddBlock, not {}",
-                    request.name()
-                ),
-            ));
+            return Err(reused_call_id(request));
         };
         let open = self.check_lease(context, path, inode)?;
         let Some(last) = open.last.filter(|last| last.id == block) else {
@@ -350,16 +356,9 @@ impl Namesystem {
         block: Block,
     ) -> Result<Response, Fault> {
         let open = self.check_lease(context, path, inode)?;
-        // If it is not the last block, it was abandoned before or is in use. Either way there is nothing to do.
-        if let Some(last) = open.last
-            && last.id == block.id
-        {
-            if last.length > 0 {
-                return Err(invalid(format!(
-                    "{last} of {path} cannot be abandoned: {} bytes of it are recorded",
-                    last.length
-                )));
-            }
+        // If it is not the last block, it was abandoned before or is in use. Either way there is
+        // nothing to do.
+        if open.last.is_some_and(|last| last.id == block.id) {
             self.edit(
                 context,
                 EditOp::AbandonBlock {
@@ -380,7 +379,7 @@ impl Namesystem {
     ) -> Result<Response, Fault> {
         let open = match self.check_lease(context, path, inode) {
             Ok(open) => open,
-            Err(fault) if self.was_completed(path, inode, last) => {
+            Err(fault) if self.was_completed(context, path, inode, last) => {
                 debug_assert!(fault.class == FaultClass::LeaseExpired);
                 return Ok(Response::Flag { value: true });
             }
@@ -394,7 +393,7 @@ impl Namesystem {
             }
             (None, _) => {}
             (Some(reported), known) => {
-                return Err(invalid(format!(
+                return Err(refused(format!(
                     "Cannot complete {path}: {reported} is not its last block, which is {}",
                     shown(known)
                 )));
@@ -419,8 +418,14 @@ impl Namesystem {
     }
 
     /// Whether this complete is a repetition of the one that closed the file.
-    fn was_completed(&self, path: &str, inode: InodeId, last: Option<Block>) -> bool {
-        let Ok(inode) = self.file_of(path, inode) else {
+    fn was_completed(
+        &self,
+        context: Context<'_>,
+        path: &str,
+        inode: InodeId,
+        last: Option<Block>,
+    ) -> bool {
+        let Ok(inode) = self.file_of(context, path, inode) else {
             return false;
         };
         let file = self
@@ -464,12 +469,10 @@ impl Namesystem {
     fn check_open_block(&self, path: &str, open: &OpenFile, block: Block) -> Result<Block, Fault> {
         match open.last {
             Some(last) if last.id == block.id && self.blocks.is_complete(last.id) => {
-                Err(invalid(format!(
-                    "{block} is COMPLETE and not under construction in {path}; ask for a new block"
-                )))
+                Err(block_is_complete(block))
             }
             Some(last) if last.id == block.id => Ok(last),
-            last => Err(invalid(format!(
+            last => Err(refused(format!(
                 "{block} is not under construction in {path}, whose last block is {}",
                 shown(last)
             ))),
@@ -501,15 +504,9 @@ impl Namesystem {
         request: &Request,
     ) -> Result<Response, Fault> {
         let Request::UpdateBlockForPipeline { path, inode, block } = request else {
-            return Err(Fault::new(
-                FaultClass::BadRequest,
-                format!(
-                    "this call id was used for an UpdateBlockForPipeline, not {}",
-                    request.name()
-                ),
-            ));
+            return Err(reused_call_id(request));
         };
-        let inode = self.file_by_block(path, *inode, block.id);
+        let inode = self.file_by_block(path, *inode, *block)?;
         let open = self.check_lease(context, path, inode)?;
         self.check_open_block(path, &open, *block)?;
         Ok(Response::NewStamp {
@@ -536,7 +533,7 @@ impl Namesystem {
             || new.length < last.length
             || new.length > open.block_size
         {
-            return Err(invalid(format!(
+            return Err(refused(format!(
                 "Update {last} of {path} to {new}: the stamp must be newer and handed out (at most {issued}), the length between {} and the block size {}",
                 last.length, open.block_size
             )));
@@ -579,10 +576,18 @@ impl Namesystem {
                 existing: &existing_ids,
                 exclude,
             })
-            .map_err(|error| Fault::new(FaultClass::NoDatanodes, format!("File {path} {error}")))?;
+            // The writer decides whether the remaining nodes are enough
+            // (`dfs.client.block.write.replace-datanode-on-failure.min-replication`).
+            .unwrap_or_default();
         let block = located(last, offset, [existing, &added].concat());
         Ok(Response::LocatedBlock { block: Some(block) })
     }
+}
+
+fn block_is_complete(block: Block) -> Fault {
+    refused(format!(
+        "Unexpected BlockUCState: {block} is COMPLETE but not UNDER_CONSTRUCTION"
+    ))
 }
 
 fn located(block: Block, offset: u64, locations: Vec<ReplicaTarget>) -> LocatedBlock {

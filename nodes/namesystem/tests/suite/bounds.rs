@@ -52,7 +52,7 @@ fn a_file_that_is_too_deep_goes_by_its_number_until_it_is_moved_back() {
     assert_eq!(files[0].path, inode_path(file));
     let (class, message) = world.fails(info(&inode_path(file)));
     assert_eq!(class, FaultClass::InvalidArgument);
-    assert!(message.contains("rename"), "{message}");
+    assert!(message.contains("Pathname too long"), "{message}");
     // Its writer goes on, also while another directory waits for its removal.
     world.mkdirs(&chain("/other"));
     world.ok(delete("/other", true));
@@ -122,7 +122,7 @@ fn long_lists_are_refused_before_they_are_looked_at() {
     }
     let concat = Request::Concat {
         target: "/file".into(),
-        sources: vec![inode_path(file); 80_000],
+        sources: vec!["/file".into(); 80_000],
     };
     for (request, count) in [(add_block, "100000"), (concat, "80000")] {
         let (class, message) = world.fails(request);
@@ -133,33 +133,20 @@ fn long_lists_are_refused_before_they_are_looked_at() {
 
 /// The sources of a concat are not looked up like other paths.
 #[test]
-fn the_sources_of_a_concat_can_be_named_in_every_way() {
+fn the_sources_of_a_concat_must_be_plain_paths_in_the_targets_directory() {
     let (mut world, mut nodes) = cluster();
-    let [_, _, by_number, _, _, elsewhere] = ["d/e/0", "d/e/1", "d/e/2", "d/e/3", "d/e/4", "e/1"]
-        .map(|path| written(&mut world, &mut nodes, &format!("/{path}"), &[10]).0);
-    let [d, e] = ["/d", "/d/e"].map(|path| inode_path(world.stat(path).unwrap().inode));
-    let concat = |sources| Request::Concat {
+    let [_, _, second, _] = ["/d/e/0", "/d/e/1", "/d/e/2", "/e/1"]
+        .map(|path| written(&mut world, &mut nodes, path, &[10]).0);
+    let concat = |sources: &[&str]| Request::Concat {
         target: "/d/e/0".into(),
-        sources,
+        sources: sources.iter().map(|path| (*path).into()).collect(),
     };
-    for wrong in [
-        "/e/1".into(),
-        "d/e/1".into(),
-        "/d/e//1".into(),
-        inode_path(elsewhere),
-        format!("{d}/1"),
-        format!("{e}/e/1"),
-    ] {
-        assert!(world.call(concat(vec![wrong.clone()])).is_err(), "{wrong}");
+    for wrong in ["/e/1", "d/e/1", "/.reserved/raw/d/e/1", &inode_path(second)] {
+        assert!(world.call(concat(&[wrong])).is_err(), "{wrong}");
     }
-    world.ok(concat(vec![
-        "/d/e/1".into(),
-        inode_path(by_number),
-        format!("{e}/3"),
-        format!("{d}/e/4"),
-    ]));
+    world.ok(concat(&["/d/e/1", "/d//e/2/"]));
     assert_eq!(world.names("/d/e"), ["0"]);
-    assert_eq!(world.stat("/d/e/0").unwrap().length, 50);
+    assert_eq!(world.stat("/d/e/0").unwrap().length, 30);
 }
 
 #[test]
@@ -172,9 +159,9 @@ fn a_listing_of_large_files_has_shorter_pages() {
     for number in 10..40 {
         written(&mut world, &mut nodes, &format!("/{number}"), &[1]);
     }
-    let pages = ["", "34"].map(|after| match world.ok(list("/", after, 0)) {
-        Response::Listing { entries, remaining } => (entries.len(), remaining),
-        other => panic!("not a listing: {other:?}"),
+    let pages = ["", "34"].map(|after| {
+        let page = world.listing(list("/", after, 0));
+        (page.entries.len(), page.remaining)
     });
     assert_eq!(pages, [(25, 5), (5, 0)]);
 }

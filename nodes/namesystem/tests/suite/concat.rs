@@ -69,6 +69,7 @@ fn concat_refuses() {
         block_size: 2 * BLOCK,
         first_block: false,
         writer_host: None,
+        must_exist: false,
     });
     let inode = world.stat("/d/large").unwrap().inode;
     let block = crate::datanode::added(world.ok(crate::datanode::add("/d/large", inode, None)));
@@ -110,19 +111,19 @@ fn concat_refuses() {
             "/d/a",
             vec!["/d/empty"],
             InvalidArgument,
-            "source file /d/empty is empty",
+            "source file /d/empty is invalid or empty",
         ),
         (
             "/d/a",
             vec!["/d/open"],
             InvalidArgument,
-            "source file /d/open is open for write",
+            "source file /d/open is invalid or empty or underConstruction",
         ),
         (
             "/d/open",
             vec!["/d/a"],
             InvalidArgument,
-            "target file /d/open is open for write",
+            "target file /d/open is under construction",
         ),
         (
             "/d/a",

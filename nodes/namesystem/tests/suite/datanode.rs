@@ -261,6 +261,7 @@ pub(crate) fn locate(world: &mut World, path: &str, offset: u64, length: u64) ->
         offset,
         length,
         reader_host: None,
+        limit: u32::MAX,
     });
     match response {
         Response::Locations { locations } => locations,
@@ -286,6 +287,7 @@ pub(crate) fn open_wide(world: &mut World, path: &str) -> InodeId {
         block_size: BLOCK,
         first_block: false,
         writer_host: None,
+        must_exist: false,
     };
     match world.ok(request) {
         Response::Created { status, .. } => status.inode,

@@ -218,6 +218,7 @@ fn only_the_lease_holder_writes() {
             offset: 0,
             length: u64::MAX,
             reader_host: None,
+            limit: u32::MAX,
         },
     );
     assert!(read.is_ok());

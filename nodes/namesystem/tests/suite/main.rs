@@ -9,6 +9,7 @@ mod files;
 mod first_block;
 mod frozen;
 mod ha;
+mod hdfs_answers;
 mod identity;
 mod leases;
 mod loading;

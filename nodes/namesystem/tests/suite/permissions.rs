@@ -172,7 +172,16 @@ fn permissions_agree_with_the_reference() {
                 let owns = who.superuser || node.owner == who.user;
                 let free = format!("{}/free", path.trim_end_matches('/'));
                 // Refused calls change nothing, and allowed ones are undone. So each check sees the model's tree.
+                let access = rng.below(8) as u8;
                 let cases = [
+                    (
+                        Request::CheckAccess {
+                            path: path.clone(),
+                            access,
+                        },
+                        search && model.may(who, &path, access.into()),
+                        "checkAccess",
+                    ),
                     (
                         Request::GetFileInfo { path: path.clone() },
                         search,
@@ -299,10 +308,18 @@ fn removal_agrees_with_the_reference() {
         let user = *rng.pick(&["alice", "bob", "carol"]);
         let who = Caller::user(user, &["staff"]);
         let up = parent(&path);
-        let (request, allowed, what) = if rng.chance(50) {
+        let to = format!("{}/moved", up.trim_end_matches('/'));
+        let (request, allowed, what) = if rng.chance(33) {
             (delete(&path, true), model.may_remove(&who, &path), "delete")
+        } else if rng.chance(50) {
+            let request = Request::Rename {
+                from: path.clone(),
+                to,
+                overwrite: false,
+                to_trash: true,
+            };
+            (request, model.may_remove(&who, &path), "move to trash")
         } else {
-            let to = format!("{}/moved", up.trim_end_matches('/'));
             let allowed =
                 model.search(&who, &path) && model.may(&who, &up, 2) && model.sticky(&who, &path);
             (crate::support::rename(&path, &to, false), allowed, "rename")

@@ -5,7 +5,7 @@ use hadal_namesystem::NamesystemConfig;
 use hadal_proto::FaultClass::{
     AlreadyExists, InvalidArgument, IsDirectory, NotEmpty, NotFound, ParentNotDirectory,
 };
-use hadal_proto::client::{Request, Response};
+use hadal_proto::client::{Listing, Request, Response};
 use hadal_types::InodeId;
 
 const YES: Response = Response::Flag { value: true };
@@ -68,7 +68,7 @@ fn reserved_names_are_refused_where_they_would_be_new() {
     for request in [
         mkdirs("/d/.snapshot"),
         mkdirs("/d/.snapshot/s1/x"),
-        mkdirs("/.reserved/raw"),
+        mkdirs("/.reserved"),
         create("/.snapshot"),
         create("/.reserved"),
         rename("/g", "/d/.snapshot", false),
@@ -77,7 +77,7 @@ fn reserved_names_are_refused_where_they_would_be_new() {
         let shown = format!("{request:?}");
         let (class, message) = world.fails(request);
         assert_eq!(class, InvalidArgument, "{shown}");
-        assert!(message.ends_with("is a reserved name"), "{message}");
+        assert!(message.contains("reserved"), "{message}");
     }
     assert_eq!(world.stat("/d/.snapshot"), None);
     world.mkdirs("/d/.reserved");
@@ -157,6 +157,7 @@ fn create_checks_block_size_and_replication() {
         block_size,
         first_block: false,
         writer_host: None,
+        must_exist: false,
     };
     for (replication, block_size, why) in [
         (1, 1023, "less than configured minimum"),
@@ -180,7 +181,7 @@ fn delete_wants_recursive_for_full_directories() {
     assert_eq!(world.ok(delete("/nothing", true)), NO);
     assert_eq!(world.ok(delete("/empty", false)), YES);
     assert_eq!(world.ok(delete("/g", false)), YES);
-    assert_eq!(world.fails(delete("/", true)).0, InvalidArgument);
+    assert_eq!(world.ok(delete("/", true)), NO);
     assert_eq!(world.ok(delete("/d", true)), YES);
     assert_eq!(world.names("/"), [""; 0]);
     let Response::FsStats { stats } = world.ok(Request::GetFsStats) else {
@@ -240,7 +241,13 @@ fn rename_follows_hdfs() {
             "must both be directories",
         ),
         ("/g", "/d/f", false, AlreadyExists, "/d/f already exists"),
-        ("/empty", "/d", true, NotEmpty, "non empty destination"),
+        (
+            "/empty",
+            "/d",
+            true,
+            NotEmpty,
+            "destination directory is not empty",
+        ),
         ("/empty", "/d/e", false, AlreadyExists, "already exists"),
     ] {
         let mut world = tree();
@@ -280,9 +287,9 @@ fn listings_are_paged_in_name_order() {
     let mut names: Vec<String> = Vec::new();
     loop {
         let after = names.last().cloned().unwrap_or_default();
-        let Response::Listing { entries, remaining } = world.ok(list("/big", &after, 5_000)) else {
-            panic!("a listing");
-        };
+        let Listing {
+            entries, remaining, ..
+        } = world.listing(list("/big", &after, 5_000));
         assert!(entries.len() <= 1_000);
         names.extend(entries.into_iter().map(|entry| entry.name));
         assert_eq!(remaining as usize, 2_345 - names.len());
@@ -294,39 +301,26 @@ fn listings_are_paged_in_name_order() {
     assert!(names.is_sorted());
     // A page may start after a name that was deleted.
     world.ok(delete("/big/0100", false));
-    let Response::Listing { entries, .. } = world.ok(list("/big", "0100", 1)) else {
-        panic!("a listing");
-    };
+    let Listing { entries, .. } = world.listing(list("/big", "0100", 1));
     assert_eq!(entries[0].name, "0101");
-    let Response::Listing { entries, remaining } = world.ok(list("/big", "9999", 0)) else {
-        panic!("a listing");
-    };
+    let Listing {
+        entries, remaining, ..
+    } = world.listing(list("/big", "9999", 0));
     assert!(entries.is_empty() && remaining == 0);
     let file = world.touch("/file");
-    let Response::Listing { entries, .. } = world.ok(list("/file", "", 0)) else {
-        panic!("a listing");
-    };
+    let Listing { entries, .. } = world.listing(list("/file", "", 0));
     assert_eq!((entries.len(), entries[0].inode), (1, file));
-    let (class, message) = world.fails(list("/none", "", 0));
-    assert_eq!(class, NotFound);
-    assert_eq!(message, "File does not exist: /none");
+    let missing = world.ok(list("/none", "", 0));
+    assert_eq!(missing, Response::Listing { listing: None });
 }
 
 #[test]
-fn file_info_of_nothing_is_nothing_but_below_a_file_is_an_error() {
+fn file_info_of_a_missing_path_is_none() {
     let mut world = tree();
     assert!(world.stat("/none/at/all").is_none());
     let root_status = world.stat("/").unwrap();
     assert_eq!((&root_status.name[..], root_status.children), ("", 3));
     assert_eq!(root_status.inode, InodeId::ROOT);
-    assert_eq!(
-        world
-            .fails(Request::GetFileInfo {
-                path: "/g/x".into()
-            })
-            .0,
-        ParentNotDirectory
-    );
 }
 
 #[test]
@@ -338,7 +332,7 @@ fn content_summary_counts_everything_below() {
         panic!("a summary");
     };
     assert_eq!((summary.directories, summary.files), (4, 2));
-    assert_eq!(summary.quota, None);
+    assert_eq!(summary.quota, Some(i64::MAX as u64));
     assert_eq!(
         world
             .fails(Request::GetContentSummary { path: "/x".into() })
@@ -373,7 +367,7 @@ fn attributes_change_and_times_move() {
     };
     assert_eq!(world.ok(set("/g", 4)), YES);
     assert_eq!(world.ok(set("/d", 4)), NO);
-    assert_eq!(world.fails(set("/none", 4)).0, NotFound);
+    assert_eq!(world.ok(set("/none", 4)), NO);
     assert_eq!(world.fails(set("/g", 0)).0, InvalidArgument);
     let status = world.stat("/g").unwrap();
     assert_eq!(

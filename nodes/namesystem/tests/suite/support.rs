@@ -5,7 +5,7 @@ use hadal_namesystem::{
     Answer, Caller, Event, ImageLoader, ImageSource, Namesystem, NamesystemConfig, Output, Walk,
     Walked,
 };
-use hadal_proto::client::{ClientCall, FileStatus, Reply, Request, Response};
+use hadal_proto::client::{ClientCall, FileStatus, Listing, Reply, Request, Response};
 use hadal_proto::edit::Edit;
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{CallId, ClientId, Epoch, FormatRange, InodeId, Tick, TxId};
@@ -264,13 +264,17 @@ impl World {
         }
     }
 
-    pub(crate) fn names(&mut self, path: &str) -> Vec<String> {
-        match self.ok(list(path, "", 0)) {
-            Response::Listing { entries, .. } => {
-                entries.into_iter().map(|entry| entry.name).collect()
-            }
+    /// The answer to a listing of a path that exists.
+    pub(crate) fn listing(&mut self, request: Request) -> Listing {
+        match self.ok(request) {
+            Response::Listing { listing: Some(it) } => it,
             other => panic!("not a listing: {other:?}"),
         }
+    }
+
+    pub(crate) fn names(&mut self, path: &str) -> Vec<String> {
+        let entries = self.listing(list(path, "", 0)).entries;
+        entries.into_iter().map(|entry| entry.name).collect()
     }
 
     /// Lets time pass and timers fire.
@@ -329,6 +333,7 @@ pub(crate) fn locations(path: &str) -> Request {
         offset: 0,
         length: u64::MAX,
         reader_host: None,
+        limit: u32::MAX,
     }
 }
 
@@ -350,6 +355,7 @@ pub(crate) fn create(path: &str) -> Request {
         block_size: 1 << 20,
         first_block: false,
         writer_host: None,
+        must_exist: false,
     }
 }
 
@@ -372,6 +378,7 @@ pub(crate) fn overwrite(path: &str) -> Request {
         block_size: 1 << 21,
         first_block: false,
         writer_host: None,
+        must_exist: false,
     }
 }
 
@@ -380,6 +387,7 @@ pub(crate) fn rename(from: &str, to: &str, overwrite: bool) -> Request {
         from: from.into(),
         to: to.into(),
         overwrite,
+        to_trash: false,
     }
 }
 
@@ -395,6 +403,7 @@ pub(crate) fn list(path: &str, start_after: &str, limit: u32) -> Request {
         path: path.into(),
         start_after: start_after.into(),
         limit,
+        locations: false,
     }
 }
 
@@ -413,7 +422,11 @@ pub(crate) fn some_call(rng: &mut Rng) -> Request {
         0..3 => mkdirs(&path),
         3..6 => create(&path),
         6 => overwrite(&path),
-        7..9 => rename(&path, &some_path(rng), rng.chance(50)),
+        7 => Request::Move {
+            from: path,
+            to: some_path(rng),
+        },
+        8 => rename(&path, &some_path(rng), rng.chance(50)),
         9 => delete(&path, rng.chance(60)),
         10 => Request::SetPermission {
             path,

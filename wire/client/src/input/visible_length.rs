@@ -19,8 +19,7 @@ impl<R: Runtime> DfsInputStream<R> {
         loop {
             let Some(last) = self
                 .located
-                .blocks
-                .last()
+                .last_block()
                 .filter(|block| block.under_construction)
                 .cloned()
             else {
@@ -43,8 +42,7 @@ impl<R: Runtime> DfsInputStream<R> {
             };
             let block = self
                 .located
-                .blocks
-                .last_mut()
+                .last_block_mut()
                 .expect("there is a last block");
             block.block.length = block.block.length.max(length);
             self.length = self.length.max(block.offset + block.block.length);

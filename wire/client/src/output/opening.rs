@@ -25,6 +25,7 @@ impl<R: Runtime> DfsOutputStream<R> {
             path: path.into(),
             permission: options.permission,
             overwrite: options.overwrite,
+            must_exist: options.must_exist,
             create_parent: options.create_parent,
             replication: options.replication.unwrap_or(defaults.replication),
             block_size,

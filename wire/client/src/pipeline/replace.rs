@@ -6,7 +6,6 @@ use crate::dfs::unexpected;
 use crate::error::ClientError;
 use hadal_datastream::{PipelineError, REPLACEMENT_TRIES_MAX};
 use hadal_env::{Expect, Runtime, until};
-use hadal_proto::FaultClass;
 use hadal_proto::client::{BlockToken, ReplicaTarget, Request, Response};
 use hadal_proto::transfer;
 use hadal_types::Role;
@@ -55,18 +54,6 @@ impl<R: Runtime> Pipeline<R> {
                     block: Some(located),
                 }) => located,
                 Ok(other) => return Err(unexpected(&other)),
-                Err(ClientError::Fault(fault)) if fault.class == FaultClass::NoDatanodes => {
-                    // No other node is left. Nodes that failed earlier may be back by now.
-                    let avoided = std::mem::take(&mut self.avoid);
-                    if self.state.readmit_failed() || !avoided.is_empty() {
-                        continue;
-                    }
-                    return Ok(Err(if reason.is_empty() {
-                        fault.message
-                    } else {
-                        format!("{}; before that, {reason}", fault.message)
-                    }));
-                }
                 Err(error) => return Err(error),
             };
             let known = |node: &ReplicaTarget| {
@@ -74,7 +61,17 @@ impl<R: Runtime> Pipeline<R> {
                     || exclude.contains(&node.datanode)
             };
             let Some(fresh) = located.locations.into_iter().find(|node| !known(node)) else {
-                return Ok(Err("no more good DataNodes".into()));
+                // No other node is left. Nodes that failed earlier may be back by now.
+                let avoided = std::mem::take(&mut self.avoid);
+                if self.state.readmit_failed() || !avoided.is_empty() {
+                    continue;
+                }
+                let none_left = "no other DataNode is available";
+                return Ok(Err(if reason.is_empty() {
+                    none_left.into()
+                } else {
+                    format!("{none_left}; before that, {reason}")
+                }));
             };
             let source = existing[attempt as usize % existing.len()].clone();
             attempt += 1;

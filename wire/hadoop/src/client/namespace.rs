@@ -1,8 +1,7 @@
 //! Messages about files and directories.
 
-use super::EmptyProto;
 use crate::hdfs::{
-    BlockStoragePolicyProto, ContentSummaryProto, DirectoryListingProto, FsPermissionProto,
+    ContentSummaryProto, DirectoryListingProto, FsPermissionProto, HdfsFileStatusProto,
     LocatedBlocksProto, QuotaUsageProto,
 };
 use bytes::Bytes;
@@ -38,25 +37,6 @@ pub struct SetReplicationRequestProto {
     /// Copies.
     #[prost(uint32, required, tag = "2")]
     pub replication: u32,
-}
-
-/// To setStoragePolicy.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SetStoragePolicyRequestProto {
-    /// Path.
-    #[prost(string, required, tag = "1")]
-    pub src: String,
-    /// Which.
-    #[prost(string, required, tag = "2")]
-    pub policy_name: String,
-}
-
-/// From getStoragePolicy.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetStoragePolicyResponseProto {
-    /// The policy.
-    #[prost(message, required, tag = "1")]
-    pub storage_policy: BlockStoragePolicyProto,
 }
 
 /// To setPermission.
@@ -107,6 +87,9 @@ pub struct RenameRequestProto {
     /// Replaces what is there; of rename2 only.
     #[prost(bool, optional, tag = "3")]
     pub overwrite_dest: Option<bool>,
+    /// The rename stands in for a delete; of rename2 only.
+    #[prost(bool, optional, tag = "4")]
+    pub move_to_trash: Option<bool>,
 }
 
 /// To delete.
@@ -197,38 +180,80 @@ pub struct CheckAccessRequestProto {
     pub mode: u32,
 }
 
-/// Permissions beyond the bits: Hadal has none.
+/// To getLocatedFileInfo.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct AclStatusProto {
-    /// Owner's name.
-    #[prost(string, required, tag = "1")]
-    pub owner: String,
-    /// Group's name.
-    #[prost(string, required, tag = "2")]
-    pub group: String,
-    /// The sticky bit.
-    #[prost(bool, required, tag = "3")]
-    pub sticky: bool,
-    /// The bits.
-    #[prost(message, optional, tag = "5")]
-    pub permission: Option<FsPermissionProto>,
-}
-
-/// From getAclStatus.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetAclStatusResponseProto {
-    /// The permissions.
-    #[prost(message, required, tag = "1")]
-    pub result: AclStatusProto,
-}
-
-/// To getXAttrs.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetXAttrsRequestProto {
+pub struct GetLocatedFileInfoRequestProto {
     /// Path.
+    #[prost(string, optional, tag = "1")]
+    pub src: Option<String>,
+    /// The client wants to read the file.
+    #[prost(bool, optional, tag = "2")]
+    pub need_block_token: Option<bool>,
+}
+
+/// To getBatchedListing.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct GetBatchedListingRequestProto {
+    /// The same list for every page.
+    #[prost(string, repeated, tag = "1")]
+    pub paths: Vec<String>,
+    /// Empty at first, then the value from the previous page.
+    #[prost(bytes = "bytes", required, tag = "2")]
+    pub start_after: Bytes,
+    /// Whether to include the blocks of each file.
+    #[prost(bool, required, tag = "3")]
+    pub need_location: bool,
+}
+
+/// From getBatchedListing.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct GetBatchedListingResponseProto {
+    /// One for each path that has a part in this page.
+    #[prost(message, repeated, tag = "1")]
+    pub listings: Vec<BatchedListingProto>,
+    /// Whether another page follows.
+    #[prost(bool, required, tag = "2")]
+    pub has_more: bool,
+    /// An encoded [`ListingCursorProto`] if another page follows.
+    #[prost(bytes = "bytes", required, tag = "3")]
+    pub start_after: Bytes,
+}
+
+/// One path's part of a page of a batched listing.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct BatchedListingProto {
+    /// The entries, unless there is an exception.
+    #[prost(message, repeated, tag = "1")]
+    pub partial_listing: Vec<HdfsFileStatusProto>,
+    /// Index into the request's paths.
+    #[prost(uint32, required, tag = "2")]
+    pub parent_idx: u32,
+    /// Why the path cannot be listed.
+    #[prost(message, optional, tag = "3")]
+    pub exception: Option<RemoteExceptionProto>,
+}
+
+/// An exception inside a successful response.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RemoteExceptionProto {
+    /// Full name of the Java class.
     #[prost(string, required, tag = "1")]
-    pub src: String,
-    /// Which; none: all.
-    #[prost(message, repeated, tag = "2")]
-    pub x_attrs: Vec<EmptyProto>,
+    pub class_name: String,
+    /// The exception's message.
+    #[prost(string, optional, tag = "2")]
+    pub message: Option<String>,
+}
+
+/// Where a batched listing continues. Clients do not look inside, so the format is Hadal's own.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ListingCursorProto {
+    /// A hash of the request's paths.
+    #[prost(fixed64, required, tag = "1")]
+    pub checksum: u64,
+    /// Index into the request's paths.
+    #[prost(uint32, required, tag = "2")]
+    pub path_index: u32,
+    /// The last name returned for that path, if any.
+    #[prost(string, required, tag = "3")]
+    pub start_after: String,
 }

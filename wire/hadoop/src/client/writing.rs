@@ -27,6 +27,12 @@ impl CreateFlag {
     pub const fn new_block(self) -> bool {
         self.0 & 32 != 0
     }
+
+    /// The file is replicated, whatever the erasure coding policy of its directory.
+    #[must_use]
+    pub const fn should_replicate(self) -> bool {
+        self.0 & 128 != 0
+    }
 }
 
 /// Restrictions for the placement of a new block.

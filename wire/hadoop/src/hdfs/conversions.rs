@@ -4,14 +4,15 @@
 //! as the targets after it. So everything that Hadal needs again must be in fields that clients preserve.
 
 use super::{
-    ChecksumTypeProto, ContentSummaryProto, DatanodeIdProto, DatanodeInfoProto, ExtendedBlockProto,
-    FileTypeProto, FsPermissionProto, FsServerDefaultsProto, HdfsFileStatusProto,
-    LocatedBlockProto, LocatedBlocksProto, QuotaUsageProto, StorageTypeProto, TokenProto,
+    BlockStoragePolicyProto, ChecksumTypeProto, ContentSummaryProto, DatanodeIdProto,
+    DatanodeInfoProto, DirectoryListingProto, ExtendedBlockProto, FileTypeProto, FsPermissionProto,
+    FsServerDefaultsProto, HdfsFileStatusProto, LocatedBlockProto, LocatedBlocksProto,
+    QuotaUsageProto, StorageTypeProto, StorageTypesProto, TokenProto,
 };
 use bytes::Bytes;
 use hadal_proto::client::{
-    BlockToken, ContentSummary, FileStatus, LocatedBlock, LocatedBlocks, ReplicaTarget,
-    ServerDefaults,
+    BlockToken, ContentSummary, FileStatus, Listing, LocatedBlock, LocatedBlocks, ReplicaTarget,
+    STORAGE_POLICY, ServerDefaults,
 };
 use hadal_types::{
     Block, BlockId, BlockPoolId, CrcType, DatanodeUuid, GenerationStamp, StorageUuid,
@@ -23,6 +24,9 @@ const BLOCK_TOKEN_KIND: &str = "HDFS_BLOCK_TOKEN";
 /// HDFS's default, not Hadal's. The checksum of a file depends on it, and users compare checksums with those of files
 /// in HDFS.
 pub const BYTES_PER_CHECKSUM: u32 = 512;
+/// HDFS's id for the storage policy `HOT`.
+pub const HOT_POLICY_ID: u32 = 7;
+
 /// HDFS's sizes for packets and buffers. Hadal's own packets are larger than Hadoop's clients expect.
 const WRITE_PACKET_SIZE: u32 = 64 << 10;
 const FILE_BUFFER_SIZE: u32 = 4 << 10;
@@ -179,18 +183,15 @@ impl LocatedBlocksProto {
     /// The blocks of a file. The length excludes the last block of an open file, so readers ask a DataNode for it.
     #[must_use]
     pub fn new(file: &LocatedBlocks) -> Self {
-        let last = file.blocks.last();
+        let last = file.last_block();
         let open = last.filter(|last| last.under_construction);
-        let is_end = |last: &&LocatedBlock| {
-            last.under_construction || last.offset + last.block.length >= file.file_length
-        };
         let convert = |block| LocatedBlockProto::new(&file.pool, block);
         Self {
             file_length: file.file_length - open.map_or(0, |open| open.block.length),
             blocks: file.blocks.iter().map(convert).collect(),
             under_construction: file.under_construction,
-            last_block: last.filter(is_end).map(convert),
-            is_last_block_complete: open.is_none(),
+            last_block: last.map(convert),
+            is_last_block_complete: last.is_some() && open.is_none(),
         }
     }
 }
@@ -217,7 +218,7 @@ impl HdfsFileStatusProto {
             access_time: status.accessed_ms,
             block_replication: Some(status.replication.into()),
             blocksize: Some(status.block_size),
-            locations: None,
+            locations: status.locations.as_deref().map(LocatedBlocksProto::new),
             file_id: Some(status.inode.0),
             children_num: Some(i32::try_from(status.children).unwrap_or(i32::MAX)),
             storage_policy: Some(0),
@@ -230,6 +231,38 @@ impl HdfsFileStatusProto {
         Self {
             path: Bytes::copy_from_slice(status.name.as_bytes()),
             ..Self::unnamed(status)
+        }
+    }
+}
+
+impl DirectoryListingProto {
+    /// One page of a directory, or a file by itself.
+    #[must_use]
+    pub fn new(listing: &Listing) -> Self {
+        let convert = match listing.is_file {
+            true => HdfsFileStatusProto::unnamed,
+            false => HdfsFileStatusProto::named,
+        };
+        Self {
+            partial_listing: listing.entries.iter().map(convert).collect(),
+            remaining_entries: u32::try_from(listing.remaining).unwrap_or(u32::MAX),
+        }
+    }
+}
+
+impl BlockStoragePolicyProto {
+    /// The only storage policy.
+    #[must_use]
+    pub fn hot() -> Self {
+        let types = |types: &[StorageTypeProto]| StorageTypesProto {
+            storage_types: types.iter().map(|kind| (*kind).into()).collect(),
+        };
+        Self {
+            policy_id: HOT_POLICY_ID,
+            name: STORAGE_POLICY.into(),
+            creation_policy: types(&[StorageTypeProto::Disk]),
+            creation_fallback_policy: Some(types(&[])),
+            replication_fallback_policy: Some(types(&[StorageTypeProto::Archive])),
         }
     }
 }
@@ -248,6 +281,7 @@ impl FsServerDefaultsProto {
             trash_interval: Some(0),
             checksum_type: Some(ChecksumTypeProto::ChecksumCrc32c.into()),
             key_provider_uri: Some(String::new()),
+            policy_id: Some(HOT_POLICY_ID),
         }
     }
 }
@@ -272,8 +306,16 @@ impl ContentSummaryProto {
             quota: quota(summary.quota),
             space_consumed: summary.space_consumed,
             space_quota: quota(summary.space_quota),
+            erasure_coding_policy: Some(erasure_coding_label(summary).into()),
         }
     }
+}
+
+/// What `count -e` shows for the path of a summary.
+#[must_use]
+pub fn erasure_coding_label(summary: &ContentSummary) -> &'static str {
+    let is_file = summary.directories == 0;
+    if is_file { "Replicated" } else { "" }
 }
 
 impl QuotaUsageProto {

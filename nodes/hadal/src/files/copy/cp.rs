@@ -235,6 +235,7 @@ mod tests {
                 group: String::new(),
                 children: 0,
                 under_construction: false,
+                locations: None,
             }),
         }
     }

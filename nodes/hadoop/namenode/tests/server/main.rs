@@ -4,10 +4,7 @@ mod world;
 
 use crate::world::{Client, World, status};
 use hadal_hadoop::access::Access;
-use hadal_hadoop::client::{
-    CompleteRequestProto, EmptyProto, FlagProto, GetListingRequestProto, GetListingResponseProto,
-    RenameRequestProto, TextProto,
-};
+use hadal_hadoop::client::{CompleteRequestProto, EmptyProto, FlagProto, TextProto};
 use hadal_hadoop::exception;
 use hadal_proto::client::{Request, Response};
 use hadal_proto::{Fault, FaultClass};
@@ -19,103 +16,62 @@ fn found(status: Option<hadal_proto::client::FileStatus>) -> Result<Response, Fa
     Ok(Response::FileInfo { status })
 }
 
-/// `/d` is a directory with one file `d`; `/f` is a file.
+/// A namespace with a single file, `/f`.
 fn tree(request: &Request) -> Result<Response, Fault> {
     match request {
         Request::GetFileInfo { path } => found(match path.as_str() {
-            "/d" => Some(status("d", 2, true)),
-            "/d/d" => Some(status("d", 3, false)),
             "/f" => Some(status("f", 4, false)),
             _ => None,
         }),
-        Request::GetListing { path, .. } => {
-            let entry = match path.as_str() {
-                "/d" | "/d/d" => status("d", 3, false),
-                "/f" => status("f", 4, false),
-                _ => return Err(Fault::new(FaultClass::NotFound, "File does not exist")),
-            };
-            Ok(Response::Listing {
-                entries: vec![entry],
-                remaining: 0,
-            })
-        }
-        Request::Rename { from, .. } if from == "/missing" => Err(Fault::new(
-            FaultClass::NotFound,
-            "rename source is not found",
-        )),
         _ => Ok(Response::Flag { value: true }),
     }
 }
 
-/// Java appends the name of an entry to the listed path. So when a file itself is listed, the entry must have no name.
+/// Anything assembled from several requests would not be atomic.
 #[tokio::test]
-async fn a_listed_file_is_told_from_a_directory_with_one_file() {
-    let world = World::new(tree).await;
-    let mut client = Client::new(world.address, "ann", 1).await;
-    for (path, name) in [("/d", "d"), ("/d/d", ""), ("/f", "")] {
-        let request = GetListingRequestProto {
-            src: path.into(),
-            ..Default::default()
-        };
-        let listing: GetListingResponseProto = client.call("getListing", &request).await.unwrap();
-        let entries = listing.dir_list.unwrap().partial_listing;
-        assert_eq!(entries[0].path, name, "{path}");
-    }
-    let missing = GetListingRequestProto {
-        src: "/missing".into(),
-        ..Default::default()
-    };
-    let listing: GetListingResponseProto = client.call("getListing", &missing).await.unwrap();
-    assert_eq!(listing.dir_list, None);
-}
-
-#[tokio::test]
-async fn the_old_rename_moves_into_directories_and_says_false() {
-    let world = World::new(tree).await;
-    let mut client = Client::new(world.address, "ann", 1).await;
-    let rename = |src: &str, dst: &str| RenameRequestProto {
-        src: src.into(),
-        dst: dst.into(),
-        overwrite_dest: None,
-    };
-    let into: FlagProto = client.call("rename", &rename("/f", "/d")).await.unwrap();
-    let missing: FlagProto = client
-        .call("rename", &rename("/missing", "/x"))
-        .await
-        .unwrap();
-    assert!(into.result && !missing.result);
-    let Request::Rename { to, .. } = &world.changes()[0] else {
-        panic!("{:?}", world.changes());
-    };
-    assert_eq!(to, "/d/f");
-    let thrown = client
-        .call::<EmptyProto>("rename2", &rename("/missing", "/x"))
-        .await;
-    assert_eq!(thrown, Err(exception::FILE_NOT_FOUND.into()));
-}
-
-/// For a path that leads through a file, Java's clients expect one exception from queries and another one from calls
-/// that create something.
-#[tokio::test]
-async fn a_file_in_the_way_has_two_names() {
-    let barred = |request: &Request| {
-        let class = match request {
-            Request::CheckSuperuser { .. } => FaultClass::AccessDenied,
-            _ => FaultClass::ParentNotDirectory,
-        };
-        Err(Fault::new(class, "/f (is not a directory)"))
-    };
-    let world = World::new(barred).await;
-    let mut client = Client::new(world.address, "ann", 1).await;
-    let path = TextProto {
-        value: "/f/x".into(),
-    };
-    for (method, class) in [
-        ("getFileInfo", exception::ACCESS_CONTROL),
-        ("mkdirs", exception::PARENT_NOT_DIRECTORY),
+async fn each_call_is_one_request_whatever_the_answer() {
+    let path = TextProto { value: "/d".into() };
+    let methods = [
+        "getFileInfo",
+        "getLocatedFileInfo",
+        "getListing",
+        "getBatchedListing",
+        "getBlockLocations",
+        "getContentSummary",
+        "getQuotaUsage",
+        "getPreferredBlockSize",
+        "getEnclosingRoot",
+        "checkAccess",
+        "getAclStatus",
+        "getXAttrs",
+        "listXAttrs",
+        "getStoragePolicy",
+        "setStoragePolicy",
+        "mkdirs",
+        "create",
+        "rename",
+        "rename2",
+        "delete",
+        "concat",
+        "setReplication",
+        "setPermission",
+        "setOwner",
+        "setTimes",
+        "setAcl",
+        "setQuota",
+    ];
+    for (class, thrown) in [
+        (FaultClass::NotFound, exception::FILE_NOT_FOUND),
+        (FaultClass::AccessDenied, exception::ACCESS_CONTROL),
     ] {
-        let thrown = client.call::<EmptyProto>(method, &path).await;
-        assert_eq!(thrown, Err(class.into()), "{method}");
+        let world = World::new(move |_: &Request| Err(Fault::new(class, "refused"))).await;
+        let mut client = Client::new(world.address, "ann", 1).await;
+        for method in methods {
+            let answer = client.call::<EmptyProto>(method, &path).await;
+            assert_eq!(answer, Err(thrown.into()), "{method} hides the error");
+            let requests = std::mem::take(&mut *world.asked.lock().unwrap());
+            assert_eq!(requests.len(), 1, "{method}: {requests:?}");
+        }
     }
 }
 

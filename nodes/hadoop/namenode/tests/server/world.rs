@@ -71,13 +71,6 @@ impl World {
             _namenode: net,
         }
     }
-
-    /// The requests that change something, without their callers.
-    pub(crate) fn changes(&self) -> Vec<Request> {
-        let asked = self.asked.lock().unwrap();
-        let requests = asked.iter().map(|call| call.request.clone());
-        requests.filter(Request::is_mutation).collect()
-    }
 }
 
 async fn namenode(net: QuicNet, script: Arc<Script>, asked: Arc<Mutex<Vec<ClientCall>>>) {
@@ -209,5 +202,6 @@ pub(crate) fn status(name: &str, inode: u64, is_dir: bool) -> FileStatus {
         group: "staff".into(),
         children: 0,
         under_construction: false,
+        locations: None,
     }
 }

@@ -192,13 +192,15 @@ impl Caller {
             path: "/".into(),
             start_after: after.to_owned(),
             limit: PAGE,
+            locations: false,
         };
         let asked = self.call(&client, request);
         let Either::Left((Some(Ok(reply)), _)) = select(pin!(asked), pin!(driver)).await else {
             return None;
         };
         match reply.response {
-            Response::Listing { entries, .. } => {
+            Response::Listing { listing } => {
+                let entries = listing?.entries;
                 Some(entries.into_iter().map(|entry| entry.name).collect())
             }
             _ => None,

@@ -1,0 +1,99 @@
+//! Calls about features of HDFS of which Hadal has only the default state.
+
+use crate::answer::{Answer, Failure, parts, response};
+use crate::rpc_call::RpcCall;
+use hadal_hadoop::client::{
+    AclRequestProto, AclStatusProto, EmptyBatchProto, GetAclStatusResponseProto,
+    GetStoragePoliciesResponseProto, GetStoragePolicyResponseProto, GetXAttrsRequestProto,
+    SetPolicyRequestProto, SetQuotaRequestProto, TextProto, XAttrProto, quota_change,
+};
+use hadal_hadoop::hdfs::{BlockStoragePolicyProto, FsPermissionProto};
+use hadal_proto::client::{AclEntry, Request, Response};
+
+pub(crate) fn storage_policies() -> Answer {
+    let policies = vec![BlockStoragePolicyProto::hot()];
+    response(&GetStoragePoliciesResponseProto { policies })
+}
+
+/// The only page of a list without entries.
+pub(crate) fn empty_batch() -> Answer {
+    response(&EmptyBatchProto { has_more: false })
+}
+
+impl RpcCall<'_> {
+    pub(crate) async fn get_acl_status(&self) -> Answer {
+        let TextProto { value: path } = self.request()?;
+        let answer = self.ask(Request::GetAclStatus { path }).await?;
+        let status = parts!(answer, Response::FileInfo { status: Some(status) } => status);
+        let result = AclStatusProto {
+            owner: status.owner,
+            group: status.group,
+            sticky: status.permission & 0o1000 != 0,
+            permission: Some(FsPermissionProto {
+                perm: status.permission.into(),
+            }),
+        };
+        response(&GetAclStatusResponseProto { result })
+    }
+
+    /// A call whose request is a path and a list of ACL entries.
+    pub(crate) async fn on_acl(&self, request: fn(String, Vec<AclEntry>) -> Request) -> Answer {
+        let AclRequestProto { src, acl_spec } = self.request()?;
+        let entries = acl_spec.into_iter().map(AclEntry::try_from);
+        self.done(request(src, entries.collect::<Result<_, _>>()?))
+            .await
+    }
+
+    pub(crate) async fn get_xattrs(&self) -> Answer {
+        let GetXAttrsRequestProto { src, x_attrs } = self.request()?;
+        let names = x_attrs.iter().map(XAttrProto::prefixed_name).collect();
+        self.done(Request::GetXAttrs { path: src, names }).await
+    }
+
+    pub(crate) async fn set_quota(&self) -> Answer {
+        let request: SetQuotaRequestProto = self.request()?;
+        self.done(Request::SetQuota {
+            path: request.path,
+            names: quota_change(request.namespace_quota)?,
+            space: quota_change(request.storagespace_quota)?,
+        })
+        .await
+    }
+
+    pub(crate) async fn get_storage_policy(&self) -> Answer {
+        let TextProto { value: path } = self.request()?;
+        self.ask(Request::GetStoragePolicy { path }).await?;
+        let storage_policy = BlockStoragePolicyProto::hot();
+        response(&GetStoragePolicyResponseProto { storage_policy })
+    }
+
+    pub(crate) async fn set_storage_policy(&self) -> Answer {
+        let SetPolicyRequestProto { src, policy_name } = self.request()?;
+        self.done(Request::SetStoragePolicy {
+            path: src,
+            policy: policy_name.unwrap_or_default(),
+        })
+        .await
+    }
+
+    pub(crate) async fn set_erasure_coding_policy(&self) -> Answer {
+        let SetPolicyRequestProto { src, policy_name } = self.request()?;
+        let policy = policy_name.filter(|name| !name.is_empty());
+        let policy =
+            policy.ok_or_else(|| Failure::unsupported("The default erasure coding policy"))?;
+        self.done(Request::SetErasureCodingPolicy { path: src, policy })
+            .await
+    }
+
+    /// Files can be renamed between paths with the same root. Without encryption zones, that is `/`.
+    pub(crate) async fn get_enclosing_root(&self) -> Answer {
+        let TextProto { value: path } = self.request()?;
+        self.ask(Request::GetEncryptionZone { path }).await?;
+        response(&TextProto { value: "/".into() })
+    }
+
+    pub(crate) async fn list_encryption_zones(&self) -> Answer {
+        self.ask(Request::CheckSuperuser { request: None }).await?;
+        empty_batch()
+    }
+}

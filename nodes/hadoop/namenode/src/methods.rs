@@ -1,0 +1,189 @@
+//! Every method that the server answers, by protocol.
+
+use crate::answer::{Answer, Failure, response};
+use crate::rpc_call::RpcCall;
+use hadal_hadoop::client::{EmptyProto, FlagProto, GetFsEcBlockGroupStatsResponseProto};
+use hadal_hadoop::meta_info::{self, Protocol};
+use hadal_proto::admin;
+use hadal_proto::client::Request;
+use hadal_types::HaState;
+
+/// Declares the protocols: [`PROTOCOLS`] for ProtocolMetaInfo, and [`answer`] to dispatch calls.
+/// Methods are grouped by the Java class that contains their messages.
+macro_rules! protocols {
+    ($call:ident; $(
+        $name:literal as $interface:literal {
+            $($class:literal { $($($method:literal)|+ => $answer:expr,)+ })+
+        }
+        unsupported [$($missing:literal),* $(,)?]
+    )+) => {
+        const PROTOCOLS: &[&Protocol] = &[$(&Protocol {
+            name: $name,
+            interface: $interface,
+            methods: &[$(($class, &[$($($method),+),+])),+],
+        }),+];
+
+        /// Runs a call.
+        pub(crate) async fn answer($call: &RpcCall<'_>) -> Answer {
+            let header = &$call.call.method;
+            let (protocol, method) = (&*header.declaring_class_protocol_name, &*header.method_name);
+            let unknown = || Failure::no_such_method(method, protocol);
+            match protocol {
+                $($name => match method {
+                    $($($($method)|+ => $answer,)+)+
+                    $($missing => Err(Failure::unsupported(method)),)*
+                    _ => Err(unknown()),
+                },)+
+                meta_info::NAME => meta_info::answer($call.call, PROTOCOLS)?.ok_or_else(unknown),
+                _ => Err(Failure::no_such_protocol(protocol)),
+            }
+        }
+    };
+}
+
+protocols! {
+    call;
+
+    "org.apache.hadoop.hdfs.protocol.ClientProtocol"
+    as "org.apache.hadoop.hdfs.protocolPB.ClientNamenodeProtocolPB" {
+        "org.apache.hadoop.hdfs.protocol.proto.ClientNamenodeProtocolProtos" {
+            "getFileInfo" | "getFileLinkInfo" => call.get_file_info().await,
+            "getLocatedFileInfo" => call.get_located_file_info().await,
+            "getLinkTarget" => call.get_link_target().await,
+            "isFileClosed" => call.is_file_closed().await,
+            "getListing" => call.get_listing().await,
+            "getBatchedListing" => call.get_batched_listing().await,
+            "getBlockLocations" => call.get_block_locations().await,
+            "getContentSummary" => call.get_content_summary().await,
+            "getQuotaUsage" => call.get_quota_usage().await,
+            "getPreferredBlockSize" => call.get_preferred_block_size().await,
+            "checkAccess" => call.check_access().await,
+            "mkdirs" => call.mkdirs().await,
+            "rename" => call.rename().await,
+            "rename2" => call.rename2().await,
+            "delete" => call.delete().await,
+            "concat" => call.concat().await,
+            "truncate" => call.truncate().await,
+            "setReplication" => call.set_replication().await,
+            "setPermission" => call.set_permission().await,
+            "setOwner" => call.set_owner().await,
+            "setTimes" => call.set_times().await,
+
+            "create" => call.create().await,
+            "append" => call.append().await,
+            "addBlock" => call.add_block().await,
+            "abandonBlock" => call.abandon_block().await,
+            "complete" => call.complete().await,
+            "fsync" => call.fsync().await,
+            "updateBlockForPipeline" => call.update_block_for_pipeline().await,
+            "updatePipeline" => call.update_pipeline().await,
+            "getAdditionalDatanode" => call.get_additional_datanode().await,
+            "renewLease" => call.renew_lease().await,
+            "recoverLease" => call.recover_lease().await,
+            "reportBadBlocks" => call.report_bad_blocks().await,
+
+            "getEnclosingRoot" => call.get_enclosing_root().await,
+            "setQuota" => call.set_quota().await,
+            "getStoragePolicy" => call.get_storage_policy().await,
+            "getStoragePolicies" => crate::default_state::storage_policies(),
+            "setStoragePolicy" => call.set_storage_policy().await,
+            "unsetStoragePolicy" => call.on_path(|path| Request::UnsetStoragePolicy { path }).await,
+            "disallowSnapshot" => call.on_path(|path| Request::DisallowSnapshot { path }).await,
+            "listCacheDirectives" | "listCachePools" => crate::default_state::empty_batch(),
+            // The absent field in these answers says that there is no key and no such directory.
+            "getDataEncryptionKey" | "getSnapshottableDirListing" => response(&EmptyProto {}),
+
+            "getServerDefaults" => call.get_server_defaults().await,
+            "getFsStats" => call.get_fs_stats().await,
+            "getFsReplicatedBlockStats" => call.get_fs_replicated_block_stats().await,
+            "getFsECBlockGroupStats" => response(&GetFsEcBlockGroupStatsResponseProto::default()),
+            "getHAServiceState" => call.get_ha_service_state().await,
+            "msync" => call.done(Request::Msync).await,
+            "listCorruptFileBlocks" => call.list_corrupt_file_blocks().await,
+            "listOpenFiles" => call.list_open_files().await,
+            "getDatanodeReport" => call.get_datanode_report().await,
+            "getDatanodeStorageReport" => call.get_datanode_storage_report().await,
+            "getSlowDatanodeReport" => call.get_slow_datanode_report().await,
+            "setSafeMode" => call.set_safe_mode().await,
+            "saveNamespace" => call.save_namespace().await,
+            "rollEdits" => call.roll_edits().await,
+            "refreshNodes" => call.administer(admin::Request::RefreshNodes).await,
+            "setBalancerBandwidth" => call.set_balancer_bandwidth().await,
+            "metaSave" => call.meta_save().await,
+            "rollingUpgrade" => call.rolling_upgrade().await,
+            // These two concern HDFS's non-rolling upgrades, of which none is ever open.
+            "upgradeStatus" => response(&FlagProto { result: true }),
+            "finalizeUpgrade" => call.done(Request::CheckSuperuser { request: None }).await,
+        }
+        "org.apache.hadoop.hdfs.protocol.proto.AclProtos" {
+            "getAclStatus" => call.get_acl_status().await,
+            "setAcl" => call.on_acl(|path, entries| Request::SetAcl { path, entries }).await,
+            "modifyAclEntries" =>
+                call.on_acl(|path, entries| Request::ModifyAclEntries { path, entries }).await,
+            "removeAclEntries" =>
+                call.on_acl(|path, entries| Request::RemoveAclEntries { path, entries }).await,
+            "removeDefaultAcl" => call.on_path(|path| Request::RemoveDefaultAcl { path }).await,
+            "removeAcl" => call.on_path(|path| Request::RemoveAcl { path }).await,
+        }
+        "org.apache.hadoop.hdfs.protocol.proto.XAttrProtos" {
+            "getXAttrs" => call.get_xattrs().await,
+            "listXAttrs" => call.on_path(|path| Request::ListXAttrs { path }).await,
+        }
+        "org.apache.hadoop.hdfs.protocol.proto.ErasureCodingProtos" {
+            "getErasureCodingPolicy" =>
+                call.on_path(|path| Request::GetErasureCodingPolicy { path }).await,
+            "setErasureCodingPolicy" => call.set_erasure_coding_policy().await,
+            "unsetErasureCodingPolicy" =>
+                call.on_path(|path| Request::UnsetErasureCodingPolicy { path }).await,
+            "getErasureCodingPolicies" | "getErasureCodingCodecs" => response(&EmptyProto {}),
+        }
+        "org.apache.hadoop.hdfs.protocol.proto.EncryptionZonesProtos" {
+            "getEZForPath" => call.on_path(|path| Request::GetEncryptionZone { path }).await,
+            "listEncryptionZones" | "listReencryptionStatus" => call.list_encryption_zones().await,
+        }
+        "org.apache.hadoop.security.proto.SecurityProtos" {
+            // Without Kerberos, HDFS does not issue a token either.
+            "getDelegationToken" => response(&EmptyProto {}),
+        }
+    }
+    unsupported [
+        "addCacheDirective", "addCachePool", "addErasureCodingPolicies", "allowSnapshot",
+        "cancelDelegationToken", "createEncryptionZone", "createSnapshot", "createSymlink",
+        "deleteSnapshot", "disableErasureCodingPolicy", "enableErasureCodingPolicy",
+        "getCurrentEditLogTxid", "getECTopologyResultForPolicies", "getEditsFromTxid",
+        "getSnapshotDiffReport", "getSnapshotDiffReportListing", "getSnapshotListing",
+        "modifyCacheDirective", "modifyCachePool", "reencryptEncryptionZone",
+        "removeCacheDirective", "removeCachePool", "removeErasureCodingPolicy", "removeXAttr",
+        "renameSnapshot", "renewDelegationToken", "restoreFailedStorage", "satisfyStoragePolicy",
+        "setXAttr",
+    ]
+
+    "org.apache.hadoop.ha.HAServiceProtocol"
+    as "org.apache.hadoop.ha.protocolPB.HAServiceProtocolPB" {
+        "org.apache.hadoop.ha.proto.HAServiceProtocolProtos" {
+            "getServiceStatus" => call.get_service_status().await,
+            "monitorHealth" => call.monitor_health().await,
+            "transitionToActive" => call.transition(HaState::Active).await,
+            "transitionToStandby" => call.transition(HaState::Standby).await,
+            "transitionToObserver" => call.transition(HaState::Observer).await,
+        }
+    }
+    unsupported []
+
+    "org.apache.hadoop.tools.GetUserMappingsProtocol"
+    as "org.apache.hadoop.tools.protocolPB.GetUserMappingsProtocolPB" {
+        "org.apache.hadoop.tools.proto.GetUserMappingsProtocolProtos" {
+            "getGroupsForUser" => call.get_groups_for_user().await,
+        }
+    }
+    unsupported []
+
+    "org.apache.hadoop.security.RefreshUserMappingsProtocol"
+    as "org.apache.hadoop.security.protocolPB.RefreshUserMappingsProtocolPB" {
+        "org.apache.hadoop.security.proto.RefreshUserMappingsProtocolProtos" {
+            "refreshUserToGroupsMappings" =>
+                call.administer(admin::Request::RefreshUserToGroupsMappings).await,
+        }
+    }
+    unsupported ["refreshSuperUserGroupsConfiguration"]
+}

@@ -1,0 +1,166 @@
+//! Features of HDFS of which Hadal has only the default state: no extended attributes, quotas,
+//! erasure coding, encryption zones or snapshots, and a single storage policy.
+//!
+//! Ordinary programs ask about that state, or ask for it: MapReduce turns erasure coding off for
+//! every staging directory. Such calls make HDFS's checks and succeed. A call that asks for any other
+//! state fails with `Unsupported`.
+
+use super::{illegal, invalid, refused, unsupported};
+use crate::caller::Caller;
+use crate::namesystem::Namesystem;
+use crate::path::{Resolved, SNAPSHOTS};
+use crate::permission::{Access, Intent, READ, WRITE, denied};
+use alloc::format;
+use alloc::string::String;
+use hadal_proto::client::{QuotaChange, REPLICATION_POLICY, Response, STORAGE_POLICY};
+use hadal_proto::{Fault, JavaException};
+
+/// The other storage policies that HDFS has.
+const OTHER_STORAGE_POLICIES: [&str; 7] = [
+    "PROVIDED",
+    "COLD",
+    "WARM",
+    "ONE_SSD",
+    "ALL_SSD",
+    "ALL_NVDIMM",
+    "LAZY_PERSIST",
+];
+
+impl Namesystem {
+    fn readable<'a>(&'a self, caller: &'a Caller, path: &'a str) -> Result<Resolved<'a>, Fault> {
+        let checker = self.checker(caller);
+        checker.resolve_for(path, Intent::Read, Access::target(READ))
+    }
+
+    fn writable<'a>(&'a self, caller: &'a Caller, path: &'a str) -> Result<Resolved<'a>, Fault> {
+        let checker = self.checker(caller);
+        checker.resolve_for(path, Intent::Write, Access::target(WRITE))
+    }
+
+    pub(super) fn get_xattrs(
+        &self,
+        caller: &Caller,
+        path: &str,
+        names: &[String],
+    ) -> Result<Response, Fault> {
+        let may_ask = |name: &str| match name.split_once('.') {
+            Some(("user", _) | ("security", "hdfs.unreadable.by.superuser")) => true,
+            Some(("trusted", _)) => caller.superuser,
+            Some(("raw", _)) => path.starts_with("/.reserved/raw"),
+            _ => false,
+        };
+        if let Some(name) = names.iter().find(|name| !may_ask(name)) {
+            return Err(denied(format!(
+                "User doesn't have permission for xattr: {name}"
+            )));
+        }
+        self.readable(caller, path)?.require_or("cannot find ")?;
+        if !names.is_empty() {
+            let fault = invalid("At least one of the attributes provided was not found.".into());
+            return Err(fault.thrown_as(JavaException::XAttrNotFound));
+        }
+        Ok(Response::Done)
+    }
+
+    pub(super) fn set_quota(
+        &self,
+        caller: &Caller,
+        path: &str,
+        changes: [QuotaChange; 2],
+    ) -> Result<Response, Fault> {
+        let checker = self.checker(caller);
+        checker.superuser()?;
+        checker.resolve(path, Intent::Write)?.require_directory()?;
+        if changes
+            .iter()
+            .any(|change| matches!(change, QuotaChange::Set { .. }))
+        {
+            return Err(unsupported("setQuota with a limit"));
+        }
+        Ok(Response::Done)
+    }
+
+    pub(super) fn get_storage_policy(
+        &self,
+        caller: &Caller,
+        path: &str,
+    ) -> Result<Response, Fault> {
+        self.readable(caller, path)?
+            .require_or("File/Directory does not exist: ")?;
+        Ok(Response::Done)
+    }
+
+    /// Sets the policy with this name, or with `None` unsets it.
+    pub(super) fn set_storage_policy(
+        &self,
+        caller: &Caller,
+        path: &str,
+        policy: Option<&str>,
+    ) -> Result<Response, Fault> {
+        let other = policy.filter(|name| !name.eq_ignore_ascii_case(STORAGE_POLICY));
+        if let Some(name) = other
+            && !OTHER_STORAGE_POLICIES
+                .iter()
+                .any(|known| known.eq_ignore_ascii_case(name))
+        {
+            return Err(illegal(format!(
+                "Cannot find a block policy with the name {name}"
+            )));
+        }
+        self.writable(caller, path)?
+            .require_or("File/Directory does not exist: ")?;
+        match other {
+            Some(name) => Err(unsupported(&format!("The storage policy {name}"))),
+            None => Ok(Response::Done),
+        }
+    }
+
+    pub(super) fn get_erasure_coding(
+        &self,
+        caller: &Caller,
+        path: &str,
+    ) -> Result<Response, Fault> {
+        let resolved = self.readable(caller, path)?;
+        if !resolved.is_reserved() && resolved.name() != SNAPSHOTS {
+            resolved.require_or("Path not found: ")?;
+        }
+        Ok(Response::Done)
+    }
+
+    /// Sets the policy with this name, or with `None` unsets it.
+    pub(super) fn set_erasure_coding(
+        &self,
+        caller: &Caller,
+        path: &str,
+        policy: Option<&str>,
+    ) -> Result<Response, Fault> {
+        let resolved = self.writable(caller, path)?;
+        if !resolved.require_or("Path not found: ")?.inode.is_dir() {
+            return Err(refused(match policy {
+                Some(_) => format!("Attempt to set an erasure coding policy for a file {resolved}"),
+                None => format!("Cannot unset an erasure coding policy on a file {resolved}"),
+            }));
+        }
+        match policy.filter(|name| !name.eq_ignore_ascii_case(REPLICATION_POLICY)) {
+            Some(name) => Err(unsupported(&format!("The erasure coding policy {name}"))),
+            None => Ok(Response::Done),
+        }
+    }
+
+    /// The path need not exist: clients ask before they create it.
+    pub(super) fn get_encryption_zone(
+        &self,
+        caller: &Caller,
+        path: &str,
+    ) -> Result<Response, Fault> {
+        self.readable(caller, path)?;
+        Ok(Response::Done)
+    }
+
+    pub(super) fn disallow_snapshot(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
+        let checker = self.checker(caller);
+        checker.superuser()?;
+        checker.resolve(path, Intent::Write)?.require_directory()?;
+        Ok(Response::Done)
+    }
+}

@@ -1,0 +1,187 @@
+//! Directory listings, one page at a time.
+
+use super::invalid;
+use crate::caller::Caller;
+use crate::namesystem::Namesystem;
+use crate::path::{INODES, RAW, Resolved, SNAPSHOTS, has_reserved_prefix};
+use crate::permission::{Access, EXECUTE, Intent, READ};
+use crate::status::{file_status, reserved_status};
+use crate::tree::Entry;
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use alloc::{format, vec};
+use hadal_proto::client::{FileStatus, Listing, ListingCursor, PathListing, Response};
+use hadal_proto::{Fault, FaultClass, JavaException};
+
+/// Most paths in a batched listing (HDFS: `dfs.batched.ls.limit`).
+const BATCH_PATHS_MAX: usize = 100;
+/// A page ends after as many blocks as this number of the largest files have, because a file's
+/// length is the sum over its blocks.
+const LARGEST_FILES_PAGE: usize = 25;
+
+/// What still fits on a page. The entry that uses up any of the three is the page's last one.
+struct Room {
+    entries: usize,
+    blocks: usize,
+    /// `None` for a listing without locations.
+    replicas: Option<usize>,
+}
+
+impl Room {
+    fn is_used_up(&self) -> bool {
+        self.entries == 0 || self.blocks == 0 || self.replicas == Some(0)
+    }
+}
+
+impl Namesystem {
+    pub(super) fn get_listing(
+        &self,
+        caller: &Caller,
+        path: &str,
+        start_after: &str,
+        limit: u32,
+        locations: bool,
+    ) -> Result<Response, Fault> {
+        let listing = self.list(caller, path, start_after, &mut self.room(limit, locations))?;
+        Ok(Response::Listing { listing })
+    }
+
+    pub(super) fn get_batched_listing(
+        &self,
+        caller: &Caller,
+        paths: &[String],
+        from: &ListingCursor,
+        locations: bool,
+    ) -> Result<Response, Fault> {
+        if paths.len() > BATCH_PATHS_MAX {
+            return Err(invalid(format!(
+                "Too many source paths ({} > {BATCH_PATHS_MAX})",
+                paths.len()
+            )));
+        }
+        let (mut room, mut listings) = (self.room(0, locations), Vec::new());
+        let mut cursor = from.clone();
+        while let Some(path) = paths.get(cursor.path as usize) {
+            if room.is_used_up() {
+                let next = Some(cursor);
+                return Ok(Response::BatchedListing { listings, next });
+            }
+            let listed = self.list(caller, path, &cursor.start_after, &mut room);
+            let listed = listed.and_then(|listing| {
+                let message = || format!("Path {path} does not exist");
+                listing.ok_or_else(|| Fault::new(FaultClass::NotFound, message()))
+            });
+            let unfinished = listed.as_ref().ok().filter(|it| it.remaining > 0);
+            cursor = match unfinished.and_then(|listing| listing.entries.last()) {
+                Some(last) => ListingCursor {
+                    path: cursor.path,
+                    start_after: last.name.clone(),
+                },
+                None => ListingCursor {
+                    path: cursor.path + 1,
+                    start_after: String::new(),
+                },
+            };
+            listings.push(match listed {
+                Ok(listing) => PathListing::Listed { listing },
+                Err(fault) => PathListing::Failed { fault },
+            });
+        }
+        let next = None;
+        Ok(Response::BatchedListing { listings, next })
+    }
+
+    /// An empty page for at most `limit` entries, or as many as are allowed if that is 0.
+    fn room(&self, limit: u32, locations: bool) -> Room {
+        let most = self.config.listing_limit.max(1);
+        let blocks = self.config.max_blocks_per_file;
+        Room {
+            entries: if limit == 0 { most } else { limit.min(most) } as usize,
+            blocks: blocks.saturating_mul(LARGEST_FILES_PAGE),
+            // HDFS applies its limit on entries to replicas as well.
+            replicas: locations.then_some(most as usize),
+        }
+    }
+
+    /// Lists a path until `room` is used up; `None` if the path does not exist.
+    fn list(
+        &self,
+        caller: &Caller,
+        path: &str,
+        start_after: &str,
+        room: &mut Room,
+    ) -> Result<Option<Listing>, Fault> {
+        let tree = &self.state.tree;
+        let checker = self.checker(caller);
+        let mut resolved = checker.resolve(path, Intent::Read)?;
+        let start_after = self.name_to_start_after(start_after)?;
+        let whole = |entries, is_file| {
+            Ok(Some(Listing {
+                entries,
+                remaining: 0,
+                is_file,
+            }))
+        };
+        if resolved.is_reserved() {
+            let status = |name| reserved_status(name, 0o770, &self.config.supergroup);
+            return whole(vec![status(INODES), status(RAW)], false);
+        }
+        if resolved.name() == SNAPSHOTS {
+            resolved.components.pop();
+            resolved.require_directory()?;
+            let message = format!("Directory is not a snapshottable directory: {resolved}");
+            return Err(
+                Fault::new(FaultClass::NotFound, message).thrown_as(JavaException::Snapshot)
+            );
+        }
+        let Some(entry) = resolved.target() else {
+            return Ok(None);
+        };
+        if !entry.inode.is_dir() {
+            return whole(vec![self.list_entry(entry, room)], true);
+        }
+        checker.check(&resolved, Access::target(READ | EXECUTE))?;
+        let (left, children) = tree.children_after(entry.inode, start_after);
+        let mut entries = Vec::with_capacity(room.entries.min(left));
+        for child in children {
+            entries.push(self.list_entry(child, room));
+            if room.is_used_up() {
+                break;
+            }
+        }
+        Ok(Some(Listing {
+            remaining: (left - entries.len()) as u64,
+            entries,
+            is_file: false,
+        }))
+    }
+
+    /// NFS gateways know the last entry of the previous page only by its inode path.
+    fn name_to_start_after<'a>(&'a self, start_after: &'a str) -> Result<&'a str, Fault> {
+        if !start_after.starts_with('/') || !has_reserved_prefix(start_after) {
+            return Ok(start_after);
+        }
+        let resolved = Resolved::unchecked(&self.state.tree, start_after);
+        resolved.map(|resolved| resolved.name()).map_err(|fault| {
+            Fault::new(fault.class, format!("Can't find startAfter {start_after}"))
+                .thrown_as(JavaException::StartAfterNotFound)
+        })
+    }
+
+    /// The status of one entry, which takes up `room`. As in HDFS, a user who may list a file learns
+    /// where its blocks are, but gets no tokens to read them.
+    fn list_entry(&self, entry: Entry<'_>, room: &mut Room) -> FileStatus {
+        let mut status = file_status(&self.state.tree, entry);
+        room.entries -= 1;
+        if let Some(file) = entry.inode.file() {
+            room.blocks = room.blocks.saturating_sub(file.blocks.len());
+            if let Some(replicas) = &mut room.replicas {
+                let wanted = file.blocks.len() * usize::from(file.replication);
+                *replicas = replicas.saturating_sub(wanted);
+                status.locations = Some(Box::new(self.locate_file(entry.id, file, None)));
+            }
+        }
+        status
+    }
+}

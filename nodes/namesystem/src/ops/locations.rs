@@ -1,0 +1,102 @@
+//! Where the blocks of a file are.
+
+use crate::caller::Caller;
+use crate::inode::FileRef;
+use crate::namesystem::Namesystem;
+use crate::permission::{Access, Intent, READ};
+use alloc::vec::Vec;
+use core::net::IpAddr;
+use core::ops::Range;
+use hadal_proto::Fault;
+use hadal_proto::client::{BlockToken, LocatedBlock, LocatedBlocks, Response};
+use hadal_types::{Block, InodeId};
+
+impl Namesystem {
+    pub(super) fn get_block_locations(
+        &self,
+        caller: &Caller,
+        path: &str,
+        range: Range<u64>,
+        limit: u32,
+        reader_host: Option<IpAddr>,
+    ) -> Result<Response, Fault> {
+        let checker = self.checker(caller);
+        // For this call alone, HDFS reports a missing file before any lack of permission.
+        let resolved = checker.permissive().resolve(path, Intent::Read)?;
+        let entry = resolved.require_file()?;
+        checker.traverse(&resolved, Intent::Read)?;
+        checker.check(&resolved, Access::target(READ))?;
+        let file = entry.inode.file().expect("required just now");
+        let mut locations = self.locate_range(entry.id, file, range, limit as usize, reader_host);
+        locations.is_readable = true;
+        Ok(Response::Locations { locations })
+    }
+
+    /// All blocks of a file.
+    pub(super) fn locate_file(
+        &self,
+        inode: InodeId,
+        file: FileRef<'_>,
+        reader_host: Option<IpAddr>,
+    ) -> LocatedBlocks {
+        self.locate_range(inode, file, 0..u64::MAX, usize::MAX, reader_host)
+    }
+
+    /// Up to `limit` blocks that overlap `range`. As in HDFS, an empty range has the block that
+    /// contains its start.
+    fn locate_range(
+        &self,
+        inode: InodeId,
+        file: FileRef<'_>,
+        range: Range<u64>,
+        limit: usize,
+        reader_host: Option<IpAddr>,
+    ) -> LocatedBlocks {
+        let locate = |block: Block, offset, under_construction| {
+            let found = self.blocks.locate(block.id, reader_host);
+            let found = found.or_else(|| self.blocks.locate_removed(block.id));
+            LocatedBlock {
+                // If this tree is the committed one, the block manager may be ahead of it.
+                block,
+                offset,
+                under_construction,
+                ..found.unwrap_or_else(|| unlocated(block))
+            }
+        };
+        let range_end = range.end.max(range.start.saturating_add(1));
+        let (mut blocks, mut tail, mut start) = (Vec::new(), None, 0);
+        for (at, block) in file.blocks.iter().enumerate() {
+            let is_last = at + 1 == file.blocks.len();
+            let is_open = is_last && file.is_open;
+            let end = start + block.length;
+            if start < range_end && (is_open || end > range.start) && blocks.len() < limit.max(1) {
+                blocks.push(locate(block, start, is_open));
+            } else if is_last {
+                tail = Some(locate(block, start, is_open));
+            }
+            start = end;
+        }
+        LocatedBlocks {
+            pool: self.config.info.block_pool_id.clone(),
+            inode,
+            file_length: start,
+            under_construction: file.is_open,
+            is_readable: false,
+            blocks,
+            tail,
+        }
+    }
+}
+
+/// A block without any known replica.
+pub(super) fn unlocated(block: Block) -> LocatedBlock {
+    LocatedBlock {
+        block,
+        offset: 0,
+        locations: Vec::new(),
+        corrupt: false,
+        under_construction: false,
+        corrupt_replicas: 0,
+        token: BlockToken::default(),
+    }
+}

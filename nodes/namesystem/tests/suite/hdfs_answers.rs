@@ -1,0 +1,510 @@
+//! Answers that programs written for HDFS depend on. The expected values are those of HDFS 3.5.0.
+
+use crate::datanode::{BLOCK, NO, YES, add, added, cluster, locate, open_wide, written};
+use crate::support::{World, config, create, delete, info, list, mkdirs, rename, root};
+use hadal_namesystem::{Allowed, Caller, NamesystemConfig, ProxyUser};
+use hadal_proto::client::{
+    AclEntry, AclKind, HadoopProtocol, Listing, ListingCursor, PathListing, ProxiedClient,
+    ProxiedUser, QuotaChange, Request, Response,
+};
+use hadal_proto::{FaultClass, JavaException, admin, inode_path};
+
+fn bob() -> Caller {
+    Caller::user("bob", &["users"])
+}
+
+/// `/d` has a directory `e` and a file `f`. `/empty` is a directory and `/g` a file.
+fn tree() -> World {
+    let mut world = World::new();
+    world.mkdirs("/d/e");
+    world.mkdirs("/empty");
+    world.touch("/d/f");
+    world.touch("/g");
+    world
+}
+
+fn chmod(world: &mut World, path: &str, permission: u16) {
+    let path = path.into();
+    world.ok(Request::SetPermission { path, permission });
+}
+
+fn move_to(from: &str, to: &str) -> Request {
+    Request::Move {
+        from: from.into(),
+        to: to.into(),
+    }
+}
+
+fn trash(from: &str, to: &str) -> Request {
+    Request::Rename {
+        from: from.into(),
+        to: to.into(),
+        overwrite: false,
+        to_trash: true,
+    }
+}
+
+fn class_for_bob(world: &mut World, request: Request) -> Option<FaultClass> {
+    let outcome = world.call_as(&bob(), 2, request);
+    outcome.err().map(|fault| fault.class)
+}
+
+#[test]
+fn repeated_and_trailing_slashes_are_ignored() {
+    let mut world = tree();
+    let file = world.stat("/d/f");
+    for path in ["/d/f/", "//d//f", "/d/f//", "/.reserved/raw/d/f"] {
+        assert_eq!(world.stat(path), file, "{path}");
+    }
+    assert_eq!(world.names("/d/"), ["e", "f"]);
+    world.mkdirs("/new/");
+    assert_eq!(world.ok(move_to("/g/", "/new/")), YES);
+    assert_eq!(world.ok(delete("//new//g/", false)), YES);
+}
+
+#[test]
+fn a_name_that_cannot_be_created_is_merely_missing_for_other_calls() {
+    let mut world = tree();
+    let long = format!("/{}", "x".repeat(256));
+    for (path, exception) in [
+        ("/a:b", JavaException::InvalidPath),
+        ("/d/../g", JavaException::InvalidPath),
+        ("/d/./f", JavaException::InvalidPath),
+        ("/d/.snapshot", JavaException::HadoopIllegalArgument),
+        (&long, JavaException::PathComponentTooLong),
+        (&"/a".repeat(1001), JavaException::Io),
+    ] {
+        assert_eq!(world.stat(path), None, "{path}");
+        assert_eq!(world.ok(delete(path, true)), NO, "{path}");
+        for request in [mkdirs(path), create(path), move_to("/g", path)] {
+            let fault = world.call(request).unwrap_err();
+            assert_eq!(fault.exception, Some(exception), "{path}: {fault}");
+        }
+    }
+}
+
+#[test]
+fn a_path_through_a_file_fails_in_three_ways() {
+    let mut world = tree();
+    assert_eq!(world.stat("/g/x"), None, "the superuser finds nothing");
+    let read = world.call_as(&bob(), 2, info("/g/x")).unwrap_err();
+    assert_eq!(read.exception, Some(JavaException::AccessControl));
+    let created = world.call(mkdirs("/g/x")).unwrap_err();
+    let created = (created.class, created.exception);
+    assert_eq!(created, (FaultClass::ParentNotDirectory, None));
+}
+
+#[test]
+fn the_reserved_directory_can_be_listed_but_not_changed() {
+    let mut world = tree();
+    assert!(world.stat("/.reserved").unwrap().is_dir);
+    assert_eq!(world.names("/.reserved"), [".inodes", "raw"]);
+    assert_eq!(world.names("/.reserved/raw"), world.names("/"));
+    let below = inode_path(world.stat("/d/e").unwrap().inode);
+    assert_eq!(world.stat(&format!("{below}/..")), world.stat("/d"));
+    for request in [
+        delete("/.reserved", true),
+        create("/.reserved"),
+        create("/.reserved/other"),
+        move_to("/g", "/.reserved"),
+    ] {
+        let fault = world.call(request).unwrap_err();
+        assert_eq!(fault.exception, Some(JavaException::InvalidPath), "{fault}");
+    }
+    chmod(&mut world, "/d", 0o777);
+    assert_eq!(class_for_bob(&mut world, info("/.reserved/raw/d")), None);
+    let raw = class_for_bob(&mut world, mkdirs("/.reserved/raw/d/x"));
+    assert_eq!(raw, Some(FaultClass::AccessDenied));
+}
+
+#[test]
+fn the_original_rename_moves_into_directories_and_answers_false() {
+    for (from, to, ends_at) in [
+        ("/g", "/h", Some("/h")),
+        ("/g", "/d", Some("/d/g")),
+        ("/d", "/empty", Some("/empty/d")),
+        ("/g", "/g", Some("/g")),
+        ("/g", "/", Some("/g")),
+        ("/missing", "/missing", None),
+        ("/", "/d", None),
+        ("/g", "/d/f", None),
+        ("/g", "/no/parent", None),
+        ("/d", "/d", None),
+        ("/d", "/d/e", None),
+    ] {
+        let mut world = tree();
+        let (before, moved) = (world.ns.applied(), world.stat(from));
+        let answer = world.ok(move_to(from, to));
+        assert_eq!(answer == YES, ends_at.is_some(), "{from} to {to}");
+        let now = world.stat(ends_at.unwrap_or(from));
+        assert_eq!(now.map(|it| it.inode), moved.map(|it| it.inode));
+        assert!(world.ns.applied() <= before.next(), "at most one edit");
+    }
+}
+
+#[test]
+fn a_retried_move_does_not_move_what_has_taken_the_source_since() {
+    let mut world = tree();
+    let first = world.send(&root(), 9, 1, move_to("/g", "/empty"));
+    world.touch("/g");
+    let again = world.send(&root(), 9, 1, move_to("/g", "/empty"));
+    assert_eq!(world.answer(first), world.answer(again));
+    assert!(world.stat("/g").is_some());
+}
+
+#[test]
+fn a_move_to_the_trash_needs_the_rights_of_a_delete() {
+    // With many directories the check takes a walk.
+    for directories in [0, 50] {
+        let mut world = World::new();
+        chmod(&mut world, "/", 0o777);
+        for number in 0..directories {
+            let path = format!("/mine/{number}");
+            world.call_as(&bob(), 2, mkdirs(&path)).unwrap();
+        }
+        world.call_as(&bob(), 2, mkdirs("/mine")).unwrap();
+        world.mkdirs("/mine/theirs/private");
+        let denied = class_for_bob(&mut world, trash("/mine", "/trash"));
+        assert_eq!(denied, Some(FaultClass::AccessDenied));
+        chmod(&mut world, "/mine/theirs", 0o777);
+        assert_eq!(class_for_bob(&mut world, trash("/mine", "/trash")), None);
+        assert!(world.stat("/trash/theirs/private").is_some());
+    }
+}
+
+#[test]
+fn a_move_to_the_trash_notices_what_changes_during_its_walk() {
+    let mut world = World::new();
+    chmod(&mut world, "/", 0o777);
+    for number in 0..50 {
+        let path = format!("/mine/{number}");
+        world.call_as(&bob(), 2, mkdirs(&path)).unwrap();
+    }
+    world.walks = Some(Vec::new());
+    let ticket = world.send(&bob(), 3, 1, trash("/mine", "/trash"));
+    world.mkdirs("/mine/7/theirs/private");
+    world.end_walks();
+    let fault = world.answer(ticket).unwrap().unwrap_err();
+    assert_eq!(fault.class, FaultClass::AccessDenied);
+}
+
+#[test]
+fn checking_access_changes_nothing_and_works_in_safe_mode() {
+    let mut world = tree();
+    chmod(&mut world, "/g", 0o703);
+    enter_safe_mode(&mut world);
+    let before = world.ns.applied();
+    for access in 0..8 {
+        let path = "/g".into();
+        let denied = class_for_bob(&mut world, Request::CheckAccess { path, access });
+        assert_eq!(denied.is_some(), access & 4 != 0, "access {access}");
+    }
+    assert_eq!(world.ns.applied(), before);
+}
+
+fn enter_safe_mode(world: &mut World) {
+    let action = admin::SafeModeAction::Enter;
+    let request = admin::Request::SafeMode { action };
+    world.ns.handle_admin(world.now, world.wall_ms, 0, request);
+}
+
+#[test]
+fn safe_mode_names_the_operation_and_the_path() {
+    let mut world = tree();
+    enter_safe_mode(&mut world);
+    let (_, message) = world.fails(delete("/g", false));
+    let first = message.lines().next();
+    assert_eq!(first, Some("Cannot delete /g. Name node is in safe mode."));
+}
+
+#[test]
+fn a_located_listing_has_the_blocks_of_a_file_that_the_user_cannot_read() {
+    let (mut world, mut nodes) = cluster();
+    let (_, blocks) = written(&mut world, &mut nodes, "/d/private", &[BLOCK, 7]);
+    chmod(&mut world, "/d/private", 0o600);
+    let request = Request::GetListing {
+        path: "/d".into(),
+        start_after: String::new(),
+        limit: 0,
+        locations: true,
+    };
+    let answer = world.call_as(&bob(), 2, request).unwrap();
+    let file = answer.located_files().next().unwrap();
+    let found: Vec<_> = file.blocks.iter().map(|it| it.block).collect();
+    assert_eq!(found, blocks);
+    assert!(file.blocks.iter().all(|it| it.locations.len() == 3));
+    assert!(!file.is_readable, "the blocks must not get tokens");
+    let open = Request::GetLocatedFileInfo {
+        path: "/d/private".into(),
+        for_reading: true,
+        reader_host: None,
+    };
+    let denied = class_for_bob(&mut world, open);
+    assert_eq!(denied, Some(FaultClass::AccessDenied));
+}
+
+#[test]
+fn a_range_of_an_open_file_has_only_the_blocks_that_overlap_it() {
+    let (mut world, mut nodes) = cluster();
+    let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[BLOCK; 3]);
+    world.ok(crate::datanode::append("/f", true));
+    let open = added(world.ok(add("/f", inode, blocks.last().copied()))).block;
+    for (offset, length, expected) in [
+        (0, 0, &blocks[..1]),
+        (0, BLOCK, &blocks[..1]),
+        (BLOCK - 1, 2, &blocks[..2]),
+        (3 * BLOCK + 5, 1, &[open][..]),
+    ] {
+        let file = locate(&mut world, "/f", offset, length);
+        let found: Vec<_> = file.blocks.iter().map(|it| it.block).collect();
+        assert_eq!(found, expected, "{length} bytes at {offset}");
+        let last = file.last_block().unwrap();
+        assert_eq!((last.block, last.under_construction), (open, true));
+    }
+}
+
+#[test]
+fn a_pipeline_without_a_replacement_keeps_its_remaining_nodes() {
+    let (mut world, _nodes) = cluster();
+    let inode = open_wide(&mut world, "/f");
+    let located = added(world.ok(add("/f", inode, None)));
+    let (failed, remaining) = located.locations.split_first().unwrap();
+    let answer = world.ok(Request::GetAdditionalDatanode {
+        path: "/f".into(),
+        inode,
+        block: located.block,
+        existing: remaining.to_vec(),
+        exclude: vec![failed.datanode],
+        count: 1,
+    });
+    assert_eq!(added(answer).locations, remaining);
+}
+
+#[test]
+fn a_batched_listing_pages_through_its_paths_and_reports_each_error() {
+    let mut world = World::with(NamesystemConfig {
+        listing_limit: 2,
+        ..config()
+    });
+    for path in ["/a/1", "/a/2", "/a/3", "/b", "/c/1", "/c/2"] {
+        world.mkdirs(path);
+    }
+    let paths = ["/a", "/missing", "/b", "/c"].map(String::from).to_vec();
+    let (mut next, mut found) = (Some(ListingCursor::default()), Vec::new());
+    while let Some(from) = next {
+        let first = from.path;
+        let request = Request::GetBatchedListing {
+            paths: paths.clone(),
+            from,
+            locations: false,
+        };
+        let Response::BatchedListing {
+            listings,
+            next: cursor,
+        } = world.ok(request)
+        else {
+            panic!("not a batched listing");
+        };
+        for (listing, index) in listings.into_iter().zip(first..) {
+            match listing {
+                PathListing::Listed { listing } => {
+                    let names = listing.entries.into_iter().map(|entry| entry.name);
+                    found.extend(names.map(|name| format!("{index}/{name}")));
+                }
+                PathListing::Failed { fault } => found.push(format!("{index}: {fault}")),
+            }
+        }
+        next = cursor;
+    }
+    let missing = "1: Path /missing does not exist";
+    assert_eq!(found, ["0/1", "0/2", "0/3", missing, "3/1", "3/2"]);
+}
+
+#[test]
+fn a_listed_file_differs_from_a_directory_with_one_file_of_that_name() {
+    let mut world = World::new();
+    world.touch("/x/x");
+    for (path, expected) in [("/x", false), ("/x/x", true)] {
+        let Listing { is_file, .. } = world.listing(list(path, "", 0));
+        assert_eq!(is_file, expected, "{path}");
+    }
+}
+
+fn acl(entries: &[(AclKind, &str, u8)]) -> Vec<AclEntry> {
+    let entry = |(kind, name, access): &(AclKind, &str, u8)| AclEntry {
+        is_default: false,
+        kind: *kind,
+        name: (*name).into(),
+        access: *access,
+    };
+    entries.iter().map(entry).collect()
+}
+
+#[test]
+fn an_acl_of_base_entries_sets_the_permission_bits() {
+    use AclKind::{Group, Other, User};
+    let mut world = tree();
+    chmod(&mut world, "/d", 0o1777);
+    let set = |entries| Request::SetAcl {
+        path: "/d".into(),
+        entries: acl(entries),
+    };
+    world.ok(set(&[(Other, "", 0), (User, "", 7), (Group, "", 5)]));
+    assert_eq!(world.stat("/d").unwrap().permission, 0o1750);
+    world.ok(Request::ModifyAclEntries {
+        path: "/d".into(),
+        entries: acl(&[(Other, "", 4)]),
+    });
+    assert_eq!(world.stat("/d").unwrap().permission, 0o1754);
+    let partial = world.call(set(&[(User, "", 7)])).unwrap_err();
+    assert_eq!(partial.exception, Some(JavaException::Acl));
+    let named = set(&[
+        (User, "", 0),
+        (User, "bob", 7),
+        (Group, "", 0),
+        (Other, "", 0),
+    ]);
+    assert_eq!(world.fails(named).0, FaultClass::Unsupported);
+    assert_eq!(world.stat("/d").unwrap().permission, 0o1754);
+}
+
+#[test]
+fn asking_for_the_state_that_holds_succeeds_after_the_usual_checks() {
+    let requests: [fn(String) -> Request; 9] = [
+        |path| Request::RemoveAcl { path },
+        |path| Request::RemoveDefaultAcl { path },
+        |path| Request::RemoveAclEntries {
+            path,
+            entries: acl(&[(AclKind::User, "bob", 0)]),
+        },
+        |path| Request::SetErasureCodingPolicy {
+            path,
+            policy: "replication".into(),
+        },
+        |path| Request::UnsetErasureCodingPolicy { path },
+        |path| Request::SetStoragePolicy {
+            path,
+            policy: "HOT".into(),
+        },
+        |path| Request::UnsetStoragePolicy { path },
+        |path| Request::SetQuota {
+            path,
+            names: QuotaChange::Clear,
+            space: QuotaChange::Keep,
+        },
+        |path| Request::DisallowSnapshot { path },
+    ];
+    let mut world = tree();
+    for request in requests {
+        let name = request(String::new()).name();
+        assert_eq!(world.ok(request("/d".into())), Response::Done, "{name}");
+        let (missing, _) = world.fails(request("/missing".into()));
+        assert_eq!(missing, FaultClass::NotFound, "{name}");
+        let denied = class_for_bob(&mut world, request("/d".into()));
+        assert_eq!(denied, Some(FaultClass::AccessDenied), "{name}");
+    }
+}
+
+#[test]
+fn asking_for_any_other_state_is_unsupported() {
+    let mut world = tree();
+    let path = || "/d".to_owned();
+    for request in [
+        Request::SetErasureCodingPolicy {
+            path: path(),
+            policy: "RS-6-3-1024k".into(),
+        },
+        Request::SetStoragePolicy {
+            path: path(),
+            policy: "COLD".into(),
+        },
+        Request::SetQuota {
+            path: path(),
+            names: QuotaChange::Keep,
+            space: QuotaChange::Set { limit: 1 },
+        },
+    ] {
+        assert_eq!(world.fails(request).0, FaultClass::Unsupported);
+    }
+}
+
+#[test]
+fn protected_directories_stay_while_they_have_entries() {
+    for protect_subdirectories in [false, true] {
+        let mut world = World::with(NamesystemConfig {
+            protected_directories: ["/a/b".into(), "/empty".into()].into(),
+            protect_subdirectories,
+            ..config()
+        });
+        for path in ["/a/b/c/d", "/a/bc/d", "/empty"] {
+            world.mkdirs(path);
+        }
+        for path in ["/a", "/a/b", "/.reserved/raw/a/b/"] {
+            for request in [
+                delete(path, true),
+                move_to(path, "/x"),
+                rename(path, "/x", false),
+            ] {
+                assert_eq!(world.fails(request).0, FaultClass::AccessDenied, "{path}");
+            }
+        }
+        assert_eq!(world.ok(delete("/a/bc", true)), YES);
+        assert_eq!(world.ok(delete("/empty", true)), YES);
+        let below = world.call(delete("/a/b/c", true));
+        assert_eq!(below.is_err(), protect_subdirectories);
+    }
+}
+
+#[test]
+fn a_service_acts_only_for_the_users_and_from_the_hosts_of_its_rule() {
+    let config = NamesystemConfig {
+        proxy_users: vec![ProxyUser {
+            name: "hive".into(),
+            hosts: Allowed::Only(vec!["10.1.0.0/16".parse().unwrap()]),
+            users: Allowed::Only(vec!["ann".into()]),
+            groups: Allowed::Only(vec!["users".into()]),
+        }],
+        ..config()
+    };
+    let (ann, eve) = (Caller::user("ann", &[]), Caller::user("eve", &["guests"]));
+    for (service, address, user, refusal) in [
+        ("hive", "10.1.2.3", &ann, None),
+        ("hive", "10.1.2.3", &bob(), None),
+        (
+            "hive",
+            "10.1.2.3",
+            &eve,
+            Some("User: hive is not allowed to impersonate eve"),
+        ),
+        (
+            "hive",
+            "10.1.2.3",
+            &root(),
+            Some("User: hive is not allowed to impersonate hdfs"),
+        ),
+        (
+            "oozie",
+            "10.1.2.3",
+            &ann,
+            Some("User: oozie is not allowed to impersonate ann"),
+        ),
+        (
+            "hive",
+            "10.2.0.1",
+            &ann,
+            Some("Unauthorized connection for super-user: hive from IP 10.2.0.1"),
+        ),
+    ] {
+        let proxied = ProxiedUser {
+            name: user.user.clone(),
+            may_be_superuser: true,
+            client: Some(ProxiedClient {
+                address: address.parse().unwrap(),
+                protocol: HadoopProtocol::Rpc,
+                real_user: Some(service.into()),
+            }),
+        };
+        let fault = config.effective_caller(user, Some(&proxied)).err();
+        assert_eq!(fault.as_ref().map(|fault| &*fault.message), refusal);
+    }
+}

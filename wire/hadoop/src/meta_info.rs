@@ -1,0 +1,134 @@
+//! ProtocolMetaInfo, with which a client asks a server which methods it has (`ProtocolInfo.proto`).
+//!
+//! Hadoop identifies a method by a hash over its Java signature, so the server has to know the names
+//! of the Java classes that `protoc` generates.
+
+use crate::rpc::{Call, RpcError};
+use prost::Message;
+
+/// The name under which clients call this protocol.
+pub const NAME: &str = "org.apache.hadoop.ipc.ProtocolMetaInfoPB";
+
+const RPC_KIND: &str = "RPC_PROTOCOL_BUFFER";
+/// Every protocol of HDFS has this version.
+const VERSION: u64 = 1;
+/// The type of each method's first parameter, before and since Hadoop 3.3.
+const CONTROLLERS: [&str; 2] = [
+    "com.google.protobuf.RpcController",
+    "org.apache.hadoop.thirdparty.protobuf.RpcController",
+];
+
+/// A protocol that a server speaks.
+pub struct Protocol {
+    /// The name in the header of each call.
+    pub name: &'static str,
+    /// The Java interface by which clients ask about the protocol.
+    pub interface: &'static str,
+    /// The supported methods, grouped by the Java class that contains their messages.
+    pub methods: &'static [(&'static str, &'static [&'static str])],
+}
+
+/// To getProtocolVersions, and with `rpc_kind` to getProtocolSignature.
+#[derive(Clone, PartialEq, Message)]
+struct Question {
+    #[prost(string, required, tag = "1")]
+    protocol: String,
+    #[prost(string, optional, tag = "2")]
+    rpc_kind: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Versions {
+    #[prost(message, repeated, tag = "1")]
+    kinds: Vec<VersionsOfKind>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct VersionsOfKind {
+    #[prost(string, required, tag = "1")]
+    rpc_kind: String,
+    #[prost(uint64, repeated, packed = "false", tag = "2")]
+    versions: Vec<u64>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Signatures {
+    #[prost(message, repeated, tag = "1")]
+    versions: Vec<Signature>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Signature {
+    #[prost(uint64, required, tag = "1")]
+    version: u64,
+    #[prost(uint32, repeated, packed = "false", tag = "2")]
+    methods: Vec<u32>,
+}
+
+/// Answers a call of this protocol for a server that speaks `protocols`. The response is preceded by
+/// its length. `None` if there is no such method.
+///
+/// # Errors
+/// The request is malformed.
+pub fn answer(call: &Call, protocols: &[&Protocol]) -> Result<Option<Vec<u8>>, RpcError> {
+    let find = || {
+        let question: Question = call.request()?;
+        let is_ours = question.rpc_kind.is_none_or(|kind| kind == RPC_KIND);
+        let mut protocols = protocols.iter().filter(|_| is_ours);
+        Ok(protocols.find(|it| [it.interface, it.name].contains(&&*question.protocol)))
+    };
+    Ok(match &*call.method.method_name {
+        "getProtocolVersions" => {
+            let kinds = find()?.map(|_| VersionsOfKind {
+                rpc_kind: RPC_KIND.into(),
+                versions: vec![VERSION],
+            });
+            let kinds = kinds.into_iter().collect();
+            Some(Versions { kinds }.encode_length_delimited_to_vec())
+        }
+        "getProtocolSignature" => {
+            let versions = find()?.map(|protocol| protocol.signature());
+            let versions = versions.into_iter().collect();
+            Some(Signatures { versions }.encode_length_delimited_to_vec())
+        }
+        _ => None,
+    })
+}
+
+impl Protocol {
+    fn signature(&self) -> Signature {
+        let mut methods = Vec::new();
+        for (class, names) in self.methods {
+            for name in *names {
+                methods.extend(CONTROLLERS.map(|controller| fingerprint(class, name, controller)));
+            }
+        }
+        Signature {
+            version: VERSION,
+            methods,
+        }
+    }
+}
+
+/// Hadoop's `ProtocolSignature.getFingerprint`.
+fn fingerprint(class: &str, method: &str, controller: &str) -> u32 {
+    let capitalized = method[..1].to_ascii_uppercase() + &method[1..];
+    let (request, response) = match method {
+        "getFsStats" => ("GetFsStatus", "GetFsStats"),
+        "getHAServiceState" => ("HAServiceState", "HAServiceState"),
+        _ => (&*capitalized, &*capitalized),
+    };
+    let response = java_hash(&format!("{class}${response}ResponseProto"));
+    let start = java_hash(method).wrapping_add(response.wrapping_mul(31));
+    let parameters = [controller, &format!("{class}${request}RequestProto")];
+    parameters.iter().fold(start, |hash, parameter| {
+        hash.wrapping_mul(31) ^ java_hash(parameter)
+    })
+}
+
+/// Java's `String.hashCode`.
+fn java_hash(text: &str) -> u32 {
+    text.encode_utf16().fold(0, |hash: u32, unit| {
+        hash.wrapping_mul(31).wrapping_add(unit.into())
+    })
+}

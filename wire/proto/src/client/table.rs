@@ -1,0 +1,295 @@
+//! The columns of the call table, and the macro that declares [`Request`](super::Request) from it.
+//!
+//! Every row must fill in every column, so a new call cannot fall into a default.
+
+use super::{Reply, Response};
+use crate::{Fault, FaultClass};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// Which NameNode may answer a call, and whether the call changes the namespace.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// Needs only the namespace and block locations, so a standby or observer may answer.
+    Read,
+    /// Writes no edit, but needs state that only the active NameNode has.
+    ActiveOnly,
+    /// May change the namespace: journaled, executed at most once, and refused in safe mode.
+    Mutation {
+        /// HDFS's refusal in safe mode, up to the call's first path. Some of HDFS's messages lack
+        /// the space before the path, and programs match on them as they are.
+        refusal: &'static str,
+        /// How a retry is answered.
+        retry: Retry,
+    },
+}
+
+/// How a NameNode answers the retry of a mutation whose edit is in the retry cache.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Retry {
+    /// [`Response::Done`].
+    Done,
+    /// [`Response::Flag`] with `true`.
+    True,
+    /// [`Response::Flag`]: `true`, unless the truncation started a block recovery.
+    Truncated,
+    /// [`Response::Created`], with the file as it was created.
+    Created,
+    /// [`Response::Appended`], as long as the caller still has the file open.
+    Appended,
+    /// [`Response::LocatedBlock`], with the block that the call allocated.
+    NewBlock,
+    /// [`Response::NewStamp`], with the generation stamp that the call allocated.
+    NewStamp,
+    /// The call is idempotent and never enters the retry cache, so a retry executes it again.
+    Execute,
+}
+
+/// How much work a call can cause.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Cost {
+    /// The answer is short.
+    Small,
+    /// The answer is a page of directory entries.
+    Listing,
+    /// The answer is a long list of something else, such as blocks.
+    LongAnswer,
+    /// The call may visit a whole subtree.
+    Walk,
+}
+
+/// One of a call's two path arguments: `src` or `dst` in the audit log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Paths<'a> {
+    /// The call has no such argument.
+    None,
+    /// A single path, as the caller wrote it.
+    One(&'a str),
+    /// A list of paths.
+    Many(&'a [String]),
+}
+
+impl<'a> Paths<'a> {
+    /// The path, if the argument is a single one.
+    #[must_use]
+    pub fn single(self) -> Option<&'a str> {
+        match self {
+            Self::One(path) => Some(path),
+            Self::None | Self::Many(_) => None,
+        }
+    }
+}
+
+impl<'a> From<&'a String> for Paths<'a> {
+    fn from(path: &'a String) -> Self {
+        Self::One(path)
+    }
+}
+
+impl<'a> From<&'a Vec<String>> for Paths<'a> {
+    fn from(paths: &'a Vec<String>) -> Self {
+        Self::Many(paths)
+    }
+}
+
+/// How the audit log records a call. As in HDFS, a permission error is always logged and other
+/// errors never are.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Audit {
+    /// HDFS's name for the operation (`cmd=`).
+    pub name: &'static str,
+    /// Whether the line shows the owner and permission of the call's last path (`perm=`).
+    pub shows_ownership: bool,
+    logged: Logged,
+}
+
+/// Which successful answers are logged.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Logged {
+    All,
+    UnlessFalse,
+    FalseAsDenied,
+    None,
+}
+
+impl Audit {
+    const fn new(name: &'static str, logged: Logged) -> Self {
+        Self {
+            name,
+            shows_ownership: false,
+            logged,
+        }
+    }
+
+    /// Logs every answer.
+    #[must_use]
+    pub const fn always(name: &'static str) -> Self {
+        Self::new(name, Logged::All)
+    }
+
+    /// Logs every answer except `false`.
+    #[must_use]
+    pub const fn unless_false(name: &'static str) -> Self {
+        Self::new(name, Logged::UnlessFalse)
+    }
+
+    /// Logs every answer, and `false` as `allowed=false`.
+    #[must_use]
+    pub const fn false_as_denied(name: &'static str) -> Self {
+        Self::new(name, Logged::FalseAsDenied)
+    }
+
+    /// Logs nothing but permission errors.
+    #[must_use]
+    pub const fn denials(name: &'static str) -> Self {
+        Self::new(name, Logged::None)
+    }
+
+    /// Also logs the owner and permission that the file has after the call.
+    #[must_use]
+    pub const fn with_ownership(self) -> Self {
+        Self {
+            shows_ownership: true,
+            ..self
+        }
+    }
+
+    /// Whether a successful call can be logged.
+    #[must_use]
+    pub fn logs_success(&self) -> bool {
+        self.logged != Logged::None
+    }
+
+    /// The value of `allowed=` for this outcome, or `None` if the outcome is not logged.
+    #[must_use]
+    pub fn allowed(&self, outcome: &Result<Reply, Fault>) -> Option<bool> {
+        let is_false = |reply: &Reply| matches!(reply.response, Response::Flag { value: false });
+        match (outcome, self.logged) {
+            (Err(fault), _) => (fault.class == FaultClass::AccessDenied).then_some(false),
+            (Ok(_), Logged::None) => None,
+            (Ok(_), Logged::All) => Some(true),
+            (Ok(reply), Logged::UnlessFalse) => (!is_false(reply)).then_some(true),
+            (Ok(reply), Logged::FalseAsDenied) => Some(!is_false(reply)),
+        }
+    }
+}
+
+/// Declares `Request`. A row is a variant as in [`wire_enum`](crate::wire_enum), then its columns:
+///
+/// * `kind`: a constant [`Kind`].
+/// * `paths`: up to two fields, the source and then the destination.
+/// * `audit`: an [`Audit`]. The expression may use the variant's fields.
+/// * `cost`: a [`Cost`]. The expression may use the variant's fields.
+macro_rules! calls {
+    ($(
+        $(#[$meta:meta])*
+        $(@since($since:expr))?
+        $tag:literal => $call:ident $({ $(
+            $(#[$field_meta:meta])*
+            $(@since($field_since:expr, $default:expr))?
+            $field:ident : $type:ty
+        ),* $(,)? })?
+        where kind = $kind:expr, paths = [$($path:ident),*], audit = $audit:expr, cost = $cost:expr;
+    )*) => {
+        $crate::wire_enum! {
+            /// What a client may ask. Each of Hadoop's calls is exactly one of these.
+            pub enum Request {$(
+                $(#[$meta])*
+                $(@since($since))?
+                $tag => $call $({ $(
+                    $(#[$field_meta])*
+                    $(@since($field_since, $default))?
+                    $field: $type
+                ),* })?
+            ),*}
+        }
+
+        #[allow(unused_variables, reason = "each row picks the fields that it needs")]
+        impl Request {
+            /// The [name](Self::name) and kind of every call.
+            pub const KINDS: &'static [(&'static str, Kind)] = &[$((stringify!($call), $kind)),*];
+
+            /// Which NameNode may answer the call, and whether it changes the namespace.
+            #[must_use]
+            pub fn kind(&self) -> Kind {
+                match self {
+                    $(Self::$call { .. } => $kind,)*
+                }
+            }
+
+            /// The call's source and destination.
+            #[must_use]
+            pub fn paths(&self) -> [Paths<'_>; 2] {
+                match self {
+                    $(Self::$call { $($path,)* .. } => calls!(@paths $($path)*),)*
+                }
+            }
+
+            /// How the audit log records the call.
+            #[must_use]
+            pub fn audit(&self) -> Audit {
+                match self {
+                    $(Self::$call $({ $($field),* })? => $audit,)*
+                }
+            }
+
+            /// How much work the call can cause.
+            #[must_use]
+            pub fn cost(&self) -> Cost {
+                match self {
+                    $(Self::$call $({ $($field),* })? => $cost,)*
+                }
+            }
+        }
+    };
+    (@paths) => { [Paths::None, Paths::None] };
+    (@paths $source:ident) => { [$source.into(), Paths::None] };
+    (@paths $source:ident $destination:ident) => { [$source.into(), $destination.into()] };
+}
+
+pub(super) use calls;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::Request;
+    use hadal_types::{InodeId, TxId};
+
+    #[test]
+    fn outcomes_are_audited_as_in_hdfs() {
+        let flag = |value| {
+            Ok(Reply {
+                txid: TxId(1),
+                response: Response::Flag { value },
+            })
+        };
+        let denied = || Err(Fault::new(FaultClass::AccessDenied, "denied"));
+        let missing = || Err(Fault::new(FaultClass::NotFound, "missing"));
+        let delete = Request::Delete {
+            path: "/a".into(),
+            recursive: true,
+        };
+        let replication = Request::SetReplication {
+            path: "/a".into(),
+            replication: 2,
+        };
+        let complete = Request::Complete {
+            path: "/a".into(),
+            inode: InodeId(2),
+            last: None,
+        };
+        for (request, outcome, allowed) in [
+            (&delete, flag(true), Some(true)),
+            (&delete, flag(false), Some(false)),
+            (&delete, denied(), Some(false)),
+            (&delete, missing(), None),
+            (&replication, flag(true), Some(true)),
+            (&replication, flag(false), None),
+            (&complete, flag(true), None),
+            (&complete, denied(), Some(false)),
+        ] {
+            let found = request.audit().allowed(&outcome);
+            assert_eq!(found, allowed, "{request:?}: {outcome:?}");
+        }
+    }
+}
