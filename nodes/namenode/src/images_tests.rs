@@ -559,7 +559,7 @@ fn damage_in_any_section_is_reported() {
     let mut made = Namesystem::format(config(1, 0).namesystem, BlockConfig::default(), 1);
     let op = EditOp::Mkdir {
         parent: InodeId::ROOT,
-        inode: InodeId(2),
+        inode: InodeId(InodeId::ROOT.0 + 1),
         name: "a".into(),
         permission: 0o755,
         owner: "o".into(),

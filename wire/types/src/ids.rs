@@ -82,8 +82,8 @@ uuid!(
 );
 
 impl InodeId {
-    /// The root directory's inode.
-    pub const ROOT: Self = Self(1);
+    /// The root directory's inode. NFS gateways and other clients of HDFS rely on this number.
+    pub const ROOT: Self = Self(16_385);
 }
 
 impl TxId {

@@ -90,7 +90,7 @@ fn large_namespace() -> (Namesystem, Known) {
         let txid = ns.applied().next();
         ns.replay(NOW, txid, &edit);
     };
-    let (mut inode, mut parent, mut next) = (1, InodeId(1), 0);
+    let (mut inode, mut parent, mut next) = (InodeId::ROOT.0, InodeId::ROOT, 0);
     let mut known = Known::new();
     for number in 0..FILES {
         if number == 0 || number >= LARGE && number % 50 == 0 {
@@ -312,15 +312,32 @@ fn damage_in_each_section_is_the_same_refusal() {
 /// Chunks may end anywhere, not only where a page of inodes or a directory ends.
 #[test]
 fn chunks_may_be_cut_anywhere_between_records() {
-    let header = vec![1, 5, 5, 0, 0, 3, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
+    // The varint of the inode id that is `number - 1` above the root's.
+    let id = |number: u8| [0x80 + number, 0x80, 1];
+    let header = [
+        &[1, 5][..],
+        &id(5),
+        &[0, 0, 3, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0],
+    ]
+    .concat();
     let owners = vec![1, b'o', 1, b'g'];
-    let directory = |id: u8, parent: u8, name: &[u8]| {
-        let mut record = vec![id, 0, parent, name.len() as u8];
-        record.extend(name);
-        record.extend([0xed, 3, 0, 0, 0]);
-        record
+    let directory = |number: u8, parent: u8, name: &[u8]| {
+        let parent = if parent == 0 { &[0][..] } else { &id(parent) };
+        let rest = [0xed, 3, 0, 0, 0];
+        [
+            &id(number),
+            &[0][..],
+            parent,
+            &[name.len() as u8],
+            name,
+            &rest,
+        ]
+        .concat()
     };
-    let file = |id: u8, name: u8| vec![id, 1, 1, 1, name, 0xa4, 3, 0, 0, 0, 3, 5, 0];
+    let file = |number: u8, name: u8| {
+        let rest = [1, name, 0xa4, 3, 0, 0, 0, 3, 5, 0];
+        [&id(number)[..], &[1], &id(1), &rest].concat()
+    };
     let inodes = [
         directory(1, 0, b""),
         directory(2, 1, b"a"),
@@ -336,7 +353,8 @@ fn chunks_may_be_cut_anywhere_between_records() {
             loader.feed(Section::Inodes, &inode.clone().into())?;
         }
         for record in entries {
-            loader.feed(Section::Directories, &record.to_vec().into())?;
+            let record = [&id(record[0]), &record[1..]].concat();
+            loader.feed(Section::Directories, &record.into())?;
         }
         let loaded = loader.finish()?;
         Ok(Namesystem::load(
@@ -354,12 +372,12 @@ fn chunks_may_be_cut_anywhere_between_records() {
     let again: Vec<u8> = of(Section::Directories)
         .flat_map(|(_, b)| b.to_vec())
         .collect();
-    assert_eq!(again, [1, 3, 2, 4, 2, 2, 1, 2]);
+    assert_eq!(again, [&id(1)[..], &[3, 2, 4, 2], &id(2), &[1, 2]].concat());
     // Names out of order, in different chunks of one directory.
     let swapped = load(&[[1, 1, 6], [1, 1, 2], [1, 1, 8], [2, 1, 2]]);
     let entry = ImageError::Entry {
-        directory: InodeId(1),
-        inode: InodeId(2),
+        directory: InodeId::ROOT,
+        inode: InodeId(InodeId::ROOT.0 + 1),
     };
     assert_eq!(swapped.err(), Some(entry));
 }
