@@ -2,6 +2,7 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 
 /// Most entries in one chunk of a large directory.
 const CHUNK_MAX: usize = 256;
@@ -12,6 +13,15 @@ const ID_MASK: u64 = (1 << ID_BITS) - 1;
 const ALIKE_MAX: usize = 4;
 /// Entries that a look-up compares before it looks whether one matched.
 const SCANNED_AT_ONCE: usize = 32;
+
+/// The order of names in a directory. HDFS compares Java's signed bytes, so names that are not ASCII
+/// come first.
+pub(crate) fn name_order(a: &[u8], b: &[u8]) -> Ordering {
+    match a.iter().zip(b).find(|(a, b)| a != b) {
+        Some((a, b)) => a.cast_signed().cmp(&b.cast_signed()),
+        None => a.len().cmp(&b.len()),
+    }
+}
 
 /// An inode id with 16 bits of its name's hash above it. A look-up scans these and then reads one inode. A binary
 /// search would read eight or more, each with several cache misses.
@@ -117,11 +127,11 @@ impl Children {
         };
         let first = |chunk: &Arc<Vec<u64>>| name_of(chunk[0] & ID_MASK);
         let last = chunks.len() - 1;
-        if first(&chunks[last]) <= name {
+        if name_order(first(&chunks[last]), name).is_le() {
             return last;
         }
         chunks[..last]
-            .partition_point(|chunk| first(chunk) <= name)
+            .partition_point(|chunk| name_order(first(chunk), name).is_le())
             .saturating_sub(1)
     }
 
@@ -165,13 +175,16 @@ impl Children {
         let chunk = self.chunk_of(name, &name_of);
         let ids = self.chunk(chunk);
         // Names are often added in order, so try the end first.
-        if ids.last().is_some_and(|id| name_of(id & ID_MASK) < name) {
+        if ids
+            .last()
+            .is_some_and(|id| name_order(name_of(id & ID_MASK), name).is_lt())
+        {
             return Err(Place {
                 chunk,
                 at: ids.len(),
             });
         }
-        match ids.binary_search_by(|id| name_of(id & ID_MASK).cmp(name)) {
+        match ids.binary_search_by(|id| name_order(name_of(id & ID_MASK), name)) {
             Ok(at) => Ok((Place { chunk, at }, ids[at] & ID_MASK)),
             Err(at) => Err(Place { chunk, at }),
         }

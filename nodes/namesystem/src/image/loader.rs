@@ -323,7 +323,8 @@ impl ImageLoader {
                 let page = self.tree.page(children::id_of(entry));
                 page.and_then(|page| page.name(crate::radix::slot(children::id_of(entry))))
             };
-            if name(*first) <= name(*last) {
+            let names = name(*last).zip(name(*first));
+            if names.is_none_or(|(last, first)| children::name_order(last, first).is_ge()) {
                 return Err(wrong(self.directory, children::id_of(*first)));
             }
         }

@@ -188,7 +188,8 @@ impl Directories {
                 .and_then(|page| page.raw(slot(*id)))
                 .ok_or_else(|| wrong(directory, *id))?;
             // Names must rise. `before` starts empty, so this also refuses an empty name.
-            if name <= before || *id == InodeId::ROOT.0 || inode.parent() != directory {
+            let is_ascending = children::name_order(before, name).is_lt();
+            if !is_ascending || *id == InodeId::ROOT.0 || inode.parent() != directory {
                 return Err(wrong(directory, *id));
             }
             before = name;

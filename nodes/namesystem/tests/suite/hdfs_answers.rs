@@ -1,7 +1,7 @@
 //! Answers that programs written for HDFS depend on. The expected values are those of HDFS 3.5.0.
 
 use crate::datanode::{BLOCK, NO, YES, add, added, cluster, locate, open_wide, written};
-use crate::support::{World, config, create, delete, info, list, mkdirs, rename, root};
+use crate::support::{World, config, create, delete, info, list, mkdirs, reload, rename, root};
 use hadal_namesystem::{Allowed, Caller, NamesystemConfig, ProxyUser};
 use hadal_proto::client::{
     AclEntry, AclKind, HadoopProtocol, Listing, ListingCursor, PathListing, ProxiedClient,
@@ -328,6 +328,20 @@ fn a_listed_file_differs_from_a_directory_with_one_file_of_that_name() {
         let Listing { is_file, .. } = world.listing(list(path, "", 0));
         assert_eq!(is_file, expected, "{path}");
     }
+}
+
+#[test]
+fn names_that_are_not_ascii_are_listed_first() {
+    let mut world = World::new();
+    for name in ["z", "é", "aé", "ab", "a", "😀"] {
+        world.mkdirs(&format!("/{name}"));
+    }
+    let expected = ["é", "😀", "a", "aé", "ab", "z"];
+    assert_eq!(world.names("/"), expected);
+    assert_eq!(world.listing(list("/", "😀", 1)).entries[0].name, "a");
+    let mut loaded = World::standby(reload(&world.ns));
+    loaded.activate(2);
+    assert_eq!(loaded.names("/"), expected);
 }
 
 fn acl(entries: &[(AclKind, &str, u8)]) -> Vec<AclEntry> {
