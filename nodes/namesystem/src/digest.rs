@@ -4,7 +4,7 @@
 //! does not depend on any order, on owner numbers, or on how the tree came to be. The hash finds bugs and damage. It
 //! does not resist somebody who crafts collisions.
 
-use crate::state::View;
+use crate::state::{Counters, View};
 use crate::tree::{Entry, Tree};
 use alloc::vec::Vec;
 use hadal_types::ClientId;
@@ -50,15 +50,10 @@ fn inode(out: &mut Vec<u8>, tree: &Tree, entry: Entry<'_>, holder: Option<Client
     let (owner, group) = tree.owner(inode);
     let mut word = |value: u64| out.extend_from_slice(&value.to_le_bytes());
     word(entry.id.0);
-    word(inode.parent());
-    word(inode.modified_ms());
-    word(inode.accessed_ms());
-    word(u64::from(inode.permission()));
+    inode.attributes().into_iter().for_each(&mut word);
     match inode.file() {
         None => word(u64::MAX),
         Some(file) => {
-            word(file.block_size);
-            word(u64::from(file.replication) << 1 | u64::from(file.is_open));
             word(file.blocks.len() as u64);
             for block in file.blocks.iter() {
                 word(block.id.0);
@@ -79,19 +74,31 @@ impl View {
     #[must_use]
     pub fn digest(&self) -> [u8; 16] {
         let mut bytes = Vec::with_capacity(256);
-        let counters = self.counters;
-        for value in [
-            counters.inode.0,
-            counters.block.0,
-            counters.generation_stamp.0,
-        ] {
+        // The patterns have no `..`, so new state cannot stay out of the digest unnoticed.
+        let Self {
+            tree,
+            open,
+            counters,
+            // Has a digest of its own.
+            retry: _,
+            // These two describe the storage and the journal, not the namespace.
+            format: _,
+            history: _,
+        } = self;
+        let Counters {
+            txid: _,
+            inode: last_inode,
+            block,
+            generation_stamp,
+        } = *counters;
+        for value in [last_inode.0, block.0, generation_stamp.0] {
             bytes.extend_from_slice(&value.to_le_bytes());
         }
         let mut sum = hash(&bytes);
-        for entry in self.tree.entries() {
+        for entry in tree.entries() {
             bytes.clear();
-            let holder = self.open.get(entry.id.0).copied();
-            inode(&mut bytes, &self.tree, entry, holder);
+            let holder = open.get(entry.id.0).copied();
+            inode(&mut bytes, tree, entry, holder);
             sum = sum.wrapping_add(hash(&bytes));
         }
         sum.to_le_bytes()

@@ -196,6 +196,35 @@ impl<'a> InodeRef<'a> {
         self.common().owner
     }
 
+    /// Every stored attribute except the name, the owner and the content, for the digest.
+    pub(crate) fn attributes(self) -> [u64; 6] {
+        // The patterns have no `..`, so a new field cannot stay out of the digest unnoticed.
+        let Record {
+            modified,
+            accessed,
+            content: _,
+            kind: _,
+            common: _,
+        } = *self.record;
+        let Common {
+            parent,
+            block_size,
+            owner: _,
+            permission,
+            flags,
+        } = *self.common();
+        let [parent, modified, accessed, block_size] =
+            [parent, modified, accessed, block_size].map(U48::get);
+        [
+            parent,
+            modified,
+            accessed,
+            block_size,
+            permission.into(),
+            flags.into(),
+        ]
+    }
+
     /// Whether it is a directory.
     pub(crate) fn is_dir(self) -> bool {
         matches!(self.record.kind, Kind::EmptyDirectory | Kind::Directory)
