@@ -136,6 +136,9 @@ section! {
         pub protect_subdirectories: bool = false,
         /// Most entries in one page of a listing. Other calls wait while a page is made (`dfs.ls.limit`; HDFS: 1000).
         pub listing_limit: u32 = 250,
+        /// Opening a file updates its access time if that is older than this; 0: never
+        /// (`dfs.namenode.accesstime.precision`).
+        pub access_time_precision: Duration = Duration(3_600_000),
         /// Default number of replicas of new files.
         pub replication: u16 = 3,
         /// Least replication that a file may ask for, and number of replicas that a block needs before its file can be

@@ -39,6 +39,9 @@ pub struct NamesystemConfig {
     pub protect_subdirectories: bool,
     /// The services that may act for other users (`hadoop.proxyuser.*`).
     pub proxy_users: Vec<ProxyUser>,
+    /// Opening a file updates its access time if that is older than this, in ms; 0 for never
+    /// (`dfs.namenode.accesstime.precision`).
+    pub access_time_precision_ms: u64,
     /// Lease soft limit in ms: once a lease is older, another client may take the file over.
     pub lease_soft_limit_ms: u64,
     /// Lease hard limit in ms: once a lease is older, the NameNode closes the file.
@@ -99,6 +102,7 @@ impl Default for NamesystemConfig {
             protected_directories: BTreeSet::new(),
             protect_subdirectories: false,
             proxy_users: Vec::new(),
+            access_time_precision_ms: 3_600_000,
             lease_soft_limit_ms: 60_000,
             lease_hard_limit_ms: 3_600_000,
             lease_check_ms: 2_000,

@@ -81,7 +81,12 @@ impl Inode {
         Self {
             parent: 0,
             modified_ms: time_ms,
-            accessed_ms: time_ms,
+            // As in HDFS, a directory has no access time until a client sets one.
+            accessed_ms: if matches!(body, Body::File(_)) {
+                time_ms
+            } else {
+                0
+            },
             permission: permission & PERMISSION_MASK,
             owner,
             body,

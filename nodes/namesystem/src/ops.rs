@@ -181,6 +181,7 @@ impl Namesystem {
                 offset,
                 length,
                 limit,
+                opens: _,
                 reader_host,
             } => {
                 let range = offset..offset.saturating_add(length);

@@ -116,6 +116,7 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
         protected_directories: protected.collect::<Result<_>>()?,
         protect_subdirectories: section.protect_subdirectories,
         proxy_users: proxy_users.collect::<Result<_>>()?,
+        access_time_precision_ms: section.access_time_precision.0,
         listing_limit: section.listing_limit,
         alone: config.cluster.namenodes.len() == 1,
         superuser: config.cluster.superuser.clone(),

@@ -104,6 +104,8 @@ pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> N
             block_size: 64 << 10,
             // So few that the code for large directories runs with small ones.
             inodes_at_once: 3,
+            // The model treats opening a file as a read.
+            access_time_precision_ms: 0,
             ..NamesystemConfig::default()
         },
         blocks: BlockConfig {

@@ -489,8 +489,31 @@ impl<R: Runtime> DistributedFileSystem<R> {
         length: u64,
         reader_host: Option<IpAddr>,
     ) -> Result<LocatedBlocks, ClientError> {
+        self.locate(path, offset, length, reader_host, false).await
+    }
+
+    /// As [`Self::locations_for`]. With `opens`, the call counts as an access to the file.
+    pub(crate) async fn locate(
+        &self,
+        path: &str,
+        offset: u64,
+        length: u64,
+        reader_host: Option<IpAddr>,
+        opens: bool,
+    ) -> Result<LocatedBlocks, ClientError> {
         let end = offset.saturating_add(length);
-        let mut all = self.locations_page(path, offset, end, reader_host).await?;
+        let page = |path: String, offset: u64| async move {
+            let request = Request::GetBlockLocations {
+                path,
+                offset,
+                length: end - offset,
+                limit: LOCATIONS_PAGE,
+                opens,
+                reader_host,
+            };
+            call!(self, request, Response::Locations { locations } => locations)
+        };
+        let mut all = page(path.into(), offset).await?;
         let mut page_len = all.blocks.len();
         // The range continues if the page is full and the file has a later block.
         while page_len == LOCATIONS_PAGE as usize
@@ -499,30 +522,12 @@ impl<R: Runtime> DistributedFileSystem<R> {
             && next < end
         {
             // Another file may have the path by now.
-            let file = inode_path(all.inode);
-            let more = self.locations_page(&file, next, end, reader_host).await?;
+            let more = page(inode_path(all.inode), next).await?;
             page_len = more.blocks.len();
             let blocks = all.blocks.into_iter().chain(more.blocks).collect();
             all = LocatedBlocks { blocks, ..more };
         }
         Ok(all)
-    }
-
-    async fn locations_page(
-        &self,
-        path: &str,
-        offset: u64,
-        end: u64,
-        reader_host: Option<IpAddr>,
-    ) -> Result<LocatedBlocks, ClientError> {
-        let request = Request::GetBlockLocations {
-            path: path.into(),
-            offset,
-            length: end.saturating_sub(offset),
-            limit: LOCATIONS_PAGE,
-            reader_host,
-        };
-        call!(self, request, Response::Locations { locations } => locations)
     }
 
     /// The whole cluster in numbers.

@@ -55,8 +55,9 @@ impl<R: Runtime> DfsInputStream<R> {
         dfs: DistributedFileSystem<R>,
         path: &str,
     ) -> Result<Self, ClientError> {
-        let span = dfs.shared.options.locations_span;
-        let located = dfs.locations(path, 0, span).await?;
+        let options = &dfs.shared.options;
+        let located = dfs.locate(path, 0, options.locations_span, options.host, true);
+        let located = located.await?;
         let mut stream = Self::new(dfs, path, located);
         if stream.located.under_construction {
             stream.find_visible_length().await?;

@@ -160,6 +160,7 @@ impl RpcCall<'_> {
             length: non_negative(length).ok_or_else(|| negative("length"))?,
             path: src,
             limit: u32::MAX,
+            opens: true,
             reader_host: Some(self.session.host),
         });
         let mut file = parts!(answer.await?, Response::Locations { locations } => locations);

@@ -69,6 +69,7 @@ impl Namesystem {
         let skip_barrier = Planted::SkipCommitBarrier.is_on()
             || (Planted::SkipReadBarrier.is_on() && !call.request.is_mutation());
         let rounds = checked.as_ref().map_or(0, |checked| checked.rounds);
+        let opens = matches!(call.request, Request::GetBlockLocations { opens: true, .. });
         let outcome = self.client_call(context, call.request, checked);
         if known.is_none()
             && let Some(holder) = holder.get()
@@ -92,6 +93,13 @@ impl Namesystem {
             return self.barrier.send(ticket, Answer::Client(outcome));
         }
         let seen = self.applied();
+        // After `seen` was taken, so that the reader does not wait for this edit.
+        if opens
+            && let Ok(reply) = &outcome
+            && let Response::Locations { locations } = &reply.response
+        {
+            self.record_access(wall_ms, locations.inode);
+        }
         self.barrier.answer(seen, ticket, Answer::Client(outcome));
     }
 

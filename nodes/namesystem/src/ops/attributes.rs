@@ -99,6 +99,21 @@ impl Namesystem {
         Ok(Response::Done)
     }
 
+    /// Updates the access time of a file that a reader just opened, unless it is recent enough.
+    pub(crate) fn record_access(&mut self, wall_ms: u64, inode: InodeId) {
+        let precision_ms = self.config.access_time_precision_ms;
+        let file = self.state.tree.get(inode).expect("opened just now").inode;
+        let is_due = precision_ms > 0 && wall_ms.saturating_sub(file.accessed_ms()) > precision_ms;
+        if is_due && !self.blocks.in_safe_mode() {
+            let op = EditOp::SetTimes {
+                inode,
+                modified_ms: file.modified_ms(),
+                accessed_ms: wall_ms.min(U48::MAX),
+            };
+            self.own_edit(wall_ms, op);
+        }
+    }
+
     pub(super) fn set_replication(
         &mut self,
         context: Context<'_>,

@@ -262,6 +262,7 @@ pub(crate) fn locate(world: &mut World, path: &str, offset: u64, length: u64) ->
         length,
         reader_host: None,
         limit: u32::MAX,
+        opens: true,
     });
     match response {
         Response::Locations { locations } => locations,

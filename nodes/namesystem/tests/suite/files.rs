@@ -219,6 +219,7 @@ fn only_the_lease_holder_writes() {
             length: u64::MAX,
             reader_host: None,
             limit: u32::MAX,
+            opens: true,
         },
     );
     assert!(read.is_ok());

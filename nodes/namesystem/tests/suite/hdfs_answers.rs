@@ -344,6 +344,26 @@ fn names_that_are_not_ascii_are_listed_first() {
     assert_eq!(loaded.names("/"), expected);
 }
 
+#[test]
+fn opening_a_file_updates_its_access_time_at_most_once_an_hour() {
+    let mut world = tree();
+    assert_eq!(world.stat("/d").unwrap().accessed_ms, 0);
+    let is_updated = |world: &mut World| {
+        let before = world.stat("/g").unwrap();
+        locate(world, "/g", 0, 1);
+        let after = world.stat("/g").unwrap();
+        assert_eq!(before.modified_ms, after.modified_ms);
+        after.accessed_ms > before.accessed_ms
+    };
+    assert!(!is_updated(&mut world));
+    world.wall_ms += 3_600_000;
+    assert!(is_updated(&mut world));
+    assert!(!is_updated(&mut world));
+    world.wall_ms += 3_600_001;
+    enter_safe_mode(&mut world);
+    assert!(!is_updated(&mut world));
+}
+
 fn acl(entries: &[(AclKind, &str, u8)]) -> Vec<AclEntry> {
     let entry = |(kind, name, access): &(AclKind, &str, u8)| AclEntry {
         is_default: false,

@@ -334,6 +334,7 @@ pub(crate) fn locations(path: &str) -> Request {
         length: u64::MAX,
         reader_host: None,
         limit: u32::MAX,
+        opens: true,
     }
 }
 

@@ -72,6 +72,8 @@ calls! {
         length: u64,
         /// The answer ends after this many blocks.
         limit: u32,
+        /// The caller opens the file, which may update its access time. Tools such as `fsck` do not.
+        opens: bool,
         /// Replicas are sorted by their distance from this host.
         reader_host: Option<IpAddr>,
     }
