@@ -8,7 +8,7 @@ use hadal_proto::admin::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::upgrade::{OpenUpgrade, UpgradeAction, UpgradeStatus};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::FormatVersion;
+use hadal_types::{FormatVersion, Tick};
 
 impl Namesystem {
     /// Takes note of an applied edit that begins or ends an upgrade.
@@ -60,6 +60,7 @@ impl Namesystem {
     /// `dfsadmin -rollingUpgrade`. As in HDFS it is no error to prepare twice, nor to finalize what is not open.
     pub(crate) fn rolling_upgrade(
         &mut self,
+        now: Tick,
         wall_ms: u64,
         action: UpgradeAction,
     ) -> Result<Response, Fault> {
@@ -70,6 +71,11 @@ impl Namesystem {
             | (UpgradeAction::Prepare, Some(_))
             | (UpgradeAction::Finalize, None) => before,
             (UpgradeAction::Prepare, None) => {
+                // Without high availability, HDFS has operators enter safe mode first, and leaves it
+                // for them. Hadal does not need that, but their scripts do it.
+                if self.config.alone && !self.blocks.safe_mode_ends_by_itself() {
+                    self.blocks.leave_safe_mode(now);
+                }
                 self.refuse_in_safe_mode("start")?;
                 self.own_edit(wall_ms, EditOp::StartUpgrade);
                 self.upgrade_status()

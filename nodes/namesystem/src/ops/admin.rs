@@ -50,7 +50,7 @@ impl Namesystem {
                     txid: self.roll_edits(wall_ms),
                 })
             }
-            Request::RollingUpgrade { action } => self.rolling_upgrade(wall_ms, action),
+            Request::RollingUpgrade { action } => self.rolling_upgrade(now, wall_ms, action),
             #[cfg(debug_assertions)]
             Request::SetNote { text } => self.set_note(wall_ms, text),
             Request::DatanodeReport => Ok(Response::Datanodes {
