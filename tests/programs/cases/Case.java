@@ -60,7 +60,7 @@ abstract class Case {
     fs.getClient().closeAllFilesBeingWritten(true);
   }
 
-  /** Runs a command, which may use the functions that {@code run} exports, and returns its output. */
+  /** Returns a command's output. It may use the shell functions that {@code run} exports. */
   static String shell(String command) throws Exception {
     Process process = new ProcessBuilder("bash", "-c", command)
         .redirectError(ProcessBuilder.Redirect.INHERIT)

@@ -10,7 +10,7 @@ record Call(Route route, String method, boolean mutates, String user, List<?> ar
     DFS,
     /** {@code WebHdfsFileSystem}. */
     WEB,
-    /** {@code ClientProtocol}, which passes on the paths that {@code Path} normalizes or rejects. */
+    /** {@code ClientProtocol}, which passes on paths that {@code Path} normalizes or rejects. */
     RPC
   }
 

@@ -12,11 +12,11 @@ import org.apache.hadoop.hdfs.HdfsConfiguration;
 import org.apache.hadoop.security.UserGroupInformation;
 
 /**
- * Runs the same random calls on Hadal and on Apache HDFS, through Hadoop's Java client, and compares
- * results, exception classes, and the whole namespace after every call that may have changed it.
+ * Runs the same random calls on Hadal and on Apache HDFS, through Hadoop's Java client, and
+ * compares results, exception classes, and the whole namespace after each change.
  *
- * <p>Usage: {@code Differential GROUPS_FILE HDFS_URI WEBHDFS_URI [OPTION...]}. The URIs name a Hadal
- * cluster with one DataNode, whose files are all deleted. The options:
+ * <p>Usage: {@code Differential GROUPS_FILE HDFS_URI WEBHDFS_URI [OPTION...]}. The URIs name a
+ * Hadal cluster with one DataNode, whose files are all deleted. The options:
  *
  * <ul>
  *   <li>{@code --seeds FIRST..END}: one sequence of calls for each seed, without END
@@ -126,7 +126,7 @@ public final class Differential {
     if (difference != null && !isDeliberate(call, expected, actual)) {
       report(call, before, difference, expected.contrast(actual), actual.contrast(expected));
     }
-    // Reading the trees takes most of the time. If a denied call changed one, the next call shows it.
+    // Reading the trees is slow. If a denied call changed one, the next comparison shows it.
     if (!call.mutates() || expected.denied() && actual.denied()) {
       return true;
     }

@@ -22,7 +22,7 @@ import org.apache.hadoop.mapreduce.lib.reduce.IntSumReducer;
 import org.apache.hadoop.tools.DistCp;
 import org.apache.hadoop.util.ToolRunner;
 
-/** Runs word count and distcp on YARN, and kills the active NameNode while their tasks are at work. */
+/** Runs word count and distcp on YARN, and kills the active NameNode while their tasks run. */
 public final class Jobs extends Case {
   /** A task that reaches this word waits until the active NameNode is dead. */
   private static final String MIDPOINT = "word5000";
