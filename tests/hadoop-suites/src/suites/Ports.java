@@ -1,5 +1,7 @@
 package suites;
 
+import java.io.IOException;
+import java.net.ServerSocket;
 import java.util.HashSet;
 import java.util.Set;
 
@@ -18,11 +20,20 @@ final class Ports {
   static synchronized int acquire() {
     for (int attempt = 0; attempt < COUNT; attempt++) {
       int port = Integer.getInteger("suites.port") + next++ % COUNT;
-      if (IN_USE.add(port)) {
+      if (isFree(port) && IN_USE.add(port)) {
         return port;
       }
     }
     throw new IllegalStateException("all " + COUNT + " ports are in use");
+  }
+
+  private static boolean isFree(int port) {
+    try {
+      new ServerSocket(port).close();
+      return true;
+    } catch (IOException e) {
+      return false;
+    }
   }
 
   static synchronized void release(int port) {

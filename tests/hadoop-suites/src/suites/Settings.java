@@ -87,6 +87,7 @@ public final class Settings {
     map("fs.protected.directories", "namenode.protected_directories",
         key -> list(conf.getTrimmedStringCollection(key)));
     map("dfs.protected.subdirectories.enable", "namenode.protect_subdirectories", conf::getTrimmed);
+    map("dfs.namenode.accesstime.precision", "namenode.access_time_precision", this::millis);
     map("fs.permissions.umask-mode", "client.umask",
         key -> quote("%03o".formatted(FsPermission.getUMask(conf).toShort())));
   }

@@ -106,9 +106,10 @@ public final class Worker {
       detail = Hints.summary() + detail;
     }
     System.err.println("--- " + name + " " + outcome);
+    Result result = new Result(name, outcome, elapsedSeconds(), detail);
+    started = System.nanoTime();
     try {
-      Files.writeString(results, new Result(name, outcome, elapsedSeconds(), detail).toLine() + "\n",
-          StandardOpenOption.CREATE, StandardOpenOption.APPEND);
+      Files.writeString(results, result.toLine() + "\n", StandardOpenOption.CREATE, StandardOpenOption.APPEND);
     } catch (IOException e) {
       throw new UncheckedIOException(e);
     }

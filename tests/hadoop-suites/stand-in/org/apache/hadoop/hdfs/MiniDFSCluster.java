@@ -25,6 +25,7 @@ import javax.net.SocketFactory;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.hdfs.client.impl.LeaseRenewer;
+import org.apache.hadoop.hdfs.protocol.ClientDatanodeProtocol;
 import org.apache.hadoop.hdfs.protocol.ClientProtocol;
 import org.apache.hadoop.hdfs.protocol.HdfsConstants.DatanodeReportType;
 import org.apache.hadoop.hdfs.protocol.HdfsConstants.SafeModeAction;
@@ -434,6 +435,20 @@ public class MiniDFSCluster implements AutoCloseable {
       }
     }
     return null;
+  }
+
+  public DataNodeProperties stopDataNodeForUpgrade(int index) throws IOException {
+    DataNodeProperties dataNode = dataNodes.get(index);
+    ClientDatanodeProtocol proxy = DFSUtilClient.createClientDatanodeProtocolProxy(
+        new InetSocketAddress("localhost", dataNode.getDatanode().getIpcPort()), superuser, ADMIN_CONF,
+        SocketFactory.getDefault());
+    try {
+      proxy.shutdownDatanode(true);
+    } finally {
+      RPC.stopProxy(proxy);
+    }
+    await(dataNode.node + " to exit", () -> !hadal.isRunning(dataNode.node));
+    return stopDataNode(index);
   }
 
   public void shutdownDataNode(int index) {
