@@ -359,6 +359,10 @@ impl Namesystem {
         // If it is not the last block, it was abandoned before or is in use. Either way there is
         // nothing to do.
         if open.last.is_some_and(|last| last.id == block.id) {
+            // After an append, the last block can be one that an earlier writer finished.
+            if self.blocks.is_complete(block.id) {
+                return Err(block_is_complete(block));
+            }
             self.edit(
                 context,
                 EditOp::AbandonBlock {

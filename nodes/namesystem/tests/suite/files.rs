@@ -100,8 +100,7 @@ fn the_next_block_commits_the_one_before() {
     let third = added(world.ok(add("/f", inode, Some(second_block))));
     assert_eq!(third.offset, 2 << 20);
     let located = locate(&mut world, "/f", (1 << 20) + 5, 1);
-    // Every range includes the open block, because the NameNode does not know its length.
-    let found = located.blocks.iter();
+    let found = located.blocks.iter().chain(&located.tail);
     let found = found.map(|found| (found.offset, found.under_construction));
     let expected = [(1 << 20, false), (2 << 20, true)];
     assert_eq!(found.collect::<Vec<_>>(), expected);

@@ -2,7 +2,7 @@
 
 use crate::datanode::Node;
 use crate::locations::{Chunks, load, root_of};
-use crate::support::{World, config};
+use crate::support::{World, config, inode_varint as id};
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{
     ChunkDone, ImageError, ImageLoader, ImageSource, Loaded, Namesystem, Section,
@@ -312,8 +312,6 @@ fn damage_in_each_section_is_the_same_refusal() {
 /// Chunks may end anywhere, not only where a page of inodes or a directory ends.
 #[test]
 fn chunks_may_be_cut_anywhere_between_records() {
-    // The varint of the inode id that is `number - 1` above the root's.
-    let id = |number: u8| [0x80 + number, 0x80, 1];
     let header = [
         &[1, 5][..],
         &id(5),

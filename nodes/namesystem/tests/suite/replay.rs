@@ -1,6 +1,8 @@
 //! Active, standby, replay and images give the same namespace and the same retry cache.
 
-use crate::support::{Rng, World, create, delete, mkdirs, reload, root, some_call};
+use crate::support::{
+    Rng, World, create, delete, inode_varint as id, mkdirs, reload, root, some_call,
+};
 use hadal_namesystem::{ImageError, ImageLoader, ImageSource, NamesystemConfig, Section};
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
@@ -207,19 +209,21 @@ fn a_wrong_image_is_refused() {
 /// would never end.
 #[test]
 fn an_image_with_a_ring_of_directories_is_refused() {
-    let header = vec![1, 5, 3, 0, 0, 3, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
+    let rest = [0, 0, 3, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
+    let header = [&[1, 5][..], &id(3), &rest].concat();
     let owners = vec![1, b'o', 1, b'g'];
     let tree = |parent_of_a: u8, root_entries: &[u8], b_entries: &[u8]| {
         let tail = [0xed, 3, 0, 0, 0];
-        let mut inodes = vec![1, 0, 0, 0];
-        inodes.extend(tail);
-        inodes.extend([1, 0, parent_of_a, 1, b'a']);
-        inodes.extend(tail);
-        inodes.extend([1, 0, 2, 1, b'b']);
-        inodes.extend(tail);
-        let mut directories = root_entries.to_vec();
-        directories.extend([2, 1, 2]);
-        directories.extend(b_entries);
+        let root = [&id(1)[..], &[0, 0, 0], &tail].concat();
+        let a = [&[1, 0][..], &id(parent_of_a), &[1, b'a'], &tail].concat();
+        let b = [&[1, 0][..], &id(2), &[1, b'b'], &tail].concat();
+        let inodes = [root, a, b].concat();
+        let mut directories = Vec::new();
+        for record in [root_entries, &[2, 1, 2], b_entries] {
+            if let Some((directory, entries)) = record.split_first() {
+                directories.extend(id(*directory).iter().chain(entries));
+            }
+        }
         let mut loader = ImageLoader::new(&crate::support::config());
         for (section, bytes) in [
             (Section::Header, header.clone()),

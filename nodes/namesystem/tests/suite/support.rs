@@ -312,6 +312,11 @@ pub(crate) fn reload(ns: &Namesystem) -> Namesystem {
     other
 }
 
+/// How an image encodes the id of the inode with this number. The root has number 1.
+pub(crate) fn inode_varint(number: u8) -> [u8; 3] {
+    [0x80 + number, 0x80, 1]
+}
+
 pub(crate) fn root() -> Caller {
     Caller::superuser("hdfs")
 }
