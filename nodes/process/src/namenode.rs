@@ -115,7 +115,7 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
     Ok(NamesystemConfig {
         protected_directories: protected.collect::<Result<_>>()?,
         protect_subdirectories: section.protect_subdirectories,
-        proxy_users: proxy_users.collect::<Result<_>>()?,
+        proxy_users: proxy_users.collect(),
         access_time_precision_ms: section.access_time_precision.0,
         listing_limit: section.listing_limit,
         alone: config.cluster.namenodes.len() == 1,
