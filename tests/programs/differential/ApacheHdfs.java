@@ -32,8 +32,6 @@ final class ApacheHdfs {
     conf.set("dfs.heartbeat.interval", "100ms");
     // As in `hadal dev`.
     conf.setLong("dfs.namenode.fs-limits.min-block-size", 1024);
-    // In Hadal, reads never change access times (CHANGELOG.md).
-    conf.setLong("dfs.namenode.accesstime.precision", Long.MAX_VALUE / 2);
 
     DefaultMetricsSystem.setMiniClusterMode(true);
     EditLogFileOutputStream.setShouldSkipFsyncForTesting(true);

@@ -455,11 +455,13 @@ final class Calls {
         (fs, path) -> ((DistributedFileSystem) fs).isFileClosed(path), ClientProtocol::isFileClosed));
   }
 
+  // --- Reads that may change a file's access time
+
   private Call blockLocations() {
     Target target = target(random.oneOf(Arguments.Kind.FILE, Arguments.Kind.OPEN_FILE));
     long offset = random.position(target);
     long length = random.percent(15) ? Long.MAX_VALUE : random.position(target);
-    return read("getBlockLocations", List.of(target, offset, length), query(target,
+    return mutation("getBlockLocations", List.of(target, offset, length), query(target,
         (fs, path) -> fs.getFileBlockLocations(path, offset, length),
         (namenode, path) -> namenode.getBlockLocations(path, offset, length)));
   }
@@ -473,7 +475,7 @@ final class Calls {
     long offset = random.position(target);
     int length = (int) Math.max(0, random.position(target));
     boolean positioned = random.percent(40);
-    return read(positioned ? "pread" : "read", List.of(target, offset, length), cluster -> {
+    return mutation(positioned ? "pread" : "read", List.of(target, offset, length), cluster -> {
       try (FSDataInputStream in = fs(cluster).open(target.path(cluster))) {
         if (positioned) {
           byte[] buffer = new byte[length];
@@ -493,7 +495,7 @@ final class Calls {
     Target target = target(Arguments.Kind.FILE);
     long length = route == Call.Route.DFS && random.percent(40)
         ? random.position(target) : Long.MAX_VALUE;
-    return read("getFileChecksum", List.of(target, length), cluster -> {
+    return mutation("getFileChecksum", List.of(target, length), cluster -> {
       Path path = target.path(cluster);
       FileChecksum checksum = length == Long.MAX_VALUE
           ? fs(cluster).getFileChecksum(path)

@@ -45,7 +45,7 @@ public final class Differential {
     try {
       System.exit(run(List.of(arguments)) ? 0 : 1);
     } catch (Exception e) {
-      e.printStackTrace();
+      e.printStackTrace(System.out);
       System.exit(2);
     }
   }

@@ -1,4 +1,5 @@
 import java.io.IOException;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.SortedMap;
@@ -33,12 +34,15 @@ record Tree(SortedMap<String, Tree.Entry> entries) {
     return tree;
   }
 
-  static HdfsFileStatus[] children(ClientProtocol namenode, String path) throws IOException {
-    DirectoryListing listing = namenode.getListing(path, HdfsFileStatus.EMPTY_NAME, true);
-    if (listing == null || listing.hasMore()) {
-      throw new IOException("cannot list " + path + " in one call");
+  static List<HdfsFileStatus> children(ClientProtocol namenode, String path) throws IOException {
+    List<HdfsFileStatus> children = new ArrayList<>();
+    DirectoryListing page = null;
+    while (page == null || page.hasMore()) {
+      byte[] after = page == null ? HdfsFileStatus.EMPTY_NAME : page.getLastName();
+      page = namenode.getListing(path, after, true);
+      children.addAll(List.of(page.getPartialListing()));
     }
-    return listing.getPartialListing();
+    return children;
   }
 
   static String child(String parent, String name) {
