@@ -20,7 +20,7 @@ use crate::tls::Tls;
 use crate::{admin, client_config, doctor, files, fsck, getconf, oev, oiv, pages, session, tls};
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use hadal_daemon::Loaded;
+use hadal_daemon::{Config, Loaded};
 use hadal_process::{FormatArgs, NodeArgs};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub(crate) struct Global {
     /// Set a configuration key for this command, as in -D client.replication=2
     #[arg(short = 'D', global = true, value_name = "KEY=VALUE")]
     pub(crate) set: Vec<String>,
-    /// The file system to work on: the configured cluster, by its nameservice or the address of a NameNode
+    /// The default file system: a nameservice or NameNode of the configured cluster, or file:/// for `dfs`
     #[arg(long, global = true, value_name = "URI")]
     pub(crate) fs: Option<String>,
     /// Print results as JSON
@@ -70,13 +70,25 @@ pub(crate) struct Global {
 
 impl Global {
     /// The configuration keys set on the command line.
-    fn settings(&self) -> Result<Settings> {
+    pub(crate) fn settings(&self) -> Result<Settings> {
         Settings::read(&self.set, self.fs.as_deref())
     }
 
     /// The configuration of a client command, including the keys set on the command line.
     pub(crate) fn load(&self, console: &Console) -> Result<Loaded> {
+        self.load_with(&self.settings()?, console)
+    }
+
+    /// As [`Global::load`], but the default file system may be the local disk. Also returns its
+    /// URI, if the command line names one.
+    pub(crate) fn load_for_files(&self, console: &Console) -> Result<(Config, Option<String>)> {
         let settings = self.settings()?;
+        let default = settings.default_fs().map(str::to_owned);
+        let loaded = self.load_with(&settings.without_local(), console)?;
+        Ok((loaded.config, default))
+    }
+
+    fn load_with(&self, settings: &Settings, console: &Console) -> Result<Loaded> {
         let mut loaded = session::load_config_with(self.config.as_deref(), &settings.own)?;
         if let Some(chosen) = settings.chosen(&loaded.config.cluster) {
             loaded.config.cluster = chosen;
@@ -109,7 +121,7 @@ pub(crate) enum Command {
     #[command(visible_alias = "fs")]
     Dfs(DfsArgs),
     /// Administer the cluster
-    #[command(subcommand)]
+    #[command(subcommand, disable_help_subcommand = true)]
     Dfsadmin(Dfsadmin),
     /// Administer high availability
     #[command(subcommand)]

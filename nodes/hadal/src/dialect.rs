@@ -1,4 +1,4 @@
-//! Converts Hadoop's command lines into what clap parses: `dfs -ls -R /` becomes `dfs ls -R /`.
+//! Converts Hadoop's command lines into what clap parses: `fsck / -files` becomes `fsck / --files`.
 
 use crate::admin;
 use crate::files::verbs;
@@ -123,7 +123,7 @@ fn group_verb(out: &mut Vec<String>, rest: Vec<String>, group: &Command) -> Resu
             || matches!(bare, "help" | "h");
         if !known {
             return Err(Refusal(format!(
-                "{verb}: Unknown command\n`hadal {name} --help' lists the commands"
+                "{bare}: Unknown command\n`hadal {name} --help' lists the commands"
             )));
         }
         // Without a command, `-help` is a usage error in Hadoop's HAAdmin.
@@ -156,20 +156,16 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
             out.extend(rest.next());
         }
     };
-    let name = asked.strip_prefix('-').unwrap_or(&asked);
-    // Old names of HDFS for a verb with an option.
-    let (name, option) = match name {
-        "dus" => ("du", Some("-s")),
-        "lsr" => ("ls", Some("-R")),
-        name => (name, None),
-    };
-    let Some(verb) = verbs::find(name) else {
+    let Some(verb) = asked.strip_prefix('-').and_then(verbs::find) else {
+        let hint = match verbs::find(&asked) {
+            Some(_) => format!("Did you mean -{asked}?  This command begins with a dash.\n"),
+            None => String::new(),
+        };
         return Err(Refusal(format!(
-            "{asked}: Unknown command\nUsage: hadal dfs [generic options]\n`hadal dfs -help' lists the commands"
+            "{asked}: Unknown command\n{hint}Usage: hadal dfs [generic options]\n`hadal dfs -help' lists the commands"
         )));
     };
-    out.push(verb.name.to_owned());
-    out.extend(option.map(str::to_owned));
+    out.push(asked);
     if matches!(verb.name, "help" | "usage") {
         // The verb that help is asked for may have its dash.
         let bare = |arg: String| match arg.strip_prefix('-') {
@@ -183,33 +179,55 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
         out.extend(rest);
         return Ok(());
     }
-    let mut options = true;
-    for arg in rest {
-        options &= arg != "--";
-        let word = arg.strip_prefix('-').filter(|word| {
-            options && !word.is_empty() && !word.starts_with('-') && !word.starts_with('D')
-        });
-        let Some(word) = word else {
+    let mut operands = Vec::new();
+    while let Some(arg) = rest.next() {
+        let word = arg.strip_prefix('-').unwrap_or_default();
+        // As in FsShell, the first operand ends the options, with three exceptions.
+        let is_option = !word.is_empty()
+            && (operands.is_empty()
+                || verb.name == "find"
+                || verb.name == "touch" && word == "t"
+                || verb.name == "cp" && (word == "p" || preserved(verb, word).is_some()));
+        if arg == "--" {
+            operands.extend(&mut rest);
+        } else if arg.starts_with("--") || is_option && arg.starts_with("-D") {
+            // Hadal's own options, such as `--json`, may stand anywhere.
+            let valued = VALUED.contains(&arg.as_str());
             out.push(arg);
-            continue;
-        };
-        if let Some(letters) = preserved(verb, word) {
+            if valued {
+                out.extend(rest.next());
+            }
+        } else if !is_option {
+            operands.push(arg);
+        } else if let Some(letters) = preserved(verb, word) {
             out.push(format!("--preserve={letters}"));
         } else if verb.knows(word) {
-            out.push(match word.len() {
-                1 => arg,
-                _ => format!("-{arg}"),
+            out.push(if word.len() == 1 {
+                arg.clone()
+            } else {
+                format!("-{arg}")
             });
+            if verb.values.contains(&word) {
+                let missing =
+                    || Refusal(verb.usage_error(&format!("option {arg} requires 1 argument.")));
+                out.push(rest.next().ok_or_else(missing)?);
+            }
         } else if is_cluster(verb, word) {
             out.push(arg);
+        } else if verb.name == "chmod" {
+            // A mode such as `-w`.
+            operands.push(arg);
         } else {
-            return Err(Refusal(format!(
-                "-{}: Illegal option {arg}\n{}",
-                verb.name,
-                verb.usage_line()
-            )));
+            return Err(Refusal(verb.usage_error(&format!("Illegal option {arg}"))));
         }
     }
+    if operands
+        .iter()
+        .any(|operand| operand.starts_with('-') && operand != "-")
+    {
+        out.push("--".into());
+    }
+    out.extend(operands);
     Ok(())
 }
 
@@ -245,34 +263,35 @@ mod tests {
     #[test]
     fn dash_forms_become_subcommands_and_long_options() {
         for (from, to) in [
-            ("dfs -ls -R /", "dfs ls -R /"),
-            ("fs -ls /", "dfs ls /"),
-            ("dfs ls -Rh /", "dfs ls -Rh /"),
-            ("dfs -rm -r -skipTrash /a", "dfs rm -r --skipTrash /a"),
-            ("dfs -copyFromLocal a b", "dfs put a b"),
-            ("dfs -put - /a", "dfs put - /a"),
-            ("dfs -put -t 4 a /a", "dfs put -t 4 a /a"),
-            ("dfs -put -t4 a /a", "dfs put -t4 a /a"),
-            ("dfs -cp -ptop /a /b", "dfs cp --preserve=top /a /b"),
-            ("dfs -cp -p /a /b", "dfs cp -p /a /b"),
+            ("dfs -ls -R /", "dfs -ls -R /"),
+            ("fs -ls /", "dfs -ls /"),
+            ("dfs -ls -Rh /", "dfs -ls -Rh /"),
+            ("dfs -rm -r -skipTrash /a", "dfs -rm -r --skipTrash /a"),
+            ("dfs -copyFromLocal a b", "dfs -copyFromLocal a b"),
+            ("dfs -put - /a", "dfs -put - /a"),
+            ("dfs -put -t 4 a /a", "dfs -put -t 4 a /a"),
+            ("dfs -put -t4 a /a", "dfs -put -t4 a /a"),
+            ("dfs -cp -ptop /a /b", "dfs -cp --preserve=top /a /b"),
+            ("dfs -cp -p /a /b", "dfs -cp -p /a /b"),
             (
                 "dfs -D dfs.replication=2 -put a b",
-                "dfs -D dfs.replication=2 put a b",
+                "dfs -D dfs.replication=2 -put a b",
             ),
-            ("dfs -conf c.toml -ls", "dfs --config c.toml ls"),
-            ("dfs -fs hdfs://n -ls /", "dfs --fs hdfs://n ls /"),
+            ("dfs -conf c.toml -ls", "dfs --config c.toml -ls"),
+            ("dfs -fs hdfs://n -ls /", "dfs --fs hdfs://n -ls /"),
             (
                 "dfsadmin -fs hdfs://n -report",
                 "dfsadmin --fs hdfs://n report",
             ),
             ("fsck -fs hdfs://n /", "fsck --fs hdfs://n /"),
-            ("dfs -mkdir -- -odd", "dfs mkdir -- -odd"),
-            ("dfs -find / -name x", "dfs find / --name x"),
-            ("dfs -usage -ls mv", "dfs usage ls mv"),
-            ("dfs -truncate -w 1 /a", "dfs truncate -w 1 /a"),
+            ("dfs -mkdir -- -odd", "dfs -mkdir -- -odd"),
+            ("dfs -find / -name x", "dfs -find --name x /"),
+            ("dfs -usage -ls mv", "dfs -usage ls mv"),
+            ("dfs -truncate -w 1 /a", "dfs -truncate -w 1 /a"),
             ("dfsadmin -metasave f", "dfsadmin metasave f"),
-            ("dfs -lsr /", "dfs ls -R /"),
-            ("dfs -dus -h /", "dfs du -s -h /"),
+            ("dfs -rm /a -r", "dfs -rm -- /a -r"),
+            ("dfs -ls / --json", "dfs -ls --json /"),
+            ("dfs -chmod -R -w /a", "dfs -chmod -R -- -w /a"),
             (
                 "haadmin -ns lake -getServiceState nn1",
                 "haadmin --fs hdfs://lake getServiceState nn1",
@@ -319,7 +338,8 @@ mod tests {
         for (line, text) in [
             ("dfs -bogus /", "-bogus: Unknown command\n"),
             ("dfs bogus", "bogus: Unknown command\n"),
-            ("dfsadmin -bogus", "-bogus: Unknown command\n"),
+            ("dfs ls /", "ls: Unknown command\nDid you mean -ls?"),
+            ("dfsadmin -bogus", "bogus: Unknown command\n"),
             (
                 "dfs -ls -z /",
                 "-ls: Illegal option -z\nUsage: hadal dfs [generic options] -ls [-C]",

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 /// Most threads of a client's runtime, which run QUIC, packets and their encryption.
 const WORKERS_MAX: usize = 4;
 /// Most threads for local files.
-const BLOCKING_THREADS_MAX: usize = 128;
+pub(crate) const BLOCKING_THREADS_MAX: usize = 128;
 
 /// The configuration of a host's nodes. Clients on that host may use it, too.
 const HOST_CONFIG: &str = "/etc/hadal/hadal.toml";

@@ -116,10 +116,20 @@ impl Settings {
             .then(|| format!("ignored, without meaning in Hadal: {}", keys.join(", ")))
     }
 
+    /// The URI of the default file system, if the command line names one. The last one wins.
+    pub(crate) fn default_fs(&self) -> Option<&str> {
+        self.file_systems.last().map(String::as_str)
+    }
+
+    /// Removes the `file:` URIs, which only `hadal dfs` accepts.
+    pub(crate) fn without_local(mut self) -> Self {
+        self.file_systems.retain(|uri| !uri::is_local(uri));
+        self
+    }
+
     /// The cluster as the nameservice that the command asks for sees it.
     pub(crate) fn chosen(&self, cluster: &Cluster) -> Option<Cluster> {
-        let last = self.file_systems.last()?;
-        uri::nameservice_of(last, cluster)
+        uri::nameservice_of(self.default_fs()?, cluster)
     }
 
     /// Refuses any file system other than the configured cluster.

@@ -1,10 +1,10 @@
 //! URIs of files, `hdfs://AUTHORITY/path`: which ones mean the cluster of this configuration.
 //!
 //! A URI that names another cluster is refused, because its path must never be read or removed here. The cluster is
-//! identified by its nameservice and by the addresses of its NameNodes. If the configuration has several nameservices, a command works
-//! on the one that its URIs name.
+//! identified by its nameservices and by the addresses of their NameNodes. `file:` URIs name the
+//! local disk.
 
-use hadal_daemon::config::Cluster;
+use hadal_daemon::config::{Cluster, Member};
 use std::net::{SocketAddr, ToSocketAddrs};
 
 /// Port of a NameNode if the URI names none (Hadoop's default).
@@ -56,6 +56,44 @@ pub(crate) fn has_authority(written: &str) -> bool {
     !parts(written).authority.is_empty()
 }
 
+/// Whether it is a `file:` URI.
+pub(crate) fn is_local(written: &str) -> bool {
+    parts(written).scheme == Some("file")
+}
+
+/// Whether it is an `hdfs:` or `hadal:` URI.
+pub(crate) fn is_cluster(written: &str) -> bool {
+    parts(written)
+        .scheme
+        .is_some_and(|it| SCHEMES.contains(&it))
+}
+
+/// The path of a `file:` URI. A plain path is returned as it is.
+///
+/// # Errors
+/// Hadoop's message, if the URI names another host.
+pub(crate) fn local_path_of(written: &str) -> Result<&str, String> {
+    let Parts {
+        authority, path_at, ..
+    } = parts(written);
+    match (authority, &written[path_at..]) {
+        ("" | "localhost", "") => Ok("/"),
+        ("" | "localhost", path) => Ok(path),
+        _ => Err(format!("Wrong FS: {written}, expected: file:///")),
+    }
+}
+
+/// The NameNode whose address is the authority of this URI.
+pub(crate) fn namenode_of<'a>(written: &str, cluster: &'a Cluster) -> Option<&'a Member> {
+    let authority = parts(written).authority;
+    if authority.is_empty() || authority.eq_ignore_ascii_case(&cluster.nameservice) {
+        return None;
+    }
+    let addresses = addresses(authority);
+    let mut namenodes = cluster.namenodes.iter();
+    namenodes.find(|member| addresses.contains(&member.address))
+}
+
 /// Where the path begins in what a user wrote, in bytes: behind scheme and authority, if there are any.
 pub(crate) fn path_start(written: &str) -> usize {
     parts(written).path_at
@@ -74,6 +112,9 @@ pub(crate) fn path_of<'a>(written: &'a str, cluster: &Cluster) -> Result<&'a str
     let Some(scheme) = scheme else {
         return Ok(written);
     };
+    if is_local(written) {
+        return Err("FileSystem file:/// is not an HDFS file system".into());
+    }
     if !SCHEMES.contains(&scheme) {
         return Err(format!("No FileSystem for scheme \"{scheme}\""));
     }
@@ -81,7 +122,7 @@ pub(crate) fn path_of<'a>(written: &'a str, cluster: &Cluster) -> Result<&'a str
         let mut others = cluster.nameservices.iter();
         if others.any(|other| authority.eq_ignore_ascii_case(&other.name)) {
             return Err(format!(
-                "{scheme}://{authority} is another nameservice than hdfs://{}, and a command works on one of them only: choose it with -fs, or copy files between them with `dfs -cp' or distcp",
+                "{scheme}://{authority} is another nameservice than hdfs://{}, and this command works on only one: choose it with -fs",
                 cluster.nameservice
             ));
         }
@@ -173,7 +214,7 @@ fn addresses(authority: &str) -> Vec<SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hadal_daemon::config::{Member, Nameservice};
+    use hadal_daemon::config::Nameservice;
 
     fn cluster() -> Cluster {
         let member = |id: &str, address: &str| Member {
@@ -240,10 +281,19 @@ mod tests {
             ..cluster()
         };
         assert!(path_of("hdfs://lake/a", &nameless).is_err());
-        for written in ["s3a://bucket/x", "file:///x", "view-fs:/x"] {
+        for written in ["s3a://bucket/x", "view-fs:/x"] {
             let error = path_of(written, &cluster()).unwrap_err();
             assert!(error.starts_with("No FileSystem for scheme"), "{error}");
         }
+    }
+
+    #[test]
+    fn local_uris_have_no_host_but_localhost() {
+        for written in ["/a/b", "file:///a/b", "file:/a/b", "file://localhost/a/b"] {
+            assert_eq!(local_path_of(written), Ok("/a/b"), "{written}");
+        }
+        assert!(local_path_of("file://other/a").is_err());
+        assert!(path_of("file:///a", &cluster()).is_err());
     }
 
     #[test]

@@ -45,6 +45,14 @@ impl Shell {
         }
     }
 
+    /// Runs `hadal dfs` with the local disk as the default file system. Words are split at spaces.
+    fn local(&self, line: &str) -> Answer {
+        let args = ["dfs", "-fs", "file:///"]
+            .into_iter()
+            .chain(line.split(' '));
+        self.run(&args.collect::<Vec<_>>())
+    }
+
     /// Writes `hadal-dev/client.toml`, where the command finds it.
     fn configure(&self, text: &str) {
         std::fs::create_dir_all(self.dir.path().join("hadal-dev")).unwrap();
@@ -81,11 +89,32 @@ fn usage_errors_exit_with_255_in_fsshell_s_words() {
         ),
         (
             &["dfs", "-truncate", "-w", "1k", "/a"],
-            "-truncate: the length must be a number of bytes, not `1k'",
+            "truncate: Illegal length, a non-negative integer expected",
         ),
+        (
+            &["dfs", "-setrep", "three", "/a"],
+            "setrep: Illegal replication, a positive integer expected",
+        ),
+        (
+            &["dfs", "-chown", ":", "/a"],
+            "-chown: ':' does not specify owner or group.",
+        ),
+        (
+            &["dfs", "-copyToLocal", "-z", "/a"],
+            "-copyToLocal: Illegal option -z",
+        ),
+        (
+            &["dfs", "-mkdir", ""],
+            "-mkdir: Can not create a Path from an empty string",
+        ),
+        (
+            &["dfs", "-ls", "file://host/a"],
+            "-ls: Wrong FS: file://host/a, expected: file:///",
+        ),
+        (&["dfs", "mkdir", "/a"], "mkdir: Unknown command"),
         (&["dfs"], "Usage: hadal dfs [generic options]"),
-        (&["dfsadmin", "-bogus"], "-bogus: Unknown command"),
-        (&["haadmin", "-bogus"], "-bogus: Unknown command"),
+        (&["dfsadmin", "-bogus"], "bogus: Unknown command"),
+        (&["haadmin", "-bogus"], "bogus: Unknown command"),
         (&["namenode", "-bogus"], "namenode: Illegal option --bogus"),
     ] {
         let answer = shell.run(args);
@@ -120,10 +149,156 @@ fn usage_errors_exit_with_255_in_fsshell_s_words() {
 }
 
 #[test]
+fn verbs_work_on_local_files_without_a_cluster() {
+    let shell = Shell::new();
+    std::fs::write(shell.path("one"), "one\n").unwrap();
+    std::fs::write(shell.path("two"), "two\n").unwrap();
+    for (line, out) in [
+        ("-mkdir -p d/e", ""),
+        ("-put one two d", ""),
+        ("-touchz d/e/empty", ""),
+        ("-ls -C -R ./d/", "d/e\nd/e/empty\nd/one\nd/two\n"),
+        ("-ls -C d/two d/e d/one", "d/two\nd/e/empty\nd/one\n"),
+        ("-cat d/{one,t?o}", "one\ntwo\n"),
+        ("-find d -name t* -name *o", "d/two\n"),
+        ("-du -s d", "8  8  d\n"),
+        (
+            "-count d",
+            "           2            3                  8 d\n",
+        ),
+        ("-checksum one", "one\tNONE\n"),
+        ("-test -z d/e/empty", ""),
+        ("-test -w one", ""),
+        ("-chmod 660 one", ""),
+        ("-chmod -w one", ""),
+        ("-touch -t 20200102:030405 one d", ""),
+        ("-cp -p one kept", ""),
+        (
+            "-stat %a,%b,%F,%y kept",
+            "440,4,regular file,2020-01-02 03:04:05\n",
+        ),
+        ("-cp d copy", ""),
+        ("-mv copy moved", ""),
+        ("-appendToFile one two new/log", ""),
+        ("-truncate 6 new/log", "Truncated new/log to length: 6\n"),
+        ("-tail new/log", "one\ntw"),
+        ("-getmerge -nl moved made/merged", ""),
+        ("-head made/merged", "one\n\ntwo\n\n"),
+        ("-moveFromLocal moved new", ""),
+        ("-ls -C -d m* new/*", "made\nnew/log\nnew/moved\n"),
+        ("-rm -r new/", "Deleted new\n"),
+        ("-rm -f new new*", ""),
+    ] {
+        let answer = shell.local(line);
+        assert_eq!(
+            (answer.code, &*answer.out, &*answer.err),
+            (0, out, ""),
+            "{line}"
+        );
+    }
+    let here = shell.dir.path().canonicalize().unwrap();
+    let here = here.to_str().unwrap();
+    let listed = shell.run(&["dfs", "-ls", "-C", &format!("file:{here}/d/o*")]);
+    assert_eq!(listed.out, format!("file://{here}/d/one\n"));
+    assert!(shell.local("-df").out.contains("\nfile:///  "));
+
+    std::fs::hard_link(shell.path("two"), shell.path("same")).unwrap();
+    for (line, error) in [
+        ("-cat none", "cat: `none': No such file or directory"),
+        ("-tail o*", "tail: `o*': No such file or directory"),
+        ("-rm d -r", "rm: `-r': No such file or directory"),
+        ("-rmdir d", "rmdir: `d': Directory is not empty"),
+        ("-mv one two", "mv: `two': File exists"),
+        ("-mv d/one .", "mv: `one': File exists"),
+        (
+            "-mv d d/e",
+            "mv: `d' to `d/e/d': is a subdirectory of itself",
+        ),
+        ("-cp d .", "cp: `d' to `file:HERE/d': are identical"),
+        ("-cp -f two same", "cp: `two' to `same': are identical"),
+        (
+            "-appendToFile two same",
+            "appendToFile: `two' to `same': are identical",
+        ),
+        (
+            "-cp none no/x",
+            "cp: `no/x': No such file or directory: `file:HERE/no/x'",
+        ),
+        (
+            "-touchz no/x",
+            "touchz: `no/x': No such file or directory: `file:HERE/no/x'",
+        ),
+        (
+            "-copyFromLocal a b one",
+            "copyFromLocal: `one': Is not a directory",
+        ),
+        (
+            "-copyToLocal none x",
+            "copyToLocal: `none': No such file or directory",
+        ),
+        (
+            "-setrep 2 one",
+            "setrep: Could not set replication for: one",
+        ),
+        (
+            "-chown no-such-user one",
+            "chown: changing ownership of 'one': `one': invalid user: 'no-such-user'",
+        ),
+    ] {
+        let answer = shell.local(line);
+        assert_eq!(answer.code, 1, "{line}: {}", answer.err);
+        assert_eq!(
+            answer.err.lines().last(),
+            Some(&*error.replace("HERE", here)),
+            "{line}"
+        );
+    }
+    assert_eq!(shell.local("-cat one two").out, "one\ntwo\n");
+}
+
+#[test]
+fn recursive_verbs_stay_inside_a_local_tree() {
+    use std::os::unix::fs::symlink;
+    let shell = Shell::new();
+    for line in [
+        "-mkdir tree outside",
+        "-touchz outside/f",
+        "-chmod 600 outside/f",
+    ] {
+        assert_eq!(shell.local(line).code, 0, "{line}");
+    }
+    for (target, link) in [
+        ("../outside", "dir"),
+        ("../outside/f", "file"),
+        (".", "loop"),
+    ] {
+        symlink(target, shell.path(&format!("tree/{link}"))).unwrap();
+    }
+    let entries = "tree/dir\ntree/file\ntree/loop\n";
+    assert_eq!(shell.local("-ls -C -R tree").out, entries);
+    assert_eq!(shell.local("-find tree").out, format!("tree\n{entries}"));
+    assert_eq!(shell.local("-chmod -R 777 tree").code, 0);
+    // A copy follows links, except one that would never end.
+    let copied = shell.local("-cp tree copy");
+    assert_eq!(
+        copied.err,
+        "cp: `tree/loop': leads back to a directory above it\n"
+    );
+    assert_eq!(
+        shell.local("-ls -C -R copy").out,
+        "copy/dir\ncopy/dir/f\ncopy/file\n"
+    );
+    assert_eq!(shell.local("-rm -r tree/dir tree").code, 0);
+    assert_eq!(shell.local("-stat %a outside/f").out, "600\n");
+}
+
+#[test]
 fn what_is_not_there_says_so_by_name() {
     let shell = Shell::new();
     for (args, name) in [
         (&["dfs", "-expunge"][..], "dfs -expunge"),
+        (&["dfs", "-count", "-e", "/"], "dfs -count -e"),
+        (&["dfsadmin", "-help", "upgrade"], "dfsadmin -upgrade"),
         (&["dfsadmin", "-upgrade", "query"], "dfsadmin -upgrade"),
         (&["dfsadmin", "-refresh", "h:1", "key"], "dfsadmin -refresh"),
         (
@@ -198,8 +373,14 @@ fn help_is_given_on_standard_output() {
             "Usage: hadal dfs [generic options] -mkdir [-p] <path> ...",
         ),
         (&["dfsadmin", "-help"], "safemode"),
+        (&["dfsadmin", "-help", "metasave"], "-metasave <filename>:"),
+        (
+            &["dfsadmin", "-help", "listOpenFiles"],
+            "--blockingDecommission",
+        ),
+        (&["dfs", "-usage", "copyFromLocal"], "-copyFromLocal [-f]"),
+        (&["completions", "bash"], " -mkdir "),
         (&["version"], "Hadal "),
-        (&["completions", "bash"], "hadal"),
         (&["man"], ".TH hadal 1"),
     ] {
         let answer = shell.run(args);

@@ -1,13 +1,14 @@
 //! `hadal dfsadmin`.
 
-use super::{Operator, missing, unexpected};
-use super::{datanode, fetch_image, report, rolling_upgrade};
-use crate::cli::Global;
+use super::{Operator, missing, name_unsupported, unexpected};
+use super::{datanode, dfsadmin_help, fetch_image, report, rolling_upgrade};
+use crate::cli::{Global, USAGE};
 use crate::console::Console;
+use crate::uri;
 use anyhow::Result;
 use clap::{Subcommand, ValueEnum};
 use hadal_client::FaultClass;
-use hadal_proto::admin::{Request, Response, SafeModeAction};
+use hadal_proto::admin::{DatanodeState, Request, Response, SafeModeAction};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -45,6 +46,7 @@ pub(crate) enum Dfsadmin {
     /// Enter, leave, ask for or wait for the end of safe mode; forceExit gives up newer metadata
     Safemode {
         /// What to do
+        #[arg(ignore_case = true)]
         action: SafemodeAction,
     },
     /// Write an image now (in safe mode only)
@@ -151,9 +153,44 @@ pub(crate) enum Dfsadmin {
         #[arg(long = "blockingDecommission")]
         blocking_decommission: bool,
     },
+    /// Show help for one command, or list all
+    Help {
+        /// The command
+        #[arg(allow_hyphen_values = true)]
+        command: Option<String>,
+    },
     /// Verbs known by name only
     #[command(external_subcommand)]
     Other(Vec<String>),
+}
+
+impl Dfsadmin {
+    /// Hadoop's spelling, which prefixes error messages.
+    fn name(&self) -> &str {
+        match self {
+            Self::Report { .. } => "report",
+            Self::Safemode { .. } => "safemode",
+            Self::SaveNamespace { .. } => "saveNamespace",
+            Self::RollEdits => "rollEdits",
+            Self::RollingUpgrade { .. } => "rollingUpgrade",
+            Self::RefreshNodes => "refreshNodes",
+            Self::RefreshUserToGroupsMappings => "refreshUserToGroupsMappings",
+            Self::PrintTopology => "printTopology",
+            Self::TriggerBlockReport { .. } => "triggerBlockReport",
+            Self::RefreshNamenodes { .. } => "refreshNamenodes",
+            Self::SetBalancerBandwidth { .. } => "setBalancerBandwidth",
+            Self::GetBalancerBandwidth { .. } => "getBalancerBandwidth",
+            Self::ShutdownDatanode { .. } => "shutdownDatanode",
+            Self::EvictWriters { .. } => "evictWriters",
+            Self::GetDatanodeInfo { .. } => "getDatanodeInfo",
+            Self::GetVolumeReport { .. } => "getVolumeReport",
+            Self::Metasave { .. } => "metasave",
+            Self::FetchImage { .. } => "fetchImage",
+            Self::ListOpenFiles { .. } => "listOpenFiles",
+            Self::Help { .. } => "help",
+            Self::Other(words) => &words[0],
+        }
+    }
 }
 
 /// The second word of `-shutdownDatanode`.
@@ -175,13 +212,14 @@ pub(crate) enum SafemodeAction {
     /// Return when it is off
     Wait,
     /// Leave it although blocks are missing or the metadata were set back: newer ones are given up
-    #[value(name = "forceExit", alias = "force-exit", alias = "forceexit")]
+    #[value(name = "forceExit", alias = "force-exit")]
     ForceExit,
 }
 
 /// Runs a verb.
 pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Result<i32> {
     let not_there = match &verb {
+        Dfsadmin::Help { command } => return Ok(dfsadmin_help::run(&console, command.as_deref())),
         Dfsadmin::Other(words) => Some(words[0].clone()),
         Dfsadmin::TriggerBlockReport {
             incremental: true, ..
@@ -197,72 +235,91 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Res
     if let Some(words) = not_there {
         return Ok(missing(&console, &format!("dfsadmin -{words}")));
     }
+    let settings = global.settings()?;
     super::run(global, console, async |operator| {
-        let operator = &*operator;
-        match verb {
-            Dfsadmin::Report {
+        let operator = narrowed(&operator, settings.default_fs());
+        let name = verb.name().to_owned();
+        execute(&operator, verb).await.or_else(|error| {
+            let message = crate::told(&name_unsupported(error));
+            operator.console.error(format!("{name}: {message}"));
+            // DFSAdmin exits with -1 after any failure.
+            Ok(USAGE)
+        })
+    })
+}
+
+/// As in HDFS, `-fs` with the address of a NameNode limits the command to that NameNode.
+fn narrowed(operator: &Operator, default_fs: Option<&str>) -> Operator {
+    let mut config = operator.config.clone();
+    if let Some(only) = default_fs.and_then(|it| uri::namenode_of(it, &operator.config.cluster)) {
+        config.cluster.namenodes = vec![only.clone()];
+    }
+    Operator {
+        dfs: operator.dfs.clone(),
+        config,
+        user: operator.user.clone(),
+        console: Arc::clone(&operator.console),
+    }
+}
+
+async fn execute(operator: &Operator, verb: Dfsadmin) -> Result<i32> {
+    match verb {
+        Dfsadmin::Report {
+            live,
+            dead,
+            decommissioning,
+            entering_maintenance,
+            in_maintenance,
+            slow,
+        } => {
+            let wanted = report::Wanted {
                 live,
                 dead,
                 decommissioning,
                 entering_maintenance,
                 in_maintenance,
                 slow,
-            } => {
-                let wanted = report::Wanted {
-                    live,
-                    dead,
-                    decommissioning,
-                    entering_maintenance,
-                    in_maintenance,
-                    slow,
-                };
-                report::run(operator, wanted).await
-            }
-            Dfsadmin::Safemode { action } => safemode(operator, action).await,
-            Dfsadmin::SaveNamespace { .. } => {
-                let txid = at_txid(operator, &Request::SaveNamespace).await?;
-                done(operator, "image_txid", txid, "Save namespace successful");
-                Ok(0)
-            }
-            Dfsadmin::RollEdits => {
-                let txid = at_txid(operator, &Request::RollEdits).await?;
-                let words =
-                    format!("Successfully rolled edit logs.\nNew segment starts at txid {txid}");
-                done(operator, "segment_txid", txid, &words);
-                Ok(0)
-            }
-            Dfsadmin::RollingUpgrade { action } => rolling_upgrade::run(operator, action).await,
-            Dfsadmin::RefreshNodes => {
-                refresh(operator, &Request::RefreshNodes, "Refresh nodes").await
-            }
-            Dfsadmin::RefreshUserToGroupsMappings => {
-                let request = Request::RefreshUserToGroupsMappings;
-                refresh(operator, &request, "Refresh user to groups mapping").await
-            }
-            Dfsadmin::PrintTopology => topology(operator).await,
-            Dfsadmin::TriggerBlockReport { id, .. } => {
-                datanode::trigger_report(operator, &id).await
-            }
-            Dfsadmin::RefreshNamenodes { id } => datanode::refresh_namenodes(operator, &id).await,
-            Dfsadmin::SetBalancerBandwidth { bandwidth } => {
-                set_bandwidth(operator, bandwidth.0).await
-            }
-            Dfsadmin::GetBalancerBandwidth { id } => datanode::bandwidth(operator, &id).await,
-            Dfsadmin::ShutdownDatanode { id, upgrade } => {
-                datanode::shut_down(operator, &id, upgrade.is_some()).await
-            }
-            Dfsadmin::EvictWriters { id } => datanode::evict_writers(operator, &id).await,
-            Dfsadmin::GetDatanodeInfo { id } => datanode::info(operator, &id).await,
-            Dfsadmin::GetVolumeReport { id } => datanode::volumes(operator, &id).await,
-            Dfsadmin::Metasave { file } => metasave(operator, &file).await,
-            Dfsadmin::FetchImage { dir } => fetch_image::run(operator, &dir).await,
-            Dfsadmin::ListOpenFiles {
-                path,
-                blocking_decommission,
-            } => open_files(operator, &path, blocking_decommission).await,
-            Dfsadmin::Other(_) => unreachable!("answered above"),
+            };
+            report::run(operator, wanted).await
         }
-    })
+        Dfsadmin::Safemode { action } => safemode(operator, action).await,
+        Dfsadmin::SaveNamespace { .. } => {
+            let txid = at_txid(operator, &Request::SaveNamespace).await?;
+            done(operator, "image_txid", txid, "Save namespace successful");
+            Ok(0)
+        }
+        Dfsadmin::RollEdits => {
+            let txid = at_txid(operator, &Request::RollEdits).await?;
+            let words =
+                format!("Successfully rolled edit logs.\nNew segment starts at txid {txid}");
+            done(operator, "segment_txid", txid, &words);
+            Ok(0)
+        }
+        Dfsadmin::RollingUpgrade { action } => rolling_upgrade::run(operator, action).await,
+        Dfsadmin::RefreshNodes => refresh(operator, &Request::RefreshNodes, "Refresh nodes").await,
+        Dfsadmin::RefreshUserToGroupsMappings => {
+            let request = Request::RefreshUserToGroupsMappings;
+            refresh(operator, &request, "Refresh user to groups mapping").await
+        }
+        Dfsadmin::PrintTopology => topology(operator).await,
+        Dfsadmin::TriggerBlockReport { id, .. } => datanode::trigger_report(operator, &id).await,
+        Dfsadmin::RefreshNamenodes { id } => datanode::refresh_namenodes(operator, &id).await,
+        Dfsadmin::SetBalancerBandwidth { bandwidth } => set_bandwidth(operator, bandwidth.0).await,
+        Dfsadmin::GetBalancerBandwidth { id } => datanode::bandwidth(operator, &id).await,
+        Dfsadmin::ShutdownDatanode { id, upgrade } => {
+            datanode::shut_down(operator, &id, upgrade.is_some()).await
+        }
+        Dfsadmin::EvictWriters { id } => datanode::evict_writers(operator, &id).await,
+        Dfsadmin::GetDatanodeInfo { id } => datanode::info(operator, &id).await,
+        Dfsadmin::GetVolumeReport { id } => datanode::volumes(operator, &id).await,
+        Dfsadmin::Metasave { file } => metasave(operator, &file).await,
+        Dfsadmin::FetchImage { dir } => fetch_image::run(operator, &dir).await,
+        Dfsadmin::ListOpenFiles {
+            path,
+            blocking_decommission,
+        } => open_files(operator, &path, blocking_decommission).await,
+        Dfsadmin::Help { .. } | Dfsadmin::Other(_) => unreachable!("answered without a cluster"),
+    }
 }
 
 /// Asks every NameNode, as HDFS does. Standbys refuse.
@@ -272,8 +329,12 @@ async fn metasave(operator: &Operator, file: &str) -> Result<i32> {
         file: file.to_owned(),
     };
     let (mut saved, mut failed) = (Vec::new(), Vec::new());
-    for member in &operator.config.cluster.namenodes {
-        let namenode = format!("namenode {}/{}", member.id, member.address);
+    let members = &operator.config.cluster.namenodes;
+    for member in members {
+        let namenode = match members.len() {
+            1 => format!("namenode hdfs://{}", member.address),
+            _ => format!("namenode {}/{}", member.id, member.address),
+        };
         match operator.ask_namenode(member, &request).await {
             Ok(Response::Saved { path }) if console.json => {
                 saved.push(json!({ "namenode": member.id, "path": path }));
@@ -285,8 +346,11 @@ async fn metasave(operator: &Operator, file: &str) -> Result<i32> {
                 console.remark(path);
             }
             Ok(other) => return Err(unexpected(&other)),
-            Err(error) if error.class() == Some(FaultClass::Standby) => {
-                console.remark("Skip Standby NameNode, since it cannot perform metasave operation");
+            Err(error) if error.class() == Some(FaultClass::Standby) && members.len() > 1 => {
+                if !console.json {
+                    console
+                        .line("Skip Standby NameNode, since it cannot perform metasave operation");
+                }
             }
             Err(error) => failed.push(format!(
                 "Created metasave file {file} in the log directory of {namenode} failed: {error}"
@@ -305,8 +369,10 @@ async fn metasave(operator: &Operator, file: &str) -> Result<i32> {
 /// Makes every NameNode read its files again, so that a standby that takes over uses them, too.
 async fn refresh(operator: &Operator, request: &Request, what: &str) -> Result<i32> {
     let mut failed = Vec::new();
-    for member in &operator.config.cluster.namenodes {
+    let members = &operator.config.cluster.namenodes;
+    for member in members {
         match operator.ask_namenode(member, request).await {
+            Ok(_) if members.len() == 1 => operator.console.line(format!("{what} successful")),
             Ok(_) => operator
                 .console
                 .line(format!("{what} successful for {}", member.address)),
@@ -393,7 +459,7 @@ async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {
                     operator
                         .console
                         .error(format!("safemode: {}: {error}", member.id));
-                    code = 1;
+                    code = USAGE;
                     break None;
                 }
                 Err(error) => return Err(error.into()),
@@ -414,7 +480,7 @@ async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {
             operator.console.line(format!("Safe mode is {word}"));
         }
         let is_refused = on && matches!(action, SafemodeAction::Leave | SafemodeAction::ForceExit);
-        code |= i32::from(is_refused);
+        code = code.max(i32::from(is_refused));
         let explains = is_refused || action == SafemodeAction::Get;
         if on && explains && !operator.console.json {
             for line in message.lines() {
@@ -430,16 +496,25 @@ async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {
 
 async fn topology(operator: &Operator) -> Result<i32> {
     let (_, nodes) = operator.datanodes().await?;
-    let mut racks: BTreeMap<&str, Vec<(SocketAddr, &str)>> = BTreeMap::new();
+    let mut racks: BTreeMap<&str, Vec<(SocketAddr, &str, &str)>> = BTreeMap::new();
     for node in &nodes {
+        let state = match node.state {
+            DatanodeState::Live | DatanodeState::Stale | DatanodeState::Dead => "In Service",
+            DatanodeState::Decommissioning => "Decommission In Progress",
+            DatanodeState::Decommissioned => "Decommissioned",
+            DatanodeState::EnteringMaintenance => "Entering Maintenance",
+            DatanodeState::InMaintenance | DatanodeState::DeadInMaintenance => "In Maintenance",
+            // It is not part of the cluster.
+            DatanodeState::Refused => continue,
+        };
         let rack = racks.entry(&node.rack).or_default();
-        rack.push((node.address, &node.name));
+        rack.push((node.address, &node.name, state));
     }
     if operator.console.json {
         let racks = racks.iter().map(|(rack, nodes)| {
             let nodes: Vec<_> = nodes
                 .iter()
-                .map(|(address, name)| json!({ "address": address, "name": name }))
+                .map(|(address, name, state)| json!({ "address": address, "name": name, "admin_state": state }))
                 .collect();
             json!({ "rack": rack, "datanodes": nodes })
         });
@@ -448,8 +523,10 @@ async fn topology(operator: &Operator) -> Result<i32> {
     }
     for (rack, nodes) in racks {
         operator.console.line(format!("Rack: {rack}"));
-        for (address, name) in nodes {
-            operator.console.line(format!("   {address} ({name})"));
+        for (address, name, state) in nodes {
+            operator
+                .console
+                .line(format!("   {address} ({name}) {state}"));
         }
         operator.console.line("");
     }

@@ -3,6 +3,7 @@
 mod datanode;
 pub(crate) mod debug;
 pub(crate) mod dfsadmin;
+mod dfsadmin_help;
 mod fence;
 mod fetch_image;
 pub(crate) mod haadmin;
@@ -117,12 +118,17 @@ where
     });
     console.flush();
     runtime.shutdown_background();
-    code.map_err(|error| match error.downcast_ref::<ClientError>() {
+    code.map_err(name_unsupported)
+}
+
+/// Makes the refusal of an unsupported feature name Hadoop's exception.
+fn name_unsupported(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref::<ClientError>() {
         Some(fault) if fault.class() == Some(FaultClass::Unsupported) => {
             anyhow::anyhow!("UnsupportedOperationException: {fault}")
         }
         _ => error,
-    })
+    }
 }
 
 impl Operator {

@@ -1,9 +1,9 @@
 //! `dfsadmin -report`, in HDFS's layout.
 
-use super::Operator;
+use super::{Operator, unexpected};
 use crate::humanize::{described, now_ms, percent, report_time};
 use anyhow::Result;
-use hadal_proto::admin::{DatanodeState, DatanodeStatus};
+use hadal_proto::admin::{DatanodeState, DatanodeStatus, Request, Response, SafeModeAction};
 use hadal_proto::client::FsStats;
 use hadal_proto::datanode::StorageReport;
 use serde_json::{Value, json};
@@ -62,6 +62,11 @@ fn is_slow(node: &DatanodeStatus) -> bool {
 /// Runs the verb.
 pub(super) async fn run(operator: &Operator, wanted: Wanted) -> Result<i32> {
     let (stats, nodes) = operator.datanodes().await?;
+    let action = SafeModeAction::Get;
+    let safe_mode = match operator.ask_active(&Request::SafeMode { action }).await? {
+        Response::SafeMode { on, .. } => on,
+        other => return Err(unexpected(&other)),
+    };
     if operator.console.json {
         let nodes: Vec<Value> = nodes
             .iter()
@@ -77,6 +82,7 @@ pub(super) async fn run(operator: &Operator, wanted: Wanted) -> Result<i32> {
             .map(node_json)
             .collect();
         operator.console.json(&json!({
+            "safe_mode": safe_mode,
             "capacity": stats.capacity,
             "used": stats.used,
             "remaining": stats.remaining,
@@ -90,6 +96,9 @@ pub(super) async fn run(operator: &Operator, wanted: Wanted) -> Result<i32> {
             "datanodes": nodes,
         }));
         return Ok(0);
+    }
+    if safe_mode {
+        operator.console.line("Safe mode is ON");
     }
     for line in lines(&stats, &nodes, wanted, now_ms()) {
         operator.console.line(line);

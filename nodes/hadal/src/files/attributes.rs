@@ -1,6 +1,7 @@
 //! `-chmod`, `-chown`, `-chgrp`, `-setrep`: changing attributes of files and directories.
 
 use super::failure::{At, Failure};
+use super::fs::Client;
 use super::mode::Mode;
 use super::path::PathData;
 use super::shell::{Shell, paths};
@@ -21,15 +22,17 @@ const LOOKS_PER_WORD: u32 = 40;
 
 /// Applies `work` to the paths of `arguments`, and with `recursive` to everything below them. `work` may return a
 /// line to print.
-async fn change<'a, F, W>(shell: &'a Shell, arguments: &[String], recursive: bool, work: W)
+async fn change<F, W>(shell: &Shell, arguments: &[String], recursive: bool, work: W)
 where
     F: Future<Output = Result<Option<String>, Failure>>,
-    W: Fn(&'a Shell, PathData) -> F,
+    W: Fn(PathData) -> F,
 {
     let tops = shell.existing(arguments).await;
     let mut changes = pin!(
         paths(shell, tops, recursive)
-            .map(|path| work(shell, path))
+            // Changing a local link would change its target, which may be outside the tree.
+            .filter(|path| std::future::ready(!path.is_link()))
+            .map(work)
             .buffered(CHANGES)
     );
     while let Some(outcome) = changes.next().await {
@@ -46,12 +49,12 @@ pub(crate) async fn chmod(shell: &Shell) -> Result<(), Failure> {
     let (text, arguments) = shell.args.args.split_first().expect("two arguments");
     let mode = &Mode::parse(text).map_err(Failure::Usage)?;
     let recursive = shell.args.has("R");
-    change(shell, arguments, recursive, |shell, path| async move {
+    change(shell, arguments, recursive, |path| async move {
         let status = path.require()?;
         let bits = mode.apply(status.permission, status.is_dir);
         if bits != status.permission {
-            let done = shell.dfs.set_permission(&path.path, bits).await;
-            done.at(&path.shown)?;
+            let done = path.set_permission(bits).await;
+            done.map_err(|it| it.context(&format!("changing permissions of '{}'", path.shown)))?;
         }
         Ok(None)
     })
@@ -81,13 +84,13 @@ pub(crate) async fn chgrp(shell: &Shell) -> Result<(), Failure> {
 
 async fn set_owner(shell: &Shell, arguments: &[String], owner: Option<&str>, group: Option<&str>) {
     let recursive = shell.args.has("R");
-    change(shell, arguments, recursive, |shell, path| async move {
+    change(shell, arguments, recursive, |path| async move {
         let status = path.require()?;
         let owner = owner.filter(|owner| *owner != status.owner);
         let group = group.filter(|group| *group != status.group);
         if owner.is_some() || group.is_some() {
-            let done = shell.dfs.set_owner(&path.path, owner, group).await;
-            done.at(&path.shown)?;
+            let done = path.set_owner(owner, group).await;
+            done.map_err(|it| it.context(&format!("changing ownership of '{}'", path.shown)))?;
         }
         Ok(None)
     })
@@ -97,9 +100,14 @@ async fn set_owner(shell: &Shell, arguments: &[String], owner: Option<&str>, gro
 /// `[OWNER][:[GROUP]]`.
 fn parse_owner(text: &str) -> Result<(Option<&str>, Option<&str>), Failure> {
     let (owner, group) = text.split_once(':').unwrap_or((text, ""));
-    if text.is_empty() || !is_account(owner) || !is_account(group) {
+    if !is_account(owner) || !is_account(group) {
         return Err(Failure::Usage(format!(
             "'{text}' does not match expected pattern for [owner][:group]."
+        )));
+    }
+    if owner.is_empty() && group.is_empty() {
+        return Err(Failure::Usage(format!(
+            "'{text}' does not specify owner or group."
         )));
     }
     let some = |name: &'_ str| !name.is_empty();
@@ -112,30 +120,35 @@ fn parse_owner(text: &str) -> Result<(Option<&str>, Option<&str>), Failure> {
 /// Whether Hadoop accepts the name for a user or group.
 fn is_account(name: &str) -> bool {
     name.chars()
-        .all(|c| c.is_ascii_alphanumeric() || "-_./@".contains(c))
+        .all(|c| c.is_ascii_alphanumeric() || "-+_./@".contains(c))
 }
 
 /// Runs `-setrep`.
 pub(crate) async fn setrep(shell: &Shell) -> Result<(), Failure> {
     let (text, arguments) = shell.args.args.split_first().expect("two arguments");
-    let replication: u16 = match text.parse() {
-        Ok(0) => return Err(Failure::Usage("replication must be >= 1".into())),
-        Ok(count) => count,
-        Err(_) => {
-            return Err(Failure::Usage(
-                "Illegal replication, a positive integer expected".into(),
-            ));
-        }
-    };
+    let replication: i16 =
+        shell.number(text, "Illegal replication, a positive integer expected")?;
+    if replication < 1 {
+        return Err(Failure::Usage("replication must be >= 1".into()));
+    }
+    let replication = replication.unsigned_abs();
     let waits = shell.args.has("w");
     let waiting = &Mutex::new(Vec::new());
     // A directory means the files below it, with or without -R.
-    change(shell, arguments, true, |shell, path| async move {
+    change(shell, arguments, true, |path| async move {
         if path.is_dir() {
             return Ok(None);
         }
-        let done = shell.dfs.set_replication(&path.path, replication).await;
-        if !done.at(&path.shown)? {
+        let done = match path.fs.client() {
+            Some(client) => client
+                .dfs
+                .set_replication(&path.path, replication)
+                .await
+                .at(&path.shown)?,
+            // A local file has exactly one copy.
+            None => replication == 1,
+        };
+        if !done {
             return Err(Failure::Told(format!(
                 "Could not set replication for: {}",
                 path.shown
@@ -169,10 +182,14 @@ async fn wait_for_replicas(
         shell.console.flush();
     };
     say(&format!("Waiting for {} ...", file.shown));
+    let Some(client) = file.fs.client() else {
+        say(" done\n");
+        return Ok(());
+    };
     let wanted = usize::from(replication);
     let mut looks = 0;
     loop {
-        let located = shell.dfs.locations(&file.path, 0, u64::MAX).await;
+        let located = client.dfs.locations(&file.path, 0, u64::MAX).await;
         let located = located.at(&file.shown)?;
         let replicas = located.blocks.iter().map(|block| block.locations.len());
         if replicas.clone().all(|replicas| replicas == wanted) {
@@ -181,7 +198,7 @@ async fn wait_for_replicas(
         }
         if looks % LOOKS_PER_WORD == 0 {
             let fewest = replicas.min().unwrap_or_default();
-            if let Some(nodes) = datanodes_for_blocks(shell).await
+            if let Some(nodes) = datanodes_for_blocks(shell, client).await
                 && nodes < wanted
             {
                 say("\n");
@@ -201,11 +218,11 @@ async fn wait_for_replicas(
 
 /// Number of DataNodes that hold blocks, or will when they are back. `None` if the user is not an operator and may
 /// not know.
-async fn datanodes_for_blocks(shell: &Shell) -> Option<usize> {
+async fn datanodes_for_blocks(shell: &Shell, client: &Client) -> Option<usize> {
     let operator = Operator {
-        dfs: shell.dfs.clone(),
-        config: shell.config.clone(),
-        user: shell.user.clone(),
+        dfs: client.dfs.clone(),
+        config: client.config.clone(),
+        user: client.user.clone(),
         console: Arc::clone(&shell.console),
     };
     let (_, nodes) = operator.datanodes().await.ok()?;
@@ -227,7 +244,7 @@ mod tests {
         assert_eq!(parse_owner("a:b").unwrap(), (Some("a"), Some("b")));
         assert_eq!(parse_owner(":b").unwrap(), (None, Some("b")));
         assert_eq!(parse_owner("a:").unwrap(), (Some("a"), None));
-        for bad in ["", "a b", "a:b:c", "a!"] {
+        for bad in ["", ":", "a b", "a:b:c", "a!"] {
             assert!(parse_owner(bad).is_err(), "{bad}");
         }
     }

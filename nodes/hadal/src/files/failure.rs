@@ -2,42 +2,46 @@
 
 use super::path::name_of;
 use hadal_client::{ClientError, FaultClass};
-use std::path::Path;
+use std::io::{self, ErrorKind};
 
-/// Why a verb failed, for one path or altogether.
+/// Why a verb failed, for one path or altogether. Paths are as the user wrote them.
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// The command line is invalid: exit code 255 and the usage line.
     Usage(String),
+    /// No path can be processed, for example because there is no certificate.
+    Fatal(String),
     /// A message, printed as it is.
     Told(String),
     /// A signal ended the command. Nothing is printed.
     Stopped,
-    /// An operation on a path, as the user wrote it, failed.
-    Client {
-        /// The path.
-        path: String,
-        /// Why.
-        error: ClientError,
-    },
+    NotFound(String),
+    Exists(String),
+    NotEmpty(String),
+    /// Any other error of the cluster. Its message is passed on.
+    Client(ClientError),
+}
+
+/// The format of FsShell's `PathIOException`.
+fn about(path: &str, problem: &str) -> String {
+    format!("`{path}': {problem}")
 }
 
 impl Failure {
-    /// ``the path'` and then the problem: FsShell's `PathIOException`.
-    fn path(path: &str, what: &str) -> Self {
-        Self::Told(format!("`{path}': {what}"))
+    pub(crate) fn path(path: &str, problem: &str) -> Self {
+        Self::Told(about(path, problem))
+    }
+
+    pub(crate) fn between(source: &str, target: &str, problem: &str) -> Self {
+        Self::Told(format!("`{source}' to {}", about(target, problem)))
     }
 
     pub(crate) fn not_found(path: &str) -> Self {
-        Self::path(path, "No such file or directory")
-    }
-
-    pub(crate) fn too_many(pattern: &str) -> Self {
-        Self::path(pattern, "Too many matches")
+        Self::NotFound(path.to_owned())
     }
 
     pub(crate) fn exists(path: &str) -> Self {
-        Self::path(path, "File exists")
+        Self::Exists(path.to_owned())
     }
 
     pub(crate) fn is_directory(path: &str) -> Self {
@@ -48,30 +52,27 @@ impl Failure {
         Self::path(path, "Is not a directory")
     }
 
-    pub(crate) fn not_empty(path: &str) -> Self {
-        Self::path(path, "Directory is not empty")
+    pub(crate) fn empty_path() -> Self {
+        Self::Usage("Can not create a Path from an empty string".into())
     }
 
-    /// A local file that could not be read or written.
-    pub(crate) fn local(path: &Path, error: &std::io::Error) -> Self {
-        use std::io::ErrorKind;
-        let path = path.display().to_string();
+    /// An error of the local disk.
+    pub(crate) fn local(path: &str, error: &io::Error) -> Self {
         match error.kind() {
-            ErrorKind::NotFound => Self::not_found(&path),
-            ErrorKind::AlreadyExists => Self::exists(&path),
-            ErrorKind::PermissionDenied => Self::path(&path, "Permission denied"),
-            ErrorKind::IsADirectory => Self::is_directory(&path),
-            ErrorKind::NotADirectory => Self::not_directory(&path),
-            _ => Self::path(&path, &error.to_string()),
+            ErrorKind::NotFound => Self::not_found(path),
+            ErrorKind::AlreadyExists => Self::exists(path),
+            ErrorKind::DirectoryNotEmpty => Self::NotEmpty(path.to_owned()),
+            ErrorKind::PermissionDenied => Self::path(path, "Permission denied"),
+            ErrorKind::IsADirectory => Self::is_directory(path),
+            ErrorKind::NotADirectory => Self::not_directory(path),
+            _ => Self::path(path, &error.to_string()),
         }
     }
 
     /// A local name that is not UTF-8.
-    pub(crate) fn not_utf8(path: &Path) -> Self {
-        Self::path(
-            &path.to_string_lossy(),
-            "the name is not valid UTF-8, as all names in Hadal are; rename the file",
-        )
+    pub(crate) fn not_utf8(path: &str) -> Self {
+        let problem = "the name is not valid UTF-8, which Hadal requires; rename the file";
+        Self::path(path, problem)
     }
 
     /// A feature of Hadoop that Hadal does not support.
@@ -86,73 +87,71 @@ impl Failure {
         matches!(
             self,
             Self::Usage(_)
-                | Self::Client {
-                    error: ClientError::Unreachable { .. } | ClientError::Setup(_),
-                    ..
-                }
+                | Self::Fatal(_)
+                | Self::Client(ClientError::Unreachable { .. } | ClientError::Setup(_))
         )
     }
 
-    /// Replaces the temporary name that was operated on by the one that the user gave.
-    pub(crate) fn renamed(self, temporary: &str, path: &str) -> Self {
-        if self.is_fatal() || !matches!(self, Self::Client { .. }) {
+    /// Prefixes the message with what was being done.
+    pub(crate) fn context(self, doing: &str) -> Self {
+        if self.is_fatal() {
             return self;
         }
-        let text = self.message();
-        let (from, to) = (name_of(temporary), name_of(path));
-        if text.contains(from) {
-            Self::Told(text.replace(temporary, path).replace(from, to))
-        } else {
-            self
+        Self::Told(format!("{doing}: {}", self.message()))
+    }
+
+    /// Replaces the temporary name that was operated on with the one that the user gave.
+    pub(crate) fn renamed(self, temporary: &str, path: &str) -> Self {
+        if self.is_fatal() || !matches!(self, Self::Client(_)) {
+            return self;
         }
+        let text = self.message().replace(temporary, path);
+        Self::Told(text.replace(name_of(temporary), name_of(path)))
     }
 
-    /// Whether it says that there is no such path.
-    pub(crate) fn is_not_found(&self) -> bool {
-        matches!(self, Self::Client { error, .. } if error.is_not_found())
-    }
-
-    /// Whether the path already existed.
-    pub(crate) fn is_already_there(&self) -> bool {
-        matches!(self, Self::Client { error, .. } if error.class() == Some(FaultClass::AlreadyExists))
-    }
-
-    /// The message after the verb's name, in one line.
+    /// The message that follows the verb's name.
     pub(crate) fn message(&self) -> String {
-        let (path, error) = match self {
-            Self::Usage(text) | Self::Told(text) => return text.clone(),
-            Self::Stopped => return "Interrupted".into(),
-            Self::Client { path, error } => (path, error),
-        };
-        let words = match error.class() {
-            Some(FaultClass::NotFound) => Self::not_found(path),
-            Some(FaultClass::AlreadyExists) => Self::exists(path),
-            Some(FaultClass::IsDirectory) => Self::is_directory(path),
-            Some(FaultClass::NotEmpty) => Self::not_empty(path),
-            Some(FaultClass::Unsupported) => {
-                Self::Told(format!("UnsupportedOperationException: {error}"))
+        match self {
+            Self::Usage(text) | Self::Fatal(text) | Self::Told(text) => text.clone(),
+            Self::Stopped => "Interrupted".into(),
+            Self::NotFound(path) => about(path, "No such file or directory"),
+            Self::Exists(path) => about(path, "File exists"),
+            Self::NotEmpty(path) => about(path, "Directory is not empty"),
+            Self::Client(error) => {
+                let text = error.to_string();
+                let line = text.lines().next().unwrap_or_default();
+                match error.class() {
+                    Some(FaultClass::Unsupported) => {
+                        format!("UnsupportedOperationException: {line}")
+                    }
+                    _ => line.to_owned(),
+                }
             }
-            _ => Self::Told(error.to_string()),
-        };
-        let Self::Told(text) = words else {
-            unreachable!("only words are made above")
-        };
-        text.lines().next().unwrap_or_default().to_owned()
+        }
     }
 }
 
 /// Adds the path on which an operation failed.
 pub(crate) trait At<T> {
-    /// With the path as the user wrote it.
+    /// `path` is as the user wrote it.
     fn at(self, path: &str) -> Result<T, Failure>;
 }
 
 impl<T> At<T> for Result<T, ClientError> {
     fn at(self, path: &str) -> Result<T, Failure> {
-        self.map_err(|error| Failure::Client {
-            path: path.to_owned(),
-            error,
+        self.map_err(|error| match error.class() {
+            Some(FaultClass::NotFound) => Failure::not_found(path),
+            Some(FaultClass::AlreadyExists) => Failure::exists(path),
+            Some(FaultClass::IsDirectory) => Failure::is_directory(path),
+            Some(FaultClass::NotEmpty) => Failure::NotEmpty(path.to_owned()),
+            _ => Failure::Client(error),
         })
+    }
+}
+
+impl<T> At<T> for io::Result<T> {
+    fn at(self, path: &str) -> Result<T, Failure> {
+        self.map_err(|error| Failure::local(path, &error))
     }
 }
 

@@ -9,25 +9,26 @@ use std::pin::pin;
 
 /// Runs the verb.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
-    let here = [".".to_owned()];
-    let arguments = match &shell.args.args[..] {
-        [] => &here[..],
-        some => some,
-    };
     let compile = |pattern: &str| Pattern::new(pattern).map_err(Failure::Usage);
-    let name = shell.args.value("name").map(compile).transpose()?;
+    let names = shell.args.values("name").iter().map(|it| compile(it));
+    let names = names.collect::<Result<Vec<_>, _>>()?;
     let any_case = shell
         .args
-        .value("iname")
-        .map(|pattern| compile(&pattern.to_lowercase()))
-        .transpose()?;
-    let tops = shell.existing(arguments).await;
+        .values("iname")
+        .iter()
+        .map(|it| compile(&it.to_lowercase()));
+    let any_case = any_case.collect::<Result<Vec<_>, _>>()?;
+    let tops = shell.existing(&shell.paths_or(".")).await;
+    // The cluster has no symbolic links to follow.
+    if tops.iter().any(|top| top.fs.is_local()) {
+        shell.refuse_options(&["L"])?;
+    }
     let mut found = pin!(paths(shell, tops, true));
     while let Some(path) = found.next().await {
-        let fits = name.as_ref().is_none_or(|name| name.matches(path.name()))
+        let fits = names.iter().all(|it| it.matches(path.name()))
             && any_case
-                .as_ref()
-                .is_none_or(|name| name.matches(&path.name().to_lowercase()));
+                .iter()
+                .all(|it| it.matches(&path.name().to_lowercase()));
         if !fits {
             continue;
         }

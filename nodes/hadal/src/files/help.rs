@@ -4,11 +4,14 @@ use super::verbs::{VERBS, Verb, find};
 use crate::cli::USAGE;
 use crate::console::Console;
 
+fn current_verbs() -> impl Iterator<Item = &'static Verb> {
+    VERBS.iter().filter(|verb| verb.deprecated().is_none())
+}
+
 /// All usage lines, as FsShell prints them without arguments.
 pub(super) fn all_usages() -> String {
-    let lines = VERBS
-        .iter()
-        .map(|verb| format!("\t[-{} {}]", verb.name, verb.usage).replace(" ]", "]"));
+    let lines =
+        current_verbs().map(|verb| format!("\t[-{} {}]", verb.name, verb.usage).replace(" ]", "]"));
     let head = "Usage: hadal dfs [generic options]".to_owned();
     std::iter::once(head)
         .chain(lines)
@@ -31,7 +34,7 @@ pub(super) fn usage(console: &Console, names: &[String]) -> i32 {
 pub(super) fn help(console: &Console, names: &[String]) -> i32 {
     if names.is_empty() {
         console.line(all_usages());
-        let all: Vec<String> = VERBS.iter().map(|verb| verb.name.to_owned()).collect();
+        let all: Vec<String> = current_verbs().map(|verb| verb.name.to_owned()).collect();
         return tell(console, "help", &all, described);
     }
     tell(console, "help", names, described)
@@ -47,7 +50,7 @@ fn tell(console: &Console, own: &str, names: &[String], text: impl Fn(&Verb) -> 
         match find(name.strip_prefix('-').unwrap_or(name)) {
             Some(verb) => console.line(text(verb)),
             None => {
-                console.error(format!("-{own}: {name}: Unknown command"));
+                console.error(format!("-{own}: `{name}': Unknown command"));
                 code = USAGE;
             }
         }

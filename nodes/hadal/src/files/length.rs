@@ -3,7 +3,6 @@
 use super::failure::{At, Failure};
 use super::path::PathData;
 use super::shell::Shell;
-use hadal_client::inode_path;
 use std::time::Duration;
 
 /// Pause between two checks of a file whose last block is being recovered (Hadoop: 1 s).
@@ -11,19 +10,18 @@ const WAIT: Duration = Duration::from_millis(500);
 
 /// Runs `-truncate`.
 pub(crate) async fn truncate(shell: &Shell) -> Result<(), Failure> {
-    let (length, paths) = shell
-        .args
-        .args
-        .split_first()
-        .expect("at least two arguments");
-    let length = wanted_length(length).map_err(Failure::Usage)?;
+    let (length, paths) = shell.args.args.split_first().expect("two arguments");
+    let length: i64 = shell.number(length, "Illegal length, a non-negative integer expected")?;
+    let length = u64::try_from(length).map_err(|_| Failure::Usage("length must be >= 0".into()))?;
+    let truncated =
+        |path: &PathData| shell.line(format!("Truncated {} to length: {length}", path.shown));
     let mut waiting = Vec::new();
     for path in shell.existing(paths).await {
         if shell.is_over() {
             break;
         }
-        match cut(shell, &path, length).await {
-            Ok(true) => shell.line(format!("Truncated {} to length: {length}", path.shown)),
+        match cut(&path, length).await {
+            Ok(true) => truncated(&path),
             Ok(false) if shell.args.has("w") => waiting.push(path),
             Ok(false) => shell.line(format!(
                 "Truncating {} to length: {length}. Wait for block recovery to complete before further updating this file.",
@@ -36,50 +34,38 @@ pub(crate) async fn truncate(shell: &Shell) -> Result<(), Failure> {
         if shell.is_over() {
             break;
         }
-        shell.report_error(wait(shell, &path).await);
+        shell.line(format!("Waiting for {} ...", path.shown));
+        shell.console.flush();
+        shell.report_error(wait_until_closed(&path).await.map(|()| truncated(&path)));
     }
     Ok(())
 }
 
-/// Parses the new length, in bytes.
-pub(super) fn wanted_length(text: &str) -> Result<u64, String> {
-    match text.parse::<i64>() {
-        Ok(length) => {
-            u64::try_from(length).map_err(|_| format!("the length must be >= 0, not {length}"))
-        }
-        Err(_) => Err(format!(
-            "the length must be a number of bytes, not `{text}'"
-        )),
-    }
-}
-
-async fn cut(shell: &Shell, path: &PathData, length: u64) -> Result<bool, Failure> {
+async fn cut(path: &PathData, length: u64) -> Result<bool, Failure> {
     let status = path.require()?;
     if status.is_dir {
         return Err(Failure::is_directory(&path.shown));
     }
     if length > status.length {
-        return Err(Failure::Told(format!(
+        return Err(Failure::Usage(format!(
             "Cannot truncate to a larger file size. Current size: {}, truncate size: {length}.",
             status.length
         )));
     }
-    let file = inode_path(status.inode);
-    shell.dfs.truncate(&file, length).await.at(&path.shown)
+    path.truncate(length).await
 }
 
-async fn wait(shell: &Shell, path: &PathData) -> Result<(), Failure> {
-    shell
-        .console
-        .text(&format!("Waiting for {} ...", path.shown));
-    shell.console.flush();
-    let file = inode_path(path.require()?.inode);
-    while !shell.dfs.is_file_closed(&file).await.at(&path.shown)? {
+async fn wait_until_closed(path: &PathData) -> Result<(), Failure> {
+    let file = path.pinned()?;
+    while let Some(client) = file.fs.client()
+        && !client
+            .dfs
+            .is_file_closed(&file.path)
+            .await
+            .at(&file.shown)?
+    {
         tokio::time::sleep(WAIT).await;
-        shell.console.bytes(b".");
-        shell.console.flush();
     }
-    shell.line(" ready");
     Ok(())
 }
 
@@ -87,32 +73,41 @@ async fn wait(shell: &Shell, path: &PathData) -> Result<(), Failure> {
 pub(crate) async fn concat(shell: &Shell) -> Result<(), Failure> {
     let mut files = Vec::new();
     for written in &shell.args.args {
-        for path in shell.expand(written).await? {
-            if path.require()?.is_dir {
-                return Err(Failure::is_directory(&path.shown));
-            }
-            files.push(path);
+        files.extend(shell.expand(written).await?);
+    }
+    let refuse = |problem: String| Err(Failure::Told(problem));
+    let usage = shell.verb().usage;
+    let (target, sources) = match &files[..] {
+        [] => return refuse(format!("Target path not specified. {usage}")),
+        [_] => return refuse(format!("No source path specified. {usage}")),
+        [target, sources @ ..] => (target, sources),
+    };
+    let is_file = |path: &PathData| path.status.as_ref().is_some_and(|status| !status.is_dir);
+    if !is_file(target) {
+        let uri = target.qualified();
+        return refuse(format!("Target path {uri} does not exist or is not file."));
+    }
+    for source in sources {
+        if !is_file(source) {
+            return refuse(format!(
+                "{} does not exist or is not file.",
+                source.qualified()
+            ));
+        }
+        if source.fs != target.fs {
+            return Err(Failure::path(
+                &source.shown,
+                "Does not match target filesystem",
+            ));
         }
     }
-    let (target, sources) = files.split_first().expect("at least two arguments");
+    let Some(client) = target.fs.client() else {
+        return refuse("Dest filesystem 'file' doesn't support concat.".into());
+    };
     let sources: Vec<String> = sources.iter().map(|source| source.path.clone()).collect();
-    shell
+    client
         .dfs
         .concat(&target.path, &sources)
         .await
         .at(&target.shown)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lengths_are_numbers_from_zero() {
-        assert_eq!(wanted_length("0").unwrap(), 0);
-        assert_eq!(wanted_length("4097").unwrap(), 4097);
-        for bad in ["-1", "4k", ""] {
-            assert!(wanted_length(bad).is_err(), "{bad}");
-        }
-    }
 }

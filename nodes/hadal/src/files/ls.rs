@@ -39,11 +39,7 @@ struct Form {
 
 /// Runs the verb.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
-    let here = [".".to_owned()];
-    let arguments = match &shell.args.args[..] {
-        [] => &here[..],
-        some => some,
-    };
+    shell.refuse_options(&["e"])?;
     let (recursive, directories_as_files) = (shell.args.has("R"), shell.args.has("d"));
     let mut listing = Listing {
         shell,
@@ -55,16 +51,15 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
         },
         paths_only: shell.args.has("C"),
     };
-    let found = shell.existing(arguments).await;
-    let (directories, files): (Vec<_>, Vec<_>) = found
-        .into_iter()
-        .partition(|path| path.is_dir() && !directories_as_files);
-    listing.print(listing.sorted(files));
-    for directory in directories {
+    for path in shell.existing(&shell.paths_or(".")).await {
         if shell.is_over() {
             break;
         }
-        shell.report_error(listing.directory(&directory, recursive).await);
+        if path.is_dir() && !directories_as_files {
+            shell.report_error(listing.directory(&path, recursive).await);
+        } else {
+            listing.print(vec![path]);
+        }
     }
     Ok(())
 }
@@ -93,6 +88,9 @@ impl Listing<'_> {
                 break;
             }
             self.line(&entry);
+            if entry.is_link() {
+                continue;
+            }
             match self.shell.children(&entry).await {
                 Ok(children) => {
                     let children = self.sorted(children);
@@ -107,22 +105,22 @@ impl Listing<'_> {
 
     fn sorted(&self, mut entries: Vec<PathData>) -> Vec<PathData> {
         let args = &self.shell.args;
-        let accessed = self.form.accessed;
-        let status = |path: &PathData| path.status.clone();
-        if args.has("t") {
-            let time = |status: FileStatus| {
-                if accessed {
-                    status.accessed_ms
-                } else {
-                    status.modified_ms
-                }
-            };
-            entries.sort_by_key(|path| std::cmp::Reverse(status(path).map(time)));
-        } else if args.has("S") {
-            entries.sort_by_key(|path| std::cmp::Reverse(status(path).map(|s| s.length)));
-        }
-        if args.has("r") {
-            entries.reverse();
+        let (by_time, by_size) = (args.has("t"), args.has("S"));
+        let key = |path: &PathData| {
+            path.status
+                .as_ref()
+                .map(|status| match (by_time, self.form.accessed) {
+                    (true, true) => status.accessed_ms,
+                    (true, false) => status.modified_ms,
+                    (false, _) => status.length,
+                })
+        };
+        // The entries arrive in name order, and ties stay in it even with `-r`.
+        match (by_time || by_size, args.has("r")) {
+            (true, true) => entries.sort_by_key(key),
+            (true, false) => entries.sort_by_key(|path| std::cmp::Reverse(key(path))),
+            (false, true) => entries.reverse(),
+            (false, false) => {}
         }
         entries
     }
@@ -134,8 +132,8 @@ impl Listing<'_> {
             grow(&mut widths.replication, &status.replication.to_string());
             grow(&mut widths.owner, &status.owner);
             grow(&mut widths.group, &status.group);
-            let length = humanize::size(status.length, self.form.human);
-            grow(&mut widths.length, &length);
+            // FsShell sizes this column for plain numbers, even with `-h`.
+            grow(&mut widths.length, &status.length.to_string());
         }
     }
 
@@ -149,7 +147,7 @@ impl Listing<'_> {
     fn line(&self, path: &PathData) {
         let Some(status) = &path.status else { return };
         if self.shell.console.json {
-            self.shell.row(to_json(&path.path, status));
+            self.shell.row(to_json(path, status));
         } else if self.paths_only {
             self.shell.line(shown(&path.shown, self.form.mask));
         } else {
@@ -194,9 +192,9 @@ fn format_line(path: &str, status: &FileStatus, widths: &Widths, form: Form) -> 
 }
 
 /// A status as JSON.
-pub(crate) fn to_json(path: &str, status: &FileStatus) -> Value {
+pub(crate) fn to_json(path: &PathData, status: &FileStatus) -> Value {
     json!({
-        "path": path,
+        "path": path.path,
         "type": if status.is_dir { "directory" } else { "file" },
         "inode": status.inode.0,
         "length": status.length,
@@ -207,7 +205,8 @@ pub(crate) fn to_json(path: &str, status: &FileStatus) -> Value {
         "permission": format!("{:03o}", status.permission),
         "owner": status.owner,
         "group": status.group,
-        "children": status.children,
+        // Counting the entries of a local directory would take a listing.
+        "children": (!path.fs.is_local()).then_some(status.children),
         "under_construction": status.under_construction,
     })
 }

@@ -4,6 +4,7 @@ mod attributes;
 mod copy;
 mod failure;
 mod find;
+mod fs;
 mod glob;
 mod help;
 mod interrupt;
@@ -22,9 +23,9 @@ use crate::cli::{Global, USAGE};
 use crate::console::Console;
 use crate::session;
 use crate::signals::Signals;
-use crate::uri;
 use anyhow::Result;
 use failure::Failure;
+use fs::FileSystems;
 use shell::Shell;
 use std::pin::pin;
 use std::sync::Arc;
@@ -51,29 +52,16 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: DfsArgs) -> Resu
         console.error(format!("{}: {}", verb.name, failure.message()));
         return Ok(1);
     }
-    let refusal = check_count(&args).or_else(|| check_form(&args));
-    if let Some(refusal) = refusal {
-        console.error(usage_error(&args, &refusal));
+    if let Some(problem) = check_count(&args) {
+        console.error(verb.usage_error(&problem));
         return Ok(USAGE);
     }
-    let mut config = global.load(&console)?.config;
-    // `cp` works where its target is, and may read elsewhere.
-    let first = if verb.name == "cp" {
-        args.args.len() - 1
-    } else {
-        0
-    };
-    let arguments = args.args[first..].iter().map(String::as_str);
-    let elsewhere = uri::elsewhere(arguments, &config.cluster);
-    let default = elsewhere.map(|named| std::mem::replace(&mut config.cluster, named));
-    let umask = config.client.umask.0;
+    let (config, default) = global.load_for_files(&console)?;
+    let shell = Arc::new(Shell::new(FileSystems::new(config, default), console, args));
     let runtime = session::runtime()?;
     let code = runtime.block_on(async {
-        let (dfs, user) = session::connect_as(&config)?;
-        let shell =
-            Arc::new(Shell::new(dfs, config, user, console, args, umask).with_default(default));
         let code = until_signalled(&shell, Signals::listen()?).await;
-        shell.dfs.close().await;
+        shell.file_systems.close().await;
         Ok(code)
     });
     // Do not wait for a thread that reads standard input.
@@ -126,23 +114,14 @@ fn check_count(args: &VerbArgs) -> Option<String> {
     }
 }
 
-/// The error message if an argument is invalid in itself, without asking a cluster.
-fn check_form(args: &VerbArgs) -> Option<String> {
-    match args.verb.name {
-        "chmod" => mode::Mode::parse(&args.args[0]).err(),
-        "truncate" => length::wanted_length(&args.args[0]).err(),
-        _ => None,
-    }
-}
-
-fn usage_error(args: &VerbArgs, refusal: &str) -> String {
-    format!("-{}: {refusal}\n{}", args.verb.name, args.verb.usage_line())
-}
-
 async fn run_verb(shell: &Arc<Shell>) -> i32 {
+    if let Some(deprecated) = shell.verb().deprecated() {
+        let replacement = deprecated.replacement;
+        shell.remark(&format!("DEPRECATED: Please use '{replacement}' instead."));
+    }
     let outcome = match shell.verb().name {
         "appendToFile" => copy::append(shell).await,
-        "cat" => read::cat(shell, false).await,
+        "cat" => read::print_all(shell, &shell.args.args, false).await,
         "checksum" => stat::checksum(shell).await,
         "chgrp" => attributes::chgrp(shell).await,
         "chmod" => attributes::chmod(shell).await,
@@ -151,45 +130,30 @@ async fn run_verb(shell: &Arc<Shell>) -> i32 {
         "count" => space::count(shell).await,
         "cp" => copy::cp(shell).await,
         "df" => space::df(shell).await,
-        "du" => space::du(shell).await,
+        "du" | "dus" => space::du(shell).await,
         "find" => find::run(shell).await,
-        "get" => copy::get(shell).await,
+        "get" | "copyToLocal" => copy::get(shell, false).await,
         "getmerge" => copy::getmerge(shell).await,
         "head" => read::head(shell).await,
-        "ls" => ls::run(shell).await,
+        "ls" | "lsr" => ls::run(shell).await,
         "mkdir" => namespace::mkdir(shell).await,
-        "moveFromLocal" => copy::put(shell).await,
-        "moveToLocal" => copy::get(shell).await,
+        "moveFromLocal" => copy::put(shell, true).await,
+        "moveToLocal" => copy::get(shell, true).await,
         "mv" => namespace::mv(shell).await,
-        "put" => copy::put(shell).await,
-        "rm" => {
-            let args = &shell.args;
-            namespace::rm(shell, args.has("r") || args.has("R"), args.has("f")).await
-        }
-        "rmr" => {
-            shell
-                .console
-                .remark("rmr: DEPRECATED: Please use '-rm -r' instead.");
-            namespace::rm(shell, true, false).await
-        }
+        "put" | "copyFromLocal" => copy::put(shell, false).await,
+        "rm" | "rmr" => namespace::rm(shell).await,
         "rmdir" => namespace::rmdir(shell).await,
         "setrep" => attributes::setrep(shell).await,
         "stat" => stat::stat(shell).await,
         "tail" => read::tail(shell).await,
         "test" => stat::test(shell).await,
-        "text" => read::cat(shell, true).await,
+        "text" => read::print_all(shell, &shell.args.args, true).await,
         "touch" => namespace::touch(shell).await,
         "touchz" => namespace::touchz(shell).await,
         "truncate" => length::truncate(shell).await,
         name => Err(Failure::unsupported(&format!("dfs -{name}"))),
     };
-    match outcome {
-        Err(Failure::Usage(refusal)) => {
-            shell.console.error(usage_error(&shell.args, &refusal));
-            return USAGE;
-        }
-        outcome => shell.report_error(outcome),
-    }
+    shell.report_error(outcome);
     if shell.console.json && has_json(shell.verb().name) {
         shell.console.json(&shell.take_rows());
     }
@@ -201,7 +165,7 @@ async fn run_verb(shell: &Arc<Shell>) -> i32 {
 fn has_json(verb: &str) -> bool {
     matches!(
         verb,
-        "ls" | "du" | "df" | "count" | "stat" | "checksum" | "find"
+        "ls" | "lsr" | "du" | "dus" | "df" | "count" | "stat" | "checksum" | "find"
     )
 }
 
@@ -213,8 +177,13 @@ mod tests {
     fn every_supported_verb_is_run_by_its_own_name() {
         let source = include_str!("mod.rs");
         for verb in verbs::VERBS.iter().filter(|verb| verb.supported) {
-            let arm = format!("\"{}\" =>", verb.name);
-            assert!(source.contains(&arm), "nothing runs -{}", verb.name);
+            let name = format!("\"{}\"", verb.name);
+            let mut arms = source.lines().filter_map(|line| line.split_once(" => "));
+            assert!(
+                arms.any(|(names, _)| names.contains(&name)),
+                "nothing runs -{}",
+                verb.name
+            );
         }
     }
 }

@@ -1,12 +1,11 @@
 //! `-mkdir`, `-rm`, `-rmdir`, `-mv`, `-touch`, `-touchz`: changing the namespace.
 
-use super::failure::{At, Failure};
-use super::path::{PathData, parent_of};
+use super::failure::Failure;
+use super::path::PathData;
 use super::shell::Shell;
 use crate::humanize;
-use crate::session;
 use chrono::{Local, NaiveDateTime, TimeZone};
-use hadal_client::FaultClass;
+use std::path::Path;
 
 /// `-rm -safely` removes up to this many files without asking (Hadoop's
 /// `hadoop.shell.safely.delete.limit.num.files`).
@@ -31,69 +30,55 @@ async fn make_directory(shell: &Shell, path: &PathData) -> Result<(), Failure> {
         Some(_) => return Ok(()),
         None => {}
     }
-    let outcome = shell
-        .dfs
-        .mkdirs(&path.path, 0o777 & !shell.umask, with_parents)
-        .await;
-    // What is missing is the parent, and HDFS names it.
-    let parent = parent_of(&path.path).unwrap_or("/");
-    match outcome.at(&path.shown) {
-        Err(failure) if failure.is_not_found() => Err(Failure::not_found(parent)),
-        other => other.map(drop),
+    match (path.mkdir(with_parents).await, path.parent()) {
+        // The parent is what is missing, and FsShell names it.
+        (Err(Failure::NotFound(_)), Some(parent)) => Err(Failure::NotFound(parent.shown)),
+        (outcome, _) => outcome,
     }
 }
 
-/// Runs `-rm`, and `-rmr`.
-pub(crate) async fn rm(shell: &Shell, recursive: bool, force: bool) -> Result<(), Failure> {
+/// Runs `-rm`.
+pub(crate) async fn rm(shell: &Shell) -> Result<(), Failure> {
+    let complain = |failure: Failure| {
+        if !(shell.args.has("f") && matches!(failure, Failure::NotFound(_))) {
+            shell.complain(&failure);
+        }
+    };
     let mut found = Vec::new();
     for argument in &shell.args.args {
         match shell.expand(argument).await {
             Ok(paths) => found.extend(paths),
-            // A pattern without matches.
-            Err(Failure::Told(text)) if force && text == Failure::not_found(argument).message() => {
-            }
-            Err(failure) => shell.complain(&failure),
+            Err(failure) => complain(failure),
         }
     }
     for path in found {
         if shell.is_over() {
             break;
         }
-        shell.report_error(remove(shell, &path, recursive, force).await);
+        remove(shell, &path).await.unwrap_or_else(complain);
     }
     Ok(())
 }
 
-async fn remove(
-    shell: &Shell,
-    path: &PathData,
-    recursive: bool,
-    force: bool,
-) -> Result<(), Failure> {
-    let safely = shell.verb().name == "rm" && shell.args.has("safely");
-    if path.status.is_none() && force {
-        return Ok(());
-    }
+async fn remove(shell: &Shell, path: &PathData) -> Result<(), Failure> {
+    let recursive = shell.args.has("r") || shell.args.has("R");
     if path.require()?.is_dir && !recursive {
         return Err(Failure::is_directory(&path.shown));
     }
-    if safely && !confirmed(shell, path).await? {
+    if shell.args.has("safely") && !confirmed(shell, path).await? {
         shell.console.error("Delete aborted at user request.");
         return Ok(());
     }
-    let there = shell.dfs.delete(&path.path, recursive).await;
-    match there.at(&path.shown)? {
-        true if !shell.console.quiet => shell.line(format!("Deleted {}", path.shown)),
-        false if !force => return Err(Failure::not_found(&path.shown)),
-        _ => {}
+    path.delete(recursive).await?;
+    if !shell.console.quiet {
+        shell.line(format!("Deleted {}", path.shown));
     }
     Ok(())
 }
 
 /// Implements `-safely`: asks before many files are removed. No answer means no.
 async fn confirmed(shell: &Shell, path: &PathData) -> Result<bool, Failure> {
-    let summary = shell.dfs.content_summary(&path.path).await;
-    let files = summary.at(&path.shown)?.files;
+    let files = path.summary().await?.files;
     if files <= SAFE_FILES {
         return Ok(true);
     }
@@ -117,56 +102,70 @@ pub(crate) async fn rmdir(shell: &Shell) -> Result<(), Failure> {
         if shell.is_over() {
             break;
         }
-        if !path.is_dir() {
+        // Deleting a local link would succeed even if the directory behind it has entries.
+        let is_link = path.fs.is_local() && Path::new(&path.path).is_symlink();
+        if !path.is_dir() || is_link {
             shell.complain(&Failure::not_directory(&path.shown));
             continue;
         }
-        match shell.dfs.delete(&path.path, false).await {
-            Ok(true) => {}
-            Ok(false) => shell.complain(&Failure::not_found(&path.shown)),
-            Err(error) if error.class() == Some(FaultClass::NotEmpty) && ignore => {}
-            Err(error) => shell.report_error(Err(error).at(&path.shown)),
+        match path.delete(false).await {
+            Err(Failure::NotEmpty(_)) if ignore => {}
+            outcome => shell.report_error(outcome),
         }
     }
     Ok(())
 }
 
-/// Checks the target of `-mv`, `-put` and `-cp` by FsShell's rules.
-pub(crate) async fn destination(
-    shell: &Shell,
-    written: &str,
+/// Checks the destination of a copy or a move by FsShell's rules. `sources` includes those that do
+/// not exist.
+pub(crate) async fn check_destination(
+    destination: &PathData,
     sources: usize,
     overwrite: bool,
-) -> Result<PathData, Failure> {
-    let target = shell.expand_one(written).await?;
-    match &target.status {
-        None if sources > 1 => return Err(Failure::not_found(written)),
-        Some(status) if sources > 1 && !status.is_dir => {
-            return Err(Failure::not_directory(written));
-        }
-        Some(status) if !status.is_dir && !overwrite => return Err(Failure::exists(written)),
-        Some(_) => {}
-        None => {
-            let above = if target.represents_directory() {
-                None
-            } else {
-                parent_of(&target.path)
-            };
-            let there = match above {
-                Some(parent) => shell.dfs.try_file_status(parent).await.at(written)?,
-                None => None,
-            };
-            if there.is_none() {
-                return Err(Failure::not_found(written));
-            }
-        }
+) -> Result<(), Failure> {
+    let shown = &destination.shown;
+    match &destination.status {
+        Some(status) if status.is_dir => Ok(()),
+        Some(_) if sources > 1 => Err(Failure::not_directory(shown)),
+        Some(_) if overwrite => Ok(()),
+        Some(_) => Err(Failure::exists(shown)),
+        None if sources > 1 => Err(Failure::not_found(shown)),
+        None => check_parent(destination).await,
     }
-    Ok(target)
+}
+
+/// Fails unless the directory exists in which the missing `path` would be created.
+async fn check_parent(path: &PathData) -> Result<(), Failure> {
+    if let Some(parent) = path.parent().filter(|_| !path.represents_directory())
+        && parent.refresh().await?.status.is_some()
+    {
+        return Ok(());
+    }
+    Err(path.parent_missing())
+}
+
+/// Refuses to copy or move a directory onto or into itself.
+pub(crate) fn check_not_into_itself(source: &PathData, target: &PathData) -> Result<(), Failure> {
+    if !source.is_dir() || source.fs != target.fs {
+        Ok(())
+    } else if target.is_same(source) {
+        Err(Failure::between(
+            &source.shown,
+            &target.qualified(),
+            "are identical",
+        ))
+    } else if target.is_below(source) {
+        let problem = "is a subdirectory of itself";
+        Err(Failure::between(&source.shown, &target.shown, problem))
+    } else {
+        Ok(())
+    }
 }
 
 /// The target path of a source called `name`.
 pub(crate) fn target_of(destination: &PathData, name: &str) -> PathData {
-    if destination.is_dir() {
+    // The root has no name.
+    if destination.is_dir() && !name.is_empty() {
         destination.child(name)
     } else {
         destination.clone()
@@ -180,28 +179,26 @@ pub(crate) async fn mv(shell: &Shell) -> Result<(), Failure> {
         .args
         .split_last()
         .expect("at least two arguments");
-    let sources = shell.existing(sources).await;
-    if sources.is_empty() {
-        return Ok(());
-    }
-    let destination = destination(shell, last, sources.len(), false).await?;
+    let destination = shell.expand_one(last).await?;
+    let sources = shell.expand_all(sources).await;
+    check_destination(&destination, sources.len(), false).await?;
     for source in sources {
         if shell.is_over() {
             break;
         }
-        shell.report_error(rename(shell, &source, &destination).await);
+        shell.report_error(rename(&source, &destination).await);
     }
     Ok(())
 }
 
-async fn rename(shell: &Shell, source: &PathData, destination: &PathData) -> Result<(), Failure> {
+async fn rename(source: &PathData, destination: &PathData) -> Result<(), Failure> {
+    source.require()?;
     let target = target_of(destination, source.name());
-    // The NameNode also refuses an existing target. So an error here concerns the target, not the source.
-    shell
-        .dfs
-        .rename(&source.path, &target.path, false)
-        .await
-        .at(&target.shown)
+    check_not_into_itself(source, &target)?;
+    if source.fs == target.fs && source.path == target.path {
+        return Err(Failure::exists(&target.shown));
+    }
+    source.rename(&target).await
 }
 
 /// Runs `-touchz`.
@@ -212,12 +209,11 @@ pub(crate) async fn touchz(shell: &Shell) -> Result<(), Failure> {
         }
         let outcome = match &path.status {
             Some(status) if status.is_dir => Err(Failure::is_directory(&path.shown)),
-            Some(status) if status.length > 0 => Err(Failure::Told(format!(
-                "`{}': Not a zero-length file",
-                path.shown
-            ))),
-            // Only its time changes. It is not created anew, because another client may be writing to it by now.
-            Some(_) => set_times(shell, &path, Some(humanize::now_ms()), None).await,
+            Some(status) if status.length > 0 => {
+                Err(Failure::path(&path.shown, "Not a zero-length file"))
+            }
+            // Recreating it, as FsShell does, would destroy what another client has written since.
+            Some(_) => path.set_times(Some(humanize::now_ms()), None).await,
             None => make_empty(shell, &path).await,
         };
         shell.report_error(outcome);
@@ -225,27 +221,15 @@ pub(crate) async fn touchz(shell: &Shell) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Creates an empty file, unless the path exists.
-pub(super) async fn make_empty(shell: &Shell, path: &PathData) -> Result<(), Failure> {
-    let _unfinished = shell.interrupt.begin()?;
-    let options = session::create_options(&shell.config, 0o666 & !shell.umask);
-    let created = shell.dfs.create(&path.path, &options).await;
-    let mut file = created.at(&path.shown)?;
-    let closed = file.close().await.at(&path.shown);
-    if closed.is_err() {
-        shell.discard(file).await;
+async fn make_empty(shell: &Shell, path: &PathData) -> Result<(), Failure> {
+    if path.represents_directory() {
+        return Err(path.parent_missing());
     }
-    closed
-}
-
-async fn set_times(
-    shell: &Shell,
-    path: &PathData,
-    modified_ms: Option<u64>,
-    accessed_ms: Option<u64>,
-) -> Result<(), Failure> {
-    let set = shell.dfs.set_times(&path.path, modified_ms, accessed_ms);
-    set.await.at(&path.shown)
+    let _unfinished = shell.interrupt.begin()?;
+    match path.create_empty(false).await {
+        Err(Failure::NotFound(_)) => Err(path.parent_missing()),
+        outcome => outcome,
+    }
 }
 
 /// Runs `-touch`.
@@ -259,10 +243,7 @@ pub(crate) async fn touch(shell: &Shell) -> Result<(), Failure> {
         }
         let outcome = async {
             let time = match (&path.status, given) {
-                (Some(status), _) if status.is_dir => {
-                    return Err(Failure::is_directory(&path.shown));
-                }
-                (None, _) if shell.args.has("c") => return Ok(()),
+                (None, _) if shell.args.has("c") => return check_parent(&path).await,
                 (None, given) => {
                     make_empty(shell, &path).await?;
                     // A new file already has the present time.
@@ -274,7 +255,7 @@ pub(crate) async fn touch(shell: &Shell) -> Result<(), Failure> {
                 (Some(_), given) => given.unwrap_or_else(humanize::now_ms),
             };
             let (modified, accessed) = (change.then_some(time), access.then_some(time));
-            set_times(shell, &path, modified, accessed).await
+            path.set_times(modified, accessed).await
         };
         shell.report_error(outcome.await);
     }

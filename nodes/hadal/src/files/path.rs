@@ -1,47 +1,100 @@
 //! Paths with the rules of Hadoop's `Path` and `PathData`.
 
 use super::failure::Failure;
+use super::fs::FileSystem;
 use crate::uri;
 use hadal_client::FileStatus;
 use hadal_daemon::config::Cluster;
 
-/// A path of the cluster: as the user sees it, in absolute form, and its status.
-#[derive(Clone, Debug)]
+/// A path on some file system, with its status. Its operations are in [`super::fs`].
+#[derive(Clone)]
 pub(crate) struct PathData {
+    pub(crate) fs: FileSystem,
     /// As the user wrote it, or derived from that.
     pub(crate) shown: String,
-    /// Absolute and normalised.
+    /// Absolute and normalized.
     pub(crate) path: String,
-    /// Its status, if it exists.
+    /// `None` if it does not exist, or has not been looked up.
     pub(crate) status: Option<FileStatus>,
+    pub(crate) kind: Kind,
+}
+
+/// What a local listing says about an entry beyond its status, which follows symbolic links.
+/// Arguments are always `Regular`: the user named them, so links are followed and pipes are read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    Regular,
+    /// A pipe, socket or device.
+    Special,
+    Link {
+        to_special: bool,
+    },
 }
 
 impl PathData {
-    /// The path that a user with this home wrote. Nothing is looked up yet.
-    pub(crate) fn new(written: &str, home: &str, cluster: &Cluster) -> Result<Self, Failure> {
-        Ok(Self {
-            shown: written.to_owned(),
-            path: absolute(written, home, cluster)?,
+    /// A path that has not been looked up.
+    pub(crate) fn new(fs: FileSystem, shown: &str, path: String) -> Self {
+        Self {
+            fs,
+            shown: shown.to_owned(),
+            path,
             status: None,
-        })
+            kind: Kind::Regular,
+        }
     }
 
     /// The path `name` below this one.
     pub(crate) fn child(&self, name: &str) -> Self {
-        Self {
-            shown: join_shown(&self.shown, name),
-            path: join(&self.path, name),
-            status: None,
-        }
+        Self::new(
+            self.fs.clone(),
+            &join_shown(&self.shown, name),
+            join(&self.path, name),
+        )
     }
 
     /// The entry of this directory with this `status`.
-    pub(crate) fn entry(&self, status: FileStatus) -> Self {
+    pub(crate) fn entry(&self, status: FileStatus, kind: Kind) -> Self {
         let child = self.child(&status.name);
         Self {
             status: Some(status),
+            kind,
             ..child
         }
+    }
+
+    /// The directory above, shown as a URI. `None` for the root.
+    pub(crate) fn parent(&self) -> Option<Self> {
+        let path = parent_of(&self.path)?;
+        let shown = format!("{}{path}", self.fs.prefix());
+        Some(Self::new(self.fs.clone(), &shown, path.to_owned()))
+    }
+
+    /// The full URI.
+    pub(crate) fn qualified(&self) -> String {
+        format!("{}{}", self.fs.prefix(), self.path)
+    }
+
+    /// This path as a match of the argument `written`. FsShell shows it normalized, but in the
+    /// argument's form: a URI, an absolute path or a relative one.
+    pub(crate) fn matched_by(self, written: &str) -> Result<Self, Failure> {
+        let prefix = &written[..uri::path_start(written)];
+        let shown = if prefix.ends_with(':') {
+            format!("{prefix}//{}", self.path)
+        } else if !prefix.is_empty() || written.starts_with('/') {
+            format!("{prefix}{}", self.path)
+        } else {
+            relative(&self.fs.working_directory()?, &self.path)
+        };
+        Ok(Self {
+            shown,
+            kind: Kind::Regular,
+            ..self
+        })
+    }
+
+    /// Whether it is a symbolic link that was found inside a local directory.
+    pub(crate) fn is_link(&self) -> bool {
+        matches!(self.kind, Kind::Link { .. })
     }
 
     /// Last component; empty for the root.
@@ -56,7 +109,18 @@ impl PathData {
 
     /// Whether it was written in a form that only a directory can have.
     pub(crate) fn represents_directory(&self) -> bool {
-        self.shown.ends_with('/') || self.shown.ends_with("/.") || self.shown == "."
+        matches!(name_of(&self.shown), "" | "." | "..")
+    }
+
+    /// FsShell's error for a path that cannot be created because its directory is missing. It
+    /// adds the full URI, since the missing directory is often the user's home.
+    pub(crate) fn parent_missing(&self) -> Failure {
+        let (message, qualified) = (Failure::not_found(&self.shown).message(), self.qualified());
+        if qualified == self.shown {
+            Failure::Told(message)
+        } else {
+            Failure::Told(format!("{message}: `{qualified}'"))
+        }
     }
 
     /// Its status, or FsShell's error if it does not exist.
@@ -67,12 +131,12 @@ impl PathData {
     }
 }
 
-/// Last component of a normalised path; empty for the root.
+/// Last component of a normalized path; empty for the root.
 pub(crate) fn name_of(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()
 }
 
-/// The directory above a normalised path; `None` for the root.
+/// The directory above a normalized path; `None` for the root.
 pub(crate) fn parent_of(path: &str) -> Option<&str> {
     match path.rsplit_once('/')? {
         ("", "") => None,
@@ -81,7 +145,7 @@ pub(crate) fn parent_of(path: &str) -> Option<&str> {
     }
 }
 
-/// `name` below a normalised directory.
+/// `name` below a normalized directory.
 pub(crate) fn join(directory: &str, name: &str) -> String {
     match directory {
         "/" => format!("/{name}"),
@@ -102,17 +166,20 @@ pub(crate) fn home_of(user: &str) -> String {
     format!("/user/{user}")
 }
 
-/// The absolute path that a user means. Relative paths start at `home`; `//`, `.`, `..` and a trailing `/` are
-/// removed. A URI must name `cluster`.
+/// The absolute path in `cluster` that `written` names. Relative paths start at `home`. A URI
+/// must name `cluster`.
 pub(crate) fn absolute(written: &str, home: &str, cluster: &Cluster) -> Result<String, Failure> {
     if written.is_empty() {
-        return Err(Failure::Told(
-            "Can not create a Path from an empty string".into(),
-        ));
+        return Err(Failure::empty_path());
     }
     let path = uri::path_of(written, cluster).map_err(Failure::Told)?;
+    Ok(normalize(home, path))
+}
+
+/// Makes `path` absolute from `base`, and removes `//`, `.`, `..` and a trailing `/`.
+pub(crate) fn normalize(base: &str, path: &str) -> String {
     let mut names: Vec<&str> = Vec::new();
-    let base = if path.starts_with('/') { "" } else { home };
+    let base = if path.starts_with('/') { "" } else { base };
     for name in base.split('/').chain(path.split('/')) {
         match name {
             "" | "." => {}
@@ -122,7 +189,24 @@ pub(crate) fn absolute(written: &str, home: &str, cluster: &Cluster) -> Result<S
             _ => names.push(name),
         }
     }
-    Ok(format!("/{}", names.join("/")))
+    format!("/{}", names.join("/"))
+}
+
+/// The relative path from `base` to `path`, both normalized.
+fn relative(base: &str, path: &str) -> String {
+    let [base, path] = [base, path].map(|it| it.split('/').filter(|name| !name.is_empty()));
+    let shared = base
+        .clone()
+        .zip(path.clone())
+        .take_while(|(a, b)| a == b)
+        .count();
+    let up = base.skip(shared).map(|_| "..");
+    let names: Vec<&str> = up.chain(path.skip(shared)).collect();
+    if names.is_empty() {
+        ".".into()
+    } else {
+        names.join("/")
+    }
 }
 
 #[cfg(test)]
@@ -137,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_normalised_as_hadoop_s() {
+    fn paths_are_normalized_as_hadoop_s() {
         for (written, path) in [
             ("/", "/"),
             ("//", "/"),
@@ -169,13 +253,26 @@ mod tests {
             ("/a/", "/a/x", "/a/x"),
             ("hdfs://lake/a", "hdfs://lake/a/x", "/a/x"),
         ] {
-            let parent_data = PathData::new(parent, "/user/u", &lake()).unwrap();
+            let absolute = absolute(parent, "/user/u", &lake()).unwrap();
+            let parent_data = PathData::new(FileSystem::Local, parent, absolute);
             let child = parent_data.child("x");
             assert_eq!(
                 (child.shown.as_str(), child.path.as_str()),
                 (shown, path),
                 "{parent}"
             );
+        }
+    }
+
+    #[test]
+    fn relative_paths_lead_from_the_working_directory() {
+        for (path, shown) in [
+            ("/user/u", "."),
+            ("/user/u/a", "a"),
+            ("/user/uv", "../uv"),
+            ("/", "../.."),
+        ] {
+            assert_eq!(relative("/user/u", path), shown);
         }
     }
 

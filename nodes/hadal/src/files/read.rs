@@ -1,13 +1,11 @@
 //! `-cat`, `-text`, `-head`, `-tail`: printing content.
 
-use super::failure::{At, Failure};
+use super::failure::Failure;
+use super::fs::Reader;
 use super::path::PathData;
 use super::shell::Shell;
 use bytes::Bytes;
-use hadal_client::{DfsInputStream, TokioRuntime, inode_path};
 use std::time::Duration;
-
-type Input = DfsInputStream<TokioRuntime>;
 
 /// Bytes that `-head` and `-tail` print.
 const GLIMPSE: u64 = 1024;
@@ -21,9 +19,13 @@ const ENCODED: [(&[u8], &str); 4] = [
     (b"BZh", "bzip2"),
 ];
 
-/// Runs `-cat`, or with `text` `-text`.
-pub(crate) async fn cat(shell: &Shell, text: bool) -> Result<(), Failure> {
-    for path in shell.existing(&shell.args.args).await {
+/// Prints the files that `arguments` stand for: `-cat`, or with `text` `-text`.
+pub(crate) async fn print_all(
+    shell: &Shell,
+    arguments: &[String],
+    text: bool,
+) -> Result<(), Failure> {
+    for path in shell.existing(arguments).await {
         if shell.is_over() {
             break;
         }
@@ -32,19 +34,10 @@ pub(crate) async fn cat(shell: &Shell, text: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-fn require_file(path: &PathData) -> Result<(), Failure> {
-    if path.is_dir() {
-        Err(Failure::is_directory(&path.shown))
-    } else {
-        Ok(())
-    }
-}
-
 async fn print(shell: &Shell, path: &PathData, text: bool) -> Result<(), Failure> {
-    require_file(path)?;
-    let mut file = shell.dfs.open(&path.path).await.at(&path.shown)?;
+    let mut file = Reader::open(path).await?;
     let mut first = text;
-    while let Some(bytes) = file.read_chunk().await.at(&path.shown)? {
+    while let Some(bytes) = file.next().await? {
         if std::mem::replace(&mut first, false)
             && let Some(form) = encoding(&bytes)
         {
@@ -63,27 +56,20 @@ fn encoding(bytes: &Bytes) -> Option<&'static str> {
     found.map(|(_, form)| *form)
 }
 
+/// The argument of `-head` and `-tail`, which FsShell does not treat as a pattern.
 async fn only_file(shell: &Shell) -> Result<PathData, Failure> {
-    let mut found = shell.expand(&shell.args.args[0]).await?;
-    if found.len() > 1 {
-        return Err(Failure::Told(format!(
-            "`{}': fits several files, give one",
-            shell.args.args[0]
-        )));
-    }
-    let path = found.pop().expect("an argument stands for something");
+    let path = shell.literally(&shell.args.args[0]).await?;
     path.require()?;
-    require_file(&path)?;
     Ok(path)
 }
 
 /// Runs `-head`.
 pub(crate) async fn head(shell: &Shell) -> Result<(), Failure> {
     let path = only_file(shell).await?;
-    let mut file = shell.dfs.open(&path.path).await.at(&path.shown)?;
+    let mut file = Reader::open(&path).await?;
     let mut left = usize::try_from(GLIMPSE).expect("small");
     while left > 0 {
-        let Some(mut bytes) = file.read_chunk().await.at(&path.shown)? else {
+        let Some(mut bytes) = file.next().await? else {
             break;
         };
         bytes.truncate(left);
@@ -95,24 +81,27 @@ pub(crate) async fn head(shell: &Shell) -> Result<(), Failure> {
 
 /// Runs `-tail`.
 pub(crate) async fn tail(shell: &Shell) -> Result<(), Failure> {
-    let pause = match shell.args.value("s") {
-        Some(text) => text
-            .parse()
-            .map_err(|_| Failure::Usage(format!("-s takes milliseconds, not `{text}'")))?,
-        None => FOLLOW_MS,
+    let pause: i64 = match shell.args.value("s") {
+        Some(text) => shell.number(text, "Illegal sleep interval, milliseconds expected")?,
+        None => 0,
+    };
+    let pause = if pause > 0 {
+        pause.unsigned_abs()
+    } else {
+        FOLLOW_MS
     };
     let path = only_file(shell).await?;
-    let mut file = shell.dfs.open(&path.path).await.at(&path.shown)?;
-    file.seek(file.length().saturating_sub(GLIMPSE));
-    print_rest(shell, &path, &mut file).await?;
+    let mut file = Reader::open(&path).await?;
+    file.start_at(file.length.saturating_sub(GLIMPSE))?;
+    print_rest(shell, &mut file).await?;
     if shell.args.has("f") {
         follow(shell, &path, file, Duration::from_millis(pause)).await?;
     }
     Ok(())
 }
 
-async fn print_rest(shell: &Shell, path: &PathData, file: &mut Input) -> Result<(), Failure> {
-    while let Some(bytes) = file.read_chunk().await.at(&path.shown)? {
+async fn print_rest(shell: &Shell, file: &mut Reader) -> Result<(), Failure> {
+    while let Some(bytes) = file.next().await? {
         shell.console.bytes(&bytes);
     }
     Ok(())
@@ -123,7 +112,7 @@ async fn print_rest(shell: &Shell, path: &PathData, file: &mut Input) -> Result<
 async fn follow(
     shell: &Shell,
     path: &PathData,
-    mut file: Input,
+    mut file: Reader,
     pause: Duration,
 ) -> Result<(), Failure> {
     let told = |what: &str| shell.console.error(format!("tail: {}: {what}", path.shown));
@@ -131,29 +120,30 @@ async fn follow(
     loop {
         shell.console.flush();
         tokio::time::sleep(pause).await;
-        let mut next = match shell.dfs.open(&path.path).await {
-            Err(error) if error.is_not_found() => {
+        let mut next = match Reader::open(path).await {
+            Err(Failure::NotFound(_)) => {
                 if !std::mem::replace(&mut is_missing, true) {
                     told("has become inaccessible: No such file or directory");
                 }
                 continue;
             }
-            opened => opened.at(&path.shown)?,
+            opened => opened?,
         };
         is_missing = false;
-        if next.inode() != file.inode() {
+        if next.inode != file.inode {
             // Print what was appended to the old file before it was renamed.
-            if let Ok(mut old) = shell.dfs.open(&inode_path(file.inode())).await {
-                old.seek(file.position());
-                print_rest(shell, path, &mut old).await?;
+            match file.resume().await {
+                Ok(()) => print_rest(shell, &mut file).await?,
+                Err(Failure::NotFound(_)) => {}
+                Err(failure) => return Err(failure),
             }
             told("has been replaced; following new file");
-        } else if next.length() < file.position() {
+        } else if next.length < file.position {
             told("file truncated");
         } else {
-            next.seek(file.position());
+            next.start_at(file.position)?;
         }
-        print_rest(shell, path, &mut next).await?;
+        print_rest(shell, &mut next).await?;
         file = next;
     }
 }

@@ -1,34 +1,28 @@
-//! What every verb uses: the file system, its arguments, and its output.
+//! What every verb uses: the file systems, its arguments, and its output.
 //!
 //! # What an argument stands for
 //!
-//! As in Hadoop's FsShell, a path of the cluster is a pattern: `*`, `?`, `[a-c]`, `{one,two}`, and `\` before a
-//! character to be taken literally. Local paths are taken literally, because the user's shell has already expanded
-//! them.
+//! As in Hadoop's FsShell, a path is a pattern, on the cluster and in a `file:` URI alike: `*`, `?`,
+//! `[a-c]`, `{one,two}`, and `\` before a character to take literally. A source stands for all
+//! matches, and a destination for its only match. A path without a pattern stands for itself,
+//! whether or not it exists.
 //!
-//! | Verbs | Arguments | Taken as |
-//! |---|---|---|
-//! | `cat`, `checksum`, `chgrp`, `chmod`, `chown`, `concat`, `count`, `df`, `du`, `find`, `ls`, `rm`, `rmdir`, `setrep`, `stat`, `test`, `text`, `truncate` | all paths | what fits the pattern |
-//! | `mkdir`, `touch`, `touchz` | all paths | what fits the pattern; without one a name, unescaped, that need not exist |
-//! | `cp`, `mv`, `get`, `getmerge`, `moveToLocal` | sources | what fits the pattern |
-//! | `cp`, `mv`, `put`, `appendToFile`, `moveFromLocal` | the target | the only path that fits the pattern; without one a name, unescaped, that need not exist |
-//! | `head`, `tail` | the file | the only one that fits the pattern (FsShell: literally) |
-//! | `put`, `appendToFile`, `moveFromLocal` | sources | literally |
-//! | `get`, `getmerge`, `moveToLocal` | the target | literally |
+//! Two kinds of argument are always literal: the file of `head` and `tail`, and every `<localsrc>`
+//! and `<localdst>`, which the user's shell has already expanded.
 
-use super::failure::{At, Failure};
+use super::failure::Failure;
+use super::fs::FileSystems;
 use super::glob;
 use super::interrupt::Interrupt;
-use super::path::{PathData, home_of};
+use super::path::{PathData, normalize};
 use super::verbs::{Verb, VerbArgs};
+use crate::cli::USAGE;
 use crate::console::Console;
-use crate::{session, uri};
+use crate::uri;
 use futures_util::{Stream, stream};
-use hadal_client::{Dfs, DfsOutputStream, TokioRuntime};
-use hadal_daemon::Config;
-use hadal_daemon::config::Cluster;
 use serde_json::Value;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::str::FromStr;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Files processed at once, without `-t`.
@@ -38,84 +32,27 @@ const THREADS_MAX: usize = 1024;
 
 /// A running verb. Its tasks share it.
 pub(crate) struct Shell {
-    pub(crate) dfs: Dfs,
-    pub(crate) config: Config,
-    /// The user of the certificate.
-    pub(crate) user: String,
+    pub(crate) file_systems: FileSystems,
     pub(crate) console: Arc<Console>,
     pub(crate) args: VerbArgs,
-    /// Permission bits removed from new files and directories.
-    pub(crate) umask: u16,
-    /// The cluster as its default nameservice sees it, if `dfs` is another one. Paths without an authority are there.
-    default: Option<Cluster>,
-    failed: Arc<AtomicBool>,
-    fatal: Arc<AtomicBool>,
+    exit_code: AtomicI32,
+    fatal: AtomicBool,
     /// Whether a signal has ended the verb.
     pub(crate) interrupt: Interrupt,
     rows: Mutex<Vec<Value>>,
 }
 
 impl Shell {
-    pub(crate) fn new(
-        dfs: Dfs,
-        config: Config,
-        user: String,
-        console: Arc<Console>,
-        args: VerbArgs,
-        umask: u16,
-    ) -> Self {
+    pub(crate) fn new(file_systems: FileSystems, console: Arc<Console>, args: VerbArgs) -> Self {
         Self {
-            dfs,
-            config,
-            user,
+            file_systems,
             console,
             args,
-            umask,
-            default: None,
-            failed: Arc::default(),
-            fatal: Arc::default(),
+            exit_code: AtomicI32::default(),
+            fatal: AtomicBool::default(),
             interrupt: Interrupt::default(),
             rows: Mutex::default(),
         }
-    }
-
-    /// Says that the default nameservice is another one, if it is.
-    pub(crate) fn with_default(self, default: Option<Cluster>) -> Self {
-        Self { default, ..self }
-    }
-
-    /// This verb on the nameservice that a path means, for reading there. Errors count for both.
-    pub(crate) fn on_nameservice_of(self: &Arc<Self>, written: &str) -> Result<Arc<Self>, Failure> {
-        let here = &self.config.cluster;
-        let default = self.default.as_ref().unwrap_or(here);
-        let meant = if uri::has_authority(written) {
-            uri::nameservice_of(written, default)
-        } else {
-            Some(default.clone())
-        };
-        let other = meant.filter(|meant| meant.nameservice != here.nameservice);
-        let Some(cluster) = other else {
-            return Ok(Arc::clone(self));
-        };
-        let is_default = cluster.nameservice == default.nameservice;
-        let config = Config {
-            cluster,
-            ..self.config.clone()
-        };
-        let dfs = session::connect(&config);
-        Ok(Arc::new(Self {
-            dfs: dfs.map_err(|error| Failure::Told(format!("{error:#}")))?,
-            config,
-            user: self.user.clone(),
-            console: Arc::clone(&self.console),
-            args: self.args.clone(),
-            umask: self.umask,
-            default: (!is_default).then(|| default.clone()),
-            failed: Arc::clone(&self.failed),
-            fatal: Arc::clone(&self.fatal),
-            interrupt: Interrupt::default(),
-            rows: Mutex::default(),
-        }))
     }
 
     /// The running verb.
@@ -123,22 +60,49 @@ impl Shell {
         self.args.verb
     }
 
-    /// Where relative paths start.
-    pub(crate) fn home(&self) -> String {
-        home_of(&self.user)
-    }
-
-    /// Prints an error, and remembers for the exit code that something failed.
+    /// Prints an error, and records it in the exit code.
     pub(crate) fn complain(&self, failure: &Failure) {
-        self.failed.store(true, Ordering::Relaxed);
-        if matches!(failure, Failure::Stopped) {
+        self.fail();
+        // An error that concerns all paths is printed only once.
+        if failure.is_fatal() && self.fatal.swap(true, Ordering::Relaxed) {
             return;
         }
-        // An error that concerns all paths is printed only once.
-        let told = failure.is_fatal() && self.fatal.swap(true, Ordering::Relaxed);
-        if !told {
+        let verb = self.verb();
+        match failure {
+            Failure::Stopped => {}
+            Failure::Usage(problem) => {
+                self.exit_code.store(USAGE, Ordering::Relaxed);
+                self.console.error(verb.usage_error(problem));
+            }
+            _ => self
+                .console
+                .error(format!("{}: {}", verb.name, failure.message())),
+        }
+    }
+
+    /// Prints a warning, unless `--quiet` is set.
+    pub(crate) fn remark(&self, text: &str) {
+        self.console.remark(format!("{}: {text}", self.verb().name));
+    }
+
+    /// Parses a numeric argument. FsShell prints `expected` as a warning, and then reports Java's
+    /// `NumberFormatException` as a usage error.
+    pub(crate) fn number<T: FromStr>(&self, text: &str, expected: &str) -> Result<T, Failure> {
+        text.parse().map_err(|_| {
             self.console
-                .error(format!("{}: {}", self.verb().name, failure.message()));
+                .error(format!("{}: {expected}", self.verb().name));
+            Failure::Usage(format!("For input string: \"{text}\""))
+        })
+    }
+
+    /// Fails if one of these options was given. Hadoop has them for features that Hadal lacks.
+    pub(crate) fn refuse_options(&self, options: &[&str]) -> Result<(), Failure> {
+        match options.iter().find(|option| self.args.has(option)) {
+            Some(option) => Err(Failure::unsupported(&format!(
+                "dfs -{} -{option}",
+                self.verb().name
+            ))),
+            None => Ok(()),
         }
     }
 
@@ -156,12 +120,12 @@ impl Shell {
 
     /// Sets the exit code to 1 without a message.
     pub(crate) fn fail(&self) {
-        self.failed.store(true, Ordering::Relaxed);
+        self.exit_code.fetch_max(1, Ordering::Relaxed);
     }
 
-    /// 0, or 1 when anything failed.
+    /// 0, 1 if anything failed, or 255 after a usage error.
     pub(crate) fn exit_code(&self) -> i32 {
-        i32::from(self.failed.load(Ordering::Relaxed))
+        self.exit_code.load(Ordering::Relaxed)
     }
 
     /// Prints a line of results. It is a single line on a terminal, whatever is in a name.
@@ -181,51 +145,26 @@ impl Shell {
         Value::Array(std::mem::take(&mut *rows))
     }
 
-    /// Removes a file that will not be completed, unless it has changed since `stream` wrote it: another file may
-    /// have its path by now.
-    pub(crate) async fn discard(&self, stream: DfsOutputStream<TokioRuntime>) {
-        let file = stream.written_file();
-        drop(stream);
-        if let Err(error) = self.dfs.discard(&file).await {
-            tracing::warn!("could not remove {}: {error}", file.path);
-        }
-    }
-
     /// Number of files to process at once: `-t`, or the default.
     pub(crate) fn threads(&self) -> Result<usize, Failure> {
         let Some(text) = self.args.value("t") else {
             return Ok(THREADS);
         };
-        text.parse()
-            .ok()
-            .filter(|count| (1..=THREADS_MAX).contains(count))
-            .ok_or_else(|| {
-                Failure::Usage(format!(
-                    "-t takes a number from 1 to {THREADS_MAX}, not `{text}'"
-                ))
-            })
+        let count: isize = self.number(text, "Illegal thread count, an integer expected")?;
+        Ok(count.max(1).unsigned_abs().min(THREADS_MAX))
     }
 
-    /// A path exactly as written, including patterns and backslashes. Nothing is looked up yet.
-    fn literally(&self, written: &str) -> Result<PathData, Failure> {
-        if let Some(default) = &self.default
-            && !uri::has_authority(written)
-        {
-            let (here, default) = (&self.config.cluster.nameservice, &default.nameservice);
-            return Err(Failure::Told(format!(
-                "`{written}' is on hdfs://{default}, and the other paths are on hdfs://{here}: a command works on one nameservice only"
-            )));
+    /// The paths given, or `default` if there are none.
+    pub(crate) fn paths_or(&self, default: &str) -> Vec<String> {
+        match &self.args.args[..] {
+            [] => vec![default.into()],
+            some => some.to_vec(),
         }
-        PathData::new(written, &self.home(), &self.config.cluster)
     }
 
-    /// `path` with its present status.
-    pub(crate) async fn refresh(&self, path: PathData) -> Result<PathData, Failure> {
-        let status = match self.dfs.try_file_status(&path.path).await.at(&path.shown) {
-            Err(failure) if failure.is_not_found() => None,
-            other => other?,
-        };
-        Ok(PathData { status, ..path })
+    /// Looks up a path exactly as written, including pattern characters and backslashes.
+    pub(crate) async fn literally(&self, written: &str) -> Result<PathData, Failure> {
+        self.file_systems.resolve(written)?.refresh().await
     }
 
     /// The paths that an argument stands for: the matches of a pattern in order, or the path itself, whether it
@@ -234,11 +173,16 @@ impl Shell {
         // The brackets of an IPv6 address are not a pattern.
         let (uri, path) = written.split_at(uri::path_start(written));
         if !glob::is_pattern(path) {
-            let named = self.literally(&format!("{uri}{}", glob::unescape(path)))?;
-            return Ok(vec![self.refresh(named).await?]);
+            let named = self
+                .literally(&format!("{uri}{}", glob::unescape(path)))
+                .await?;
+            return Ok(vec![match named.status {
+                Some(_) => named.matched_by(written)?,
+                None => named,
+            }]);
         }
         let mut found = Vec::new();
-        for pattern in glob::spell_out(path).map_err(Failure::Told)? {
+        for pattern in glob::spell_out(path).map_err(illegal_pattern)? {
             found.extend(self.expand_pattern(uri, &pattern).await?);
         }
         if found.is_empty() {
@@ -246,7 +190,10 @@ impl Shell {
         }
         found.sort_by(|a, b| a.path.cmp(&b.path));
         found.dedup_by(|a, b| a.path == b.path);
-        Ok(found)
+        found
+            .into_iter()
+            .map(|path| path.matched_by(written))
+            .collect()
     }
 
     /// As [`Shell::expand`], for an argument that must stand for a single path.
@@ -254,7 +201,7 @@ impl Shell {
         let mut found = self.expand(written).await?;
         match found.len() {
             1 => Ok(found.remove(0)),
-            _ => Err(Failure::too_many(written)),
+            _ => Err(Failure::path(written, "Too many matches")),
         }
     }
 
@@ -268,10 +215,12 @@ impl Shell {
             .sum();
         let (fixed, rest) = pattern.split_at(first);
         let start = match fixed {
-            "" => self.literally(".")?,
-            _ => self.literally(&format!("{uri}{}", glob::unescape(fixed)))?,
+            "" => self.literally(".").await?,
+            _ => {
+                self.literally(&format!("{uri}{}", glob::unescape(fixed)))
+                    .await?
+            }
         };
-        let start = self.refresh(start).await?;
         let mut level: Vec<PathData> = start
             .status
             .is_some()
@@ -283,20 +232,24 @@ impl Shell {
             let is_last = at + 1 == components.len();
             let mut next = Vec::new();
             if glob::is_pattern(component) {
-                let compiled = glob::Pattern::new(component).map_err(Failure::Told)?;
+                let compiled = glob::Pattern::new(component).map_err(illegal_pattern)?;
                 for directory in level {
-                    let entries = match self.children(&directory).await {
-                        Err(failure) if failure.is_not_found() => continue,
-                        entries => entries?,
+                    let listing = match directory.list().await {
+                        Err(Failure::NotFound(_)) => continue,
+                        listing => listing?,
                     };
-                    next.extend(entries.into_iter().filter(|entry| {
+                    for name in listing.invalid.iter().filter(|name| compiled.matches(name)) {
+                        self.complain(&Failure::not_utf8(&directory.child(name).shown));
+                    }
+                    next.extend(listing.entries.into_iter().filter(|entry| {
                         compiled.matches(entry.name()) && (is_last || entry.is_dir())
                     }));
                 }
             } else {
                 for directory in level {
                     let child = directory.child(&glob::unescape(component));
-                    let child = self.refresh(child).await?;
+                    let path = normalize("/", &child.path);
+                    let child = PathData { path, ..child }.refresh().await?;
                     if child.status.is_some() {
                         next.push(child);
                     }
@@ -309,12 +262,11 @@ impl Shell {
 
     /// The entries of a directory in name order. A file has none.
     pub(crate) async fn children(&self, directory: &PathData) -> Result<Vec<PathData>, Failure> {
-        if !directory.is_dir() {
-            return Ok(Vec::new());
+        let listing = directory.list().await?;
+        for name in &listing.invalid {
+            self.complain(&Failure::not_utf8(&directory.child(name).shown));
         }
-        let entries = self.dfs.list(&directory.path).await.at(&directory.shown)?;
-        let named = entries.into_iter().filter(|entry| is_name(&entry.name));
-        Ok(named.map(|entry| directory.entry(entry)).collect())
+        Ok(listing.entries)
     }
 
     /// All paths that the arguments stand for. Errors are printed.
@@ -358,6 +310,10 @@ impl Walk {
             return None;
         }
         let path = self.left.pop()?;
+        // A symbolic link could lead out of the tree, or back into it.
+        if path.is_link() {
+            return Some(path);
+        }
         match shell.children(&path).await {
             Ok(children) => self.left.extend(children.into_iter().rev()),
             Err(failure) => shell.complain(&failure),
@@ -383,21 +339,6 @@ pub(crate) fn paths(
     })
 }
 
-/// Whether a name from the NameNode is a single path component. It becomes part of local paths, so it must not lead
-/// elsewhere.
-fn is_name(name: &str) -> bool {
-    !matches!(name, "" | "." | "..") && !name.contains(['/', '\0'])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_that_leave_their_directory_are_no_names() {
-        assert!(is_name("a") && is_name("..a") && is_name("a b"));
-        for bad in ["", ".", "..", "a/b", "/a", "a\0"] {
-            assert!(!is_name(bad), "{bad:?}");
-        }
-    }
+fn illegal_pattern(problem: String) -> Failure {
+    Failure::Told(format!("Illegal file pattern: {problem}"))
 }

@@ -1,6 +1,6 @@
 //! `-du`, `-df`, `-count`: sizes and counts.
 
-use super::failure::{At, Failure};
+use super::failure::Failure;
 use super::path::PathData;
 use super::shell::Shell;
 use crate::humanize::{self, Table};
@@ -11,19 +11,11 @@ use serde_json::json;
 /// Summaries requested at once.
 const SUMMARIES: usize = 16;
 
-/// The arguments. Without any, the user's home.
-fn arguments(shell: &Shell) -> Vec<String> {
-    match &shell.args.args[..] {
-        [] => vec![".".into()],
-        some => some.to_vec(),
-    }
-}
-
 /// Runs `-du`.
 pub(crate) async fn du(shell: &Shell) -> Result<(), Failure> {
     let (sums, human) = (shell.args.has("s"), shell.args.has("h"));
     let mut wanted = Vec::new();
-    for path in shell.existing(&arguments(shell)).await {
+    for path in shell.existing(&shell.paths_or(".")).await {
         if sums || !path.is_dir() {
             wanted.push(path);
             continue;
@@ -34,7 +26,7 @@ pub(crate) async fn du(shell: &Shell) -> Result<(), Failure> {
         }
     }
     let mut table = Table::new(&[false, false, false]);
-    if shell.args.has("v") {
+    if shell.args.has("v") && !wanted.is_empty() && !shell.console.json {
         table.row(
             [
                 "SIZE",
@@ -44,7 +36,7 @@ pub(crate) async fn du(shell: &Shell) -> Result<(), Failure> {
             .map(str::to_owned),
         );
     }
-    let mut answers = summaries(shell, wanted);
+    let mut answers = summaries(wanted);
     while let Some((path, outcome)) = answers.next().await {
         match outcome {
             Ok(summary) if shell.console.json => shell.row(json!({
@@ -68,11 +60,10 @@ pub(crate) async fn du(shell: &Shell) -> Result<(), Failure> {
 
 /// The summaries of these paths, in their order.
 fn summaries(
-    shell: &Shell,
     paths: Vec<PathData>,
 ) -> impl Stream<Item = (PathData, Result<ContentSummary, Failure>)> {
     let summary = move |path: PathData| async move {
-        let outcome = shell.dfs.content_summary(&path.path).await.at(&path.shown);
+        let outcome = path.summary().await;
         (path, outcome)
     };
     stream::iter(paths).map(summary).buffered(SUMMARIES)
@@ -81,50 +72,69 @@ fn summaries(
 /// Runs `-df`.
 pub(crate) async fn df(shell: &Shell) -> Result<(), Failure> {
     let human = shell.args.has("h");
-    // There is only one file system. The paths only have to exist.
-    if !shell.args.args.is_empty() && shell.existing(&shell.args.args).await.is_empty() {
-        return Ok(());
+    let mut rows = Vec::new();
+    for path in shell.existing(&shell.paths_or("/")).await {
+        let stats = match path.capacity().await {
+            Ok(stats) => stats,
+            Err(failure) => {
+                shell.complain(&failure);
+                continue;
+            }
+        };
+        let uri = if path.fs.is_local() {
+            "file:///"
+        } else {
+            path.fs.prefix()
+        };
+        if shell.console.json {
+            shell.row(json!({
+                "filesystem": uri,
+                "capacity": stats.capacity,
+                "used": stats.used,
+                "remaining": stats.remaining,
+            }));
+            continue;
+        }
+        let used = match stats.capacity {
+            0 => 0.0,
+            capacity => stats.used as f64 * 100.0 / capacity as f64,
+        };
+        rows.push([
+            uri.to_owned(),
+            humanize::size(stats.capacity, human),
+            humanize::size(stats.used, human),
+            humanize::size(stats.remaining, human),
+            format!("{used:.0}%"),
+        ]);
     }
-    let stats = shell.dfs.fs_stats().await.at("/")?;
-    if shell.console.json {
-        shell.row(json!({
-            "filesystem": "hadal:///",
-            "capacity": stats.capacity,
-            "used": stats.used,
-            "remaining": stats.remaining,
-        }));
-        return Ok(());
-    }
-    let mut table = Table::new(&[false, true, true, true, true]);
-    table.row(["Filesystem", "Size", "Used", "Available", "Use%"].map(str::to_owned));
-    let used = match stats.capacity {
-        0 => 0.0,
-        capacity => stats.used as f64 * 100.0 / capacity as f64,
-    };
-    table.row([
-        "hadal:///".into(),
-        humanize::size(stats.capacity, human),
-        humanize::size(stats.used, human),
-        humanize::size(stats.remaining, human),
-        format!("{used:.0}%"),
-    ]);
-    for line in table.lines() {
-        shell.line(line);
+    if !rows.is_empty() {
+        let mut table = Table::new(&[false, true, true, true, true]);
+        table.row(["Filesystem", "Size", "Used", "Available", "Use%"].map(str::to_owned));
+        for row in rows {
+            table.row(row);
+        }
+        for line in table.lines() {
+            shell.line(line);
+        }
     }
     Ok(())
 }
 
 /// Runs `-count`.
 pub(crate) async fn count(shell: &Shell) -> Result<(), Failure> {
+    shell.refuse_options(&["e", "s", "t"])?;
     let columns = Columns {
         quota: shell.args.has("q") || shell.args.has("u"),
         counts: !shell.args.has("u"),
         human: shell.args.has("h"),
     };
+    if columns.quota && shell.args.has("x") && !shell.console.json {
+        shell.line("q or u option is given, the -x option is ignored.");
+    }
     if shell.args.has("v") && !shell.console.json {
         shell.line(columns.header());
     }
-    let mut answers = summaries(shell, shell.existing(&shell.args.args).await);
+    let mut answers = summaries(shell.existing(&shell.args.args).await);
     while let Some((path, outcome)) = answers.next().await {
         match outcome {
             Ok(summary) if shell.console.json => shell.row(json!({

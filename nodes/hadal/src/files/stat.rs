@@ -1,12 +1,14 @@
 //! `-stat`, `-test`, `-checksum`: information about single paths.
 
-use super::failure::{At, Failure};
+use super::failure::Failure;
 use super::ls::to_json;
 use super::path::PathData;
-use super::shell::Shell;
+use super::shell::{Shell, paths};
 use crate::humanize;
+use futures_util::StreamExt;
 use hadal_client::FileStatus;
 use serde_json::json;
+use std::pin::pin;
 
 /// The format of `-stat` if none is given.
 const DEFAULT_FORMAT: &str = "%y";
@@ -22,10 +24,12 @@ pub(crate) async fn stat(shell: &Shell) -> Result<(), Failure> {
             "Not enough arguments: expected 1 but got 0".into(),
         ));
     }
-    for path in shell.existing(arguments).await {
+    let tops = shell.existing(arguments).await;
+    let mut found = pin!(paths(shell, tops, shell.args.has("R")));
+    while let Some(path) = found.next().await {
         let status = path.require()?;
         if shell.console.json {
-            shell.row(to_json(&path.path, status))
+            shell.row(to_json(&path, status))
         } else {
             // The format may contain newlines, so only the name is masked.
             let name = shell.console.name(path.name());
@@ -63,7 +67,7 @@ fn formatted(format: &str, name: &str, status: &FileStatus) -> String {
             Some('y') => humanize::stat_time(status.modified_ms),
             Some('Y') => status.modified_ms.to_string(),
             Some(other) => other.to_string(),
-            None => "%".into(),
+            None => break,
         };
     }
     text
@@ -88,10 +92,10 @@ pub(crate) async fn test(shell: &Shell) -> Result<(), Failure> {
             Some(status) => match flag {
                 "d" => status.is_dir,
                 "f" => !status.is_dir,
-                "s" => status.is_dir || status.length > 0,
-                "z" => !status.is_dir && status.length == 0,
-                "r" => may(shell, status, 4)?,
-                "w" => may(shell, status, 2)?,
+                "s" => status.length > 0,
+                "z" => status.length == 0,
+                "r" => path.is_accessible(false).await?,
+                "w" => path.is_accessible(true).await?,
                 _ => true,
             },
         };
@@ -100,23 +104,6 @@ pub(crate) async fn test(shell: &Shell) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-/// Whether the user has these of the `rwx` rights on a path, judged by the groups that this host knows.
-fn may(shell: &Shell, status: &FileStatus, wanted: u16) -> Result<bool, Failure> {
-    let cluster = &shell.config.cluster;
-    let (lookup, _) = hadal_process::groups::lookup(&cluster.groups)
-        .map_err(|error| Failure::Told(format!("{error:#}")))?;
-    let groups = lookup(&shell.user);
-    let is_super = shell.user == cluster.superuser || groups.contains(&cluster.supergroup);
-    let bits = if status.owner == shell.user {
-        status.permission >> 6
-    } else if groups.contains(&status.group) {
-        status.permission >> 3
-    } else {
-        status.permission
-    };
-    Ok(is_super || bits & wanted == wanted)
 }
 
 /// Runs `-checksum`.
@@ -134,11 +121,17 @@ async fn checksum_of(shell: &Shell, path: &PathData) -> Result<(), Failure> {
     if path.is_dir() {
         return Err(Failure::is_directory(&path.shown));
     }
-    let checksum = shell.dfs.file_checksum(&path.path).await.at(&path.shown)?;
+    let checksum = path.checksum().await?;
     if shell.console.json {
-        let (algorithm, value) = (&checksum.algorithm, checksum.hex());
+        let (algorithm, value) = checksum
+            .as_ref()
+            .map(|it| (&it.algorithm, it.hex()))
+            .unzip();
         shell.row(json!({ "path": path.path, "algorithm": algorithm, "checksum": value }));
-    } else if shell.args.has("v") {
+        return Ok(());
+    }
+    let checksum = checksum.map_or_else(|| "NONE".into(), |it| it.to_string());
+    if shell.args.has("v") {
         let block = path.require()?.block_size;
         shell.line(format!("{}\t{checksum}\tBlockSize={block}", path.shown));
     } else {
@@ -178,7 +171,7 @@ mod tests {
         );
         assert_eq!(
             text("%Y %X %x 100%% %"),
-            "1795219445678 1000 1970-01-01 00:00:01 100% %"
+            "1795219445678 1000 1970-01-01 00:00:01 100% "
         );
         let directory = FileStatus {
             is_dir: true,

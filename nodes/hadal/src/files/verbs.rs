@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Verb {
     /// Name without the dash.
     pub(crate) name: &'static str,
-    /// Other names for it.
-    pub(crate) aliases: &'static [&'static str],
+    /// Name with the dash, as it is typed.
+    dashed: &'static str,
     /// Options without a value, of one letter or a word.
     pub(crate) flags: &'static [&'static str],
     /// Options with a value.
@@ -29,8 +29,18 @@ pub(crate) struct Verb {
 const MANY: usize = usize::MAX;
 
 macro_rules! verb {
-    ($name:literal $([$($alias:literal)*])?, $flags:expr, $values:expr, $min:expr, $max:expr, $usage:literal, $about:literal) => {
-        Verb { name: $name, aliases: &[$($($alias),*)?], flags: &$flags, values: &$values, min: $min, max: $max, usage: $usage, about: $about, supported: true }
+    ($name:literal, $flags:expr, $values:expr, $min:expr, $max:expr, $usage:expr, $about:literal) => {
+        Verb {
+            name: $name,
+            dashed: concat!("-", $name),
+            flags: &$flags,
+            values: &$values,
+            min: $min,
+            max: $max,
+            usage: $usage,
+            about: $about,
+            supported: true,
+        }
     };
 }
 
@@ -38,7 +48,7 @@ macro_rules! missing {
     ($name:literal, $usage:literal, $about:literal) => {
         Verb {
             name: $name,
-            aliases: &[],
+            dashed: concat!("-", $name),
             flags: &[],
             values: &[],
             min: 0,
@@ -50,45 +60,72 @@ macro_rules! missing {
     };
 }
 
+/// An old name for a verb with an option.
+pub(crate) struct Deprecated {
+    name: &'static str,
+    implied_flag: &'static str,
+    /// What FsShell recommends instead.
+    pub(crate) replacement: &'static str,
+}
+
+#[rustfmt::skip]
+static DEPRECATED: [Deprecated; 3] = [
+    Deprecated { name: "dus", implied_flag: "s", replacement: "du -s" },
+    Deprecated { name: "lsr", implied_flag: "R", replacement: "ls -R" },
+    Deprecated { name: "rmr", implied_flag: "r", replacement: "-rm -r" },
+];
+
+const DU_FLAGS: [&str; 4] = ["s", "h", "v", "x"];
+const GET_FLAGS: [&str; 4] = ["f", "p", "crc", "ignoreCrc"];
+const LS_FLAGS: [&str; 10] = ["C", "d", "h", "q", "R", "t", "S", "r", "u", "e"];
+const PUT_FLAGS: [&str; 4] = ["f", "p", "l", "d"];
+const RM_FLAGS: [&str; 5] = ["f", "r", "R", "skipTrash", "safely"];
+const GET_USAGE: &str = "[-f] [-p] [-t <thread count>] <src> ... <localdst>";
+const PUT_USAGE: &str = "[-f] [-p] [-l] [-d] [-t <thread count>] <localsrc> ... <dst>";
+
 /// All verbs in alphabetical order.
 #[rustfmt::skip]
 pub(crate) static VERBS: &[Verb] = &[
-    verb!("appendToFile", ["n"], [], 2, MANY, "[-n] <localsrc> ... <dst>", "Append local files to a file, making it if need be; `-' is standard input, -n: begin a new block"),
+    verb!("appendToFile", ["n"], [], 0, MANY, "[-n] <localsrc> ... <dst>", "Append local files to a file, creating it if needed; `-' is standard input, -n: begin a new block"),
     verb!("cat", ["ignoreCrc"], [], 1, MANY, "[-ignoreCrc] <src> ...", "Write files to standard output"),
     verb!("checksum", ["v"], [], 1, MANY, "[-v] <src> ...", "Print checksums of files"),
     verb!("chgrp", ["R"], [], 2, MANY, "[-R] GROUP PATH...", "Change the group of paths; -R: and of everything below"),
     verb!("chmod", ["R"], [], 2, MANY, "[-R] <MODE[,MODE]... | OCTALMODE> PATH...", "Change permissions, as in u+x,g-w or 755; -R: and of everything below"),
     verb!("chown", ["R"], [], 2, MANY, "[-R] [OWNER][:[GROUP]] PATH...", "Change owner and group of paths; -R: and of everything below"),
-    verb!("concat", [], [], 2, MANY, "<target path> <src path> <src path> ...", "Move the content of files of one directory behind the target's, and remove them"),
-    verb!("count", ["q", "h", "v", "u", "x"], [], 1, MANY, "[-q] [-h] [-v] [-u] [-x] <path> ...", "Count directories, files and bytes; -q: with quotas, -u: quotas only, -h: readable sizes, -v: with a header"),
-    verb!("cp", ["f", "p", "d"], ["t", "q", "preserve"], 2, MANY, "[-f] [-p | -p[topax]] [-d] [-t <thread count>] <src> ... <dst>", "Copy files and trees within the cluster; -f: overwrite, -p: keep times, owner and mode, -pt, -po, -pp: only these, -d: without a temporary name, -t: files at once"),
+    verb!("concat", [], [], 0, MANY, "<target path> <src path> <src path> ...", "Move the blocks of files in the target's directory to its end, and remove those files"),
+    verb!("copyFromLocal", PUT_FLAGS, ["t", "q"], 1, MANY, PUT_USAGE, "Same as -put"),
+    verb!("copyToLocal", GET_FLAGS, ["t", "q"], 1, MANY, GET_USAGE, "Same as -get"),
+    verb!("count", ["q", "h", "v", "u", "x", "e", "s", "t"], [], 1, MANY, "[-q] [-h] [-v] [-u] [-x] <path> ...", "Count directories, files and bytes; -q: with quotas, -u: quotas only, -h: readable sizes, -v: with a header"),
+    verb!("cp", ["f", "p", "d"], ["t", "q", "preserve"], 2, MANY, "[-f] [-p | -p[topax]] [-d] [-t <thread count>] <src> ... <dst>", "Copy files and trees, within or between file systems; -f: overwrite, -p: keep times, owner and mode, -pt, -po, -pp: only these, -d: without a temporary name, -t: files at once"),
     missing!("createSnapshot", "<snapshotDir> [<snapshotName>]", "Make a snapshot (not in this version)"),
     missing!("deleteSnapshot", "<snapshotDir> <snapshotName>", "Remove a snapshot (not in this version)"),
     verb!("df", ["h"], [], 0, MANY, "[-h] [<path> ...]", "Show capacity, used and free space"),
-    verb!("du", ["s", "h", "v", "x"], [], 0, MANY, "[-s] [-h] [-v] [-x] <path> ...", "Show bytes of files and of their replicas; -s: sums only, -h: readable sizes, -v: with a header"),
+    verb!("du", DU_FLAGS, [], 0, MANY, "[-s] [-h] [-v] [-x] <path> ...", "Show bytes of files and of their replicas; -s: sums only, -h: readable sizes, -v: with a header"),
+    verb!("dus", DU_FLAGS, [], 0, MANY, "<path> ...", "Deprecated: use -du -s"),
     missing!("expunge", "[-immediate]", "Empty the trash (not in this version)"),
-    verb!("find", ["print", "print0", "a", "and"], ["name", "iname"], 0, MANY, "<path> ... <expression> ...", "Find paths; expressions: -name PATTERN, -iname PATTERN, -print, -print0"),
-    verb!("get" ["copyToLocal"], ["f", "p", "crc", "ignoreCrc"], ["t", "q"], 1, MANY, "[-f] [-p] [-t <thread count>] <src> ... <localdst>", "Copy files and trees to the local disk; `-' is standard output"),
+    verb!("find", ["print", "print0", "a", "and", "H", "L"], ["name", "iname"], 0, MANY, "<path> ... <expression> ...", "Find paths; expressions: -name PATTERN, -iname PATTERN, -print, -print0"),
+    verb!("get", GET_FLAGS, ["t", "q"], 1, MANY, GET_USAGE, "Copy files and trees to the local disk; `-' is standard output"),
     missing!("getfacl", "[-R] <path>", "Show an access control list (not in this version)"),
     missing!("getfattr", "[-R] {-n name | -d} [-e en] <path>", "Show extended attributes (not in this version)"),
-    verb!("getmerge", ["nl", "skip-empty-file"], [], 2, MANY, "[-nl] [-skip-empty-file] <src> ... <localdst>", "Copy files one after the other into one local file; -nl: a newline behind each"),
+    verb!("getmerge", ["nl", "skip-empty-file"], [], 2, MANY, "[-nl] [-skip-empty-file] <src> ... <localdst>", "Copy files one after the other into one local file; -nl: add a newline after each"),
     verb!("head", [], [], 1, 1, "<file>", "Show the first KiB of a file"),
     verb!("help", [], [], 0, MANY, "[cmd ...]", "Say what commands do"),
-    verb!("ls", ["C", "d", "h", "q", "R", "t", "S", "r", "u"], [], 0, MANY, "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [<path> ...]", "List directories; -C: paths only, -d: not what is inside, -h: readable sizes, -q: ? for what cannot be printed, -R: recursively, -t: by time, -S: by size, -r: reversed, -u: access times"),
-    verb!("mkdir", ["p"], [], 1, MANY, "[-p] <path> ...", "Make directories; -p: with those above, and no complaint when there"),
-    verb!("moveFromLocal", ["f", "p", "l", "d"], ["t", "q"], 1, MANY, "[-f] [-p] [-l] [-d] [-t <thread count>] <localsrc> ... <dst>", "Copy local files and trees to the cluster as put does, and remove each file once its copy is complete"),
-    verb!("moveToLocal", ["f", "p", "crc", "ignoreCrc"], ["t", "q"], 2, MANY, "[-f] [-p] [-t <thread count>] <src> ... <localdst>", "Copy files and trees to the local disk as get does, and remove each file once its copy is complete"),
+    verb!("ls", LS_FLAGS, [], 0, MANY, "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [<path> ...]", "List directories; -C: paths only, -d: not what is inside, -h: readable sizes, -q: ? for what cannot be printed, -R: recursively, -t: by time, -S: by size, -r: reversed, -u: access times"),
+    verb!("lsr", LS_FLAGS, [], 0, MANY, "[<path> ...]", "Deprecated: use -ls -R"),
+    verb!("mkdir", ["p"], [], 1, MANY, "[-p] <path> ...", "Make directories; -p: create parents, and accept existing directories"),
+    verb!("moveFromLocal", PUT_FLAGS, ["t", "q"], 1, MANY, PUT_USAGE, "Copy local files and trees to the cluster as put does, and remove each file once its copy is complete"),
+    verb!("moveToLocal", GET_FLAGS, ["t", "q"], 2, MANY, GET_USAGE, "Copy files and trees to the local disk as get does, and remove each file once its copy is complete"),
     verb!("mv", [], [], 2, MANY, "<src> ... <dst>", "Rename files and directories"),
-    verb!("put" ["copyFromLocal"], ["f", "p", "l", "d"], ["t", "q"], 1, MANY, "[-f] [-p] [-l] [-d] [-t <thread count>] <localsrc> ... <dst>", "Copy local files and trees to the cluster; `-' is standard input, -f: overwrite, -p: keep times, owner and mode, -l: one replica, -d: without a temporary name, -t: files at once"),
+    verb!("put", PUT_FLAGS, ["t", "q"], 1, MANY, PUT_USAGE, "Copy local files and trees to the cluster; `-' is standard input, -f: overwrite, -p: keep times, owner and mode, -l: one replica, -d: without a temporary name, -t: files at once"),
     missing!("renameSnapshot", "<snapshotDir> <oldName> <newName>", "Rename a snapshot (not in this version)"),
-    verb!("rm", ["f", "r", "R", "skipTrash", "safely"], [], 1, MANY, "[-f] [-r|-R] [-skipTrash] [-safely] <src> ...", "Remove files; -r: and directories, -f: no complaint when there is nothing. There is no trash: what is removed is gone"),
+    verb!("rm", RM_FLAGS, [], 1, MANY, "[-f] [-r|-R] [-skipTrash] [-safely] <src> ...", "Remove files; -r: and directories, -f: ignore missing paths. There is no trash: what is removed is gone"),
     verb!("rmdir", ["ignore-fail-on-non-empty"], [], 1, MANY, "[--ignore-fail-on-non-empty] <dir> ...", "Remove empty directories"),
-    verb!("rmr", [], [], 1, MANY, "<src> ...", "Deprecated: use -rm -r"),
+    verb!("rmr", RM_FLAGS, [], 1, MANY, "<src> ...", "Deprecated: use -rm -r"),
     missing!("setfacl", "[-R] [{-b|-k} {-m|-x <acl_spec>} <path>]|[--set <acl_spec> <path>]", "Change an access control list (not in this version)"),
     missing!("setfattr", "{-n name [-v value] | -x name} <path>", "Change extended attributes (not in this version)"),
     verb!("setrep", ["R", "w"], [], 2, MANY, "[-R] [-w] <rep> <path> ...", "Set the replication of files, of a directory's too; -w: wait for it"),
-    verb!("stat", [], [], 1, MANY, "[format] <path> ...", "Show a status; format: %a %A mode, %b bytes, %F type, %g group, %n name, %o block size, %r replication, %u owner, %x %X access, %y %Y change"),
-    verb!("tail", ["f"], ["s"], 1, 1, "[-f] [-s <sleep interval>] <file>", "Show the last KiB of a file; -f: go on as it grows"),
+    verb!("stat", ["R"], [], 1, MANY, "[format] <path> ...", "Show a status; format: %a %A mode, %b bytes, %F type, %g group, %n name, %o block size, %r replication, %u owner, %x %X access, %y %Y change"),
+    verb!("tail", ["f"], ["s"], 1, 1, "[-f] [-s <sleep interval>] <file>", "Show the last KiB of a file; -f: keep printing as it grows"),
     verb!("test", ["d", "e", "f", "s", "w", "r", "z"], [], 1, 1, "-[defswrz] <path>", "Answer by exit code: -d directory, -e exists, -f file, -s not empty, -w writable, -r readable, -z empty"),
     verb!("text", ["ignoreCrc"], [], 1, MANY, "[-ignoreCrc] <src> ...", "Write plain files to standard output; compressed and sequence files are not supported in this version"),
     verb!("touch", ["a", "m", "c"], ["t"], 1, MANY, "[-a] [-m] [-t TIMESTAMP (yyyyMMdd:HHmmss)] [-c] <path> ...", "Set times, making empty files; -a: access only, -m: change only, -c: make nothing"),
@@ -97,11 +134,9 @@ pub(crate) static VERBS: &[Verb] = &[
     verb!("usage", [], [], 0, MANY, "[cmd ...]", "Show usage lines"),
 ];
 
-/// The verb of that name or alias.
+/// The verb of that name, without the dash.
 pub(crate) fn find(name: &str) -> Option<&'static Verb> {
-    VERBS
-        .iter()
-        .find(|verb| verb.name == name || verb.aliases.contains(&name))
+    VERBS.iter().find(|verb| verb.name == name)
 }
 
 impl Verb {
@@ -115,6 +150,15 @@ impl Verb {
         )
     }
 
+    /// FsShell's message for an invalid command line.
+    pub(crate) fn usage_error(&self, problem: &str) -> String {
+        format!("{}: {problem}\n{}", self.dashed, self.usage_line())
+    }
+
+    pub(crate) fn deprecated(&self) -> Option<&'static Deprecated> {
+        DEPRECATED.iter().find(|old| old.name == self.name)
+    }
+
     /// Whether `word` is one of its options, with or without a value.
     pub(crate) fn knows(&self, word: &str) -> bool {
         self.flags.contains(&word) || self.values.contains(&word)
@@ -122,10 +166,10 @@ impl Verb {
 
     /// The verb as a command of clap.
     fn command(&self) -> Command {
-        let mut command = Command::new(self.name)
+        let mut command = Command::new(self.dashed)
+            .display_name(format!("hadal-dfs-{}", self.name))
             .about(self.about)
-            .disable_help_flag(true)
-            .visible_aliases(self.aliases.iter().copied());
+            .disable_help_flag(true);
         command = command.arg(
             Arg::new("help")
                 .long("help")
@@ -144,7 +188,12 @@ impl Verb {
             command = command.arg(named(flag).action(ArgAction::Count));
         }
         for value in self.values {
-            command = command.arg(named(value).action(ArgAction::Set).value_name("VALUE"));
+            command = command.arg(
+                named(value)
+                    .action(ArgAction::Append)
+                    .allow_hyphen_values(true)
+                    .value_name("VALUE"),
+            );
         }
         let rest = Arg::new("args").value_name("ARGS").num_args(0..);
         // An unsupported verb takes any arguments, only to say that it is unsupported.
@@ -162,7 +211,7 @@ pub(crate) struct VerbArgs {
     /// Which verb.
     pub(crate) verb: &'static Verb,
     flags: BTreeSet<&'static str>,
-    values: BTreeMap<&'static str, String>,
+    values: BTreeMap<&'static str, Vec<String>>,
     /// Arguments that are not options.
     pub(crate) args: Vec<String>,
 }
@@ -174,24 +223,33 @@ impl VerbArgs {
         self.flags.contains(flag)
     }
 
-    /// The option's value, if it was given.
+    /// The option's last value, if it was given.
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
-        debug_assert!(self.verb.values.contains(&name), "{name}");
-        self.values.get(name).map(String::as_str)
+        self.values(name).last().map(String::as_str)
+    }
+
+    /// All values of an option that may be repeated.
+    pub(crate) fn values(&self, name: &str) -> &[String] {
+        &self.values[name]
     }
 
     fn from_matches(verb: &'static Verb, matches: &ArgMatches) -> Self {
         let flags = verb.flags.iter().copied();
-        let values = verb.values.iter().copied();
+        let given = flags.filter(|flag| matches.get_count(flag) > 0);
+        let implied = verb.deprecated().map(|old| old.implied_flag);
+        let all = |name: &str| {
+            matches
+                .get_many::<String>(name)
+                .into_iter()
+                .flatten()
+                .cloned()
+                .collect()
+        };
         Self {
             verb,
-            flags: flags.filter(|flag| matches.get_count(flag) > 0).collect(),
-            values: values
-                .filter_map(|name| Some((name, matches.get_one::<String>(name)?.clone())))
-                .collect(),
-            args: matches
-                .get_many::<String>("args")
-                .map_or_else(Vec::new, |args| args.cloned().collect()),
+            flags: given.chain(implied).collect(),
+            values: verb.values.iter().map(|name| (*name, all(name))).collect(),
+            args: all("args"),
         }
     }
 }
@@ -203,7 +261,7 @@ pub(crate) struct DfsArgs(pub(crate) Option<VerbArgs>);
 impl clap::FromArgMatches for DfsArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         Ok(Self(matches.subcommand().map(|(name, matches)| {
-            let verb = find(name).expect("clap knows only verbs of the table");
+            let verb = find(&name[1..]).expect("clap knows only verbs of the table");
             VerbArgs::from_matches(verb, matches)
         })))
     }
@@ -237,8 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn verbs_are_found_by_alias() {
-        assert_eq!(find("copyFromLocal").unwrap().name, "put");
+    fn verbs_are_found_by_name() {
         assert!(find("bogus").is_none());
         assert_eq!(
             find("mkdir").unwrap().usage_line(),

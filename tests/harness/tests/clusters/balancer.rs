@@ -146,7 +146,7 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     }
     let zero = cluster.run(&["dfsadmin", "-setBalancerBandwidth", "0"]);
     assert!(
-        zero.code == 1 && zero.stderr.contains("give at least 1"),
+        zero.code == 255 && zero.stderr.contains("give at least 1"),
         "{zero:?}"
     );
     assert_eq!(balancer(&["-threshold", "0.5"]).code, 251);

@@ -108,9 +108,10 @@ fn nameservices_share_datanodes_and_nothing_else() {
     });
 
     // A plain path is on the default nameservice, and never on another that the command names, too.
-    let mixed = cluster.dfs(&["-cat", "/water", &to_pond]);
-    assert_eq!((mixed.code, &*mixed.stdout), (1, "water of the pond\n"));
-    assert!(mixed.stderr.contains("one nameservice only"), "{mixed:?}");
+    let mixed = cluster.dfs(&["-cat", "/water", &to_pond]).ok();
+    assert_eq!(mixed.stdout, "water of the lake\nwater of the pond\n");
+    let moved = cluster.dfs(&["-mv", "/water", &format!("{POND}/moved")]);
+    moved.fails(1, &["mv: `/water': Does not match target filesystem"]);
 
     let exclude = cluster.local("exclude");
     cluster.write_local("exclude", "dn3\n");

@@ -135,7 +135,7 @@ fn a_namenode_on_a_full_disk_goes_on_and_saves_with_space() {
     let save = || cluster.run(&["dfsadmin", "-saveNamespace"]);
     safe_mode("enter");
     let refused = save();
-    refused.fails(1, &["cannot write", "No space left on device"]);
+    refused.fails(255, &["cannot write", "No space left on device"]);
     safe_mode("leave");
     cluster.dfs(&["-mkdir", "/full"]).ok();
     let expected = "/before\n/full\n/while\n";

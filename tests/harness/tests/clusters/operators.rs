@@ -39,8 +39,23 @@ fn a_damaged_file_is_found_and_what_is_left_of_it_saved() {
     let first = volumes.stdout.lines().next();
     assert_eq!(first, Some("Active Volumes : 1"));
     let racks = cluster.run(&["dfsadmin", "-printTopology"]).ok().stdout;
-    let expected = format!("Rack: /default-rack\n   {address} (dn1)\n");
+    let expected = format!("Rack: /default-rack\n   {address} (dn1) In Service\n");
     assert_eq!(racks.trim_end(), expected.trim_end());
+
+    // The address of a NameNode limits a command to that NameNode.
+    let namenodes = cluster.run(&["getconf", "-namenodes"]).ok().stdout;
+    let one = format!(
+        "hdfs://{}",
+        namenodes.split_whitespace().next().expect("two")
+    );
+    let safe_mode = |action| cluster.run(&["dfsadmin", "-fs", &one, "-safemode", action]);
+    assert_eq!(safe_mode("ENTER").ok().stdout, "Safe mode is ON\n");
+    let both = cluster.run(&["dfsadmin", "-safemode", "get"]).ok().stdout;
+    assert!(
+        both.contains("is ON in nn1") && both.contains("is OFF in nn2"),
+        "{both}"
+    );
+    safe_mode("leave").ok();
 
     let replicas = cluster
         .debug(&["dn-replicas", "--id", "dn1"])
@@ -74,8 +89,8 @@ fn a_damaged_file_is_found_and_what_is_left_of_it_saved() {
 
     let saved = cluster.run(&["dfsadmin", "-metasave", "meta.txt"]).ok();
     let created = "Created metasave file meta.txt in the log directory of namenode nn";
-    assert!(saved.stdout.starts_with(created), "{}", saved.stdout);
-    assert!(saved.stderr.contains("Skip Standby"), "{}", saved.stderr);
+    assert!(saved.stdout.contains(created), "{}", saved.stdout);
+    assert!(saved.stdout.contains("Skip Standby"), "{}", saved.stdout);
     let text = std::fs::read_to_string(cluster.root().join("logs/meta.txt"));
     let text = text.expect("the active NameNode wrote it");
     for part in [

@@ -39,7 +39,7 @@ fn groups_and_lists_of_datanodes_are_read_again_when_they_change() {
     assert!(
         refreshed
             .stdout
-            .starts_with("Refresh user to groups mapping successful for"),
+            .starts_with("Refresh user to groups mapping successful"),
         "{refreshed:?}"
     );
     list("bob").ok();
@@ -48,7 +48,7 @@ fn groups_and_lists_of_datanodes_are_read_again_when_they_change() {
     cluster.write_local("groups", "staff ada\n");
     cluster
         .run(&["dfsadmin", "-refreshUserToGroupsMappings"])
-        .fails(1, &["nn1", "cluster.groups", "line 1"]);
+        .fails(255, &["nn1", "cluster.groups", "line 1"]);
     list("bob").ok();
 
     // No command is needed.

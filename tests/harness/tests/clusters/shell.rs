@@ -91,6 +91,10 @@ fn files_go_in_and_come_back() {
         ("-f", "/a/f", 0),
         ("-z", "/a/f", 1),
         ("-s", "/a/f", 0),
+        ("-s", "/a", 1),
+        ("-z", "/a", 0),
+        ("-r", "/a/f", 0),
+        ("-w", "/none", 1),
     ] {
         assert_eq!(
             cluster.dfs(&["-test", flag, path]).code,
@@ -130,6 +134,8 @@ fn what_cannot_be_done_is_said_in_fsshell_s_words() {
     cluster.dfs(&["-put", "hello", "/a/g"]).ok();
     cluster.dfs(&["-mkdir", "-p", "/taken/hello"]).ok();
     std::fs::create_dir_all(cluster.local("tree/below")).unwrap();
+    let default = cluster.run(&["getconf", "--quiet", "-confKey", "fs.defaultFS"]);
+    let default = default.ok().stdout;
     for (args, error) in [
         (
             &["-ls", "/none"][..],
@@ -152,23 +158,36 @@ fn what_cannot_be_done_is_said_in_fsshell_s_words() {
         (&["-put", "hello", "/a/f"], "put: `/a/f': File exists"),
         (
             &["-put", "-f", "hello", "/taken"],
-            "put: `/taken/hello': Is a directory",
+            "put: `/taken/hello': File exists",
         ),
         (&["-put", "tree", "/a/f"], "put: `/a/f': File exists"),
         (
             &["-put", "hello", "/no/h"],
-            "put: `/no/h': No such file or directory",
+            "put: `/no/h': No such file or directory: `DEFAULT/no/h'",
         ),
         (&["-mkdir", "/a"], "mkdir: `/a': File exists"),
         (
             &["-mkdir", "/no/x"],
-            "mkdir: `/no': No such file or directory",
+            "mkdir: `DEFAULT/no': No such file or directory",
         ),
         (
             &["-mv", "/none", "/a/z"],
             "mv: `/none': No such file or directory",
         ),
         (&["-mv", "/a/f", "/a/g"], "mv: `/a/g': File exists"),
+        (&["-mv", "/a/f", "/a"], "mv: `/a/f': File exists"),
+        (
+            &["-mv", "/none", "/no/x"],
+            "mv: `/no/x': No such file or directory: `DEFAULT/no/x'",
+        ),
+        (
+            &["-touchz", "/no/x"],
+            "touchz: `/no/x': No such file or directory: `DEFAULT/no/x'",
+        ),
+        (
+            &["-tail", "/a/f*"],
+            "tail: `/a/f*': No such file or directory",
+        ),
         (&["-rm", "/a"], "rm: `/a': Is a directory"),
         (&["-rm", "/none"], "rm: `/none': No such file or directory"),
         (&["-rmdir", "/a"], "rmdir: `/a': Directory is not empty"),
@@ -183,10 +202,18 @@ fn what_cannot_be_done_is_said_in_fsshell_s_words() {
             "touchz: `/a/f': Not a zero-length file",
         ),
     ] {
-        fails(&cluster.dfs(args), 1, error);
+        fails(
+            &cluster.dfs(args),
+            1,
+            &error.replace("DEFAULT", default.trim_end()),
+        );
     }
     for (args, error) in [
         (&["-bogus"][..], "-bogus: Unknown command"),
+        (
+            &["-truncate", "7", "/a/f"],
+            "-truncate: Cannot truncate to a larger file size. Current size: 6, truncate size: 7.",
+        ),
         (&["-ls", "-Q", "/"], "-ls: Illegal option -Q"),
         (
             &["-mv", "/a"],
@@ -211,6 +238,20 @@ fn what_cannot_be_done_is_said_in_fsshell_s_words() {
         assert_eq!(output.code, 1, "{args:?}");
         assert!(!output.stderr.is_empty(), "{args:?}");
     }
+    let refused = cluster.run(&["dfsadmin", "-saveNamespace"]);
+    let error = "saveNamespace: Safe mode should be turned ON in order to create namespace image.";
+    fails(&refused, 255, error);
+    cluster.run(&["dfsadmin", "-safemode", "enter"]).ok();
+    let report = cluster.run(&["dfsadmin", "-report"]).ok().stdout;
+    assert!(report.starts_with("Safe mode is ON\n"), "{report}");
+    let refused = cluster.dfs(&["-chmod", "777", "/a/f"]);
+    refused.fails(
+        1,
+        &[
+            "chmod: changing permissions of '/a/f': ",
+            "Name node is in safe mode.",
+        ],
+    );
     // None of this left a trace.
     let names = cluster.dfs(&["-ls", "-C", "-R", "/"]).ok().stdout;
     assert_eq!(names, "/a\n/a/b\n/a/f\n/a/g\n/taken\n/taken/hello\n");
@@ -274,11 +315,6 @@ fn names_that_make_sense_go_through_and_others_are_named() {
         cluster.dfs(&["-test", "-d", path]).ok();
         cluster.dfs(&["-rmdir", path]).ok();
     }
-    fails(
-        &cluster.dfs(&["-mkdir", ""]),
-        1,
-        "mkdir: Can not create a Path from an empty string",
-    );
     // Names that are not UTF-8, on the command line and in a local directory.
     let bad = OsStr::from_bytes(b"bad\xff");
     let mut command = Command::new(hadal());

@@ -13,6 +13,7 @@ fn arguments_mean_what_a_user_of_hdfs_means_by_them() {
     cluster.write_local("two", "two\n");
     uris_of_another_cluster_are_refused(&cluster);
     uris_of_this_cluster_are_its_paths(&cluster);
+    file_uris_mix_with_paths_of_the_cluster(&cluster);
     settings_of_hadoop_are_taken(&cluster);
     escaped_names_are_one_file_for_every_verb(&cluster);
     reserved_names_cannot_be_made(&cluster);
@@ -78,6 +79,30 @@ fn uris_of_this_cluster_are_its_paths(cluster: &TestCluster) {
     }
 }
 
+fn file_uris_mix_with_paths_of_the_cluster(cluster: &TestCluster) {
+    let uri = |name: &str| format!("file://{}", cluster.local(name).display());
+    cluster.write_local("a b", "spaced\n");
+    for (args, told) in [
+        (&["-mkdir", "/mixed", &uri("mixed")][..], ""),
+        (&["-cp", &uri("{one,two}"), "/precious", "/mixed"], ""),
+        (&["-put", &uri("a%20b"), "/mixed/spaced"], ""),
+        (&["-cp", "/mixed/*", &uri("mixed")], ""),
+        (&["-cat", &uri("mixed/s*"), "/mixed/two"], "spaced\ntwo\n"),
+        (
+            &["-getmerge", "/mixed/one", &uri("two"), &uri("merged")],
+            "",
+        ),
+        (
+            &["-fs", "file:///", "-cat", "merged", "hdfs:///precious"],
+            "one\ntwo\none\n",
+        ),
+    ] {
+        assert_eq!(cluster.dfs(args).ok().stdout, told, "{args:?}");
+    }
+    let moved = cluster.dfs(&["-mv", &uri("merged"), "/mixed"]);
+    refused(&moved, &["Does not match target filesystem"]);
+}
+
 fn settings_of_hadoop_are_taken(cluster: &TestCluster) {
     let put = cluster.dfs(&[
         "-D",
@@ -115,8 +140,9 @@ fn escaped_names_are_one_file_for_every_verb(cluster: &TestCluster) {
     for (args, told) in [
         (&["-cat", STARRED][..], "one\n"),
         (&["-text", STARRED], "one\n"),
-        (&["-head", STARRED], "one\n"),
-        (&["-tail", STARRED], "one\n"),
+        // These two take no patterns, so nothing is escaped.
+        (&["-head", "/w/a*b"], "one\n"),
+        (&["-tail", "/w/a*b"], "one\n"),
         (&["-ls", "-C", STARRED], "/w/a*b\n"),
         (&["-find", STARRED], "/w/a*b\n"),
         (&["-du", STARRED], "4  12  /w/a*b\n"),

@@ -1,89 +1,88 @@
-//! `-appendToFile`: appends local files to a file of the cluster.
+//! `-appendToFile`: appends local files, or standard input, to a file.
 
-use super::local_path;
-use super::local_reader::LocalReader;
+use super::local_argument;
+use super::local_writer::LocalWriter;
+use super::target_file::Output;
 use crate::files::failure::{At, Failure};
-use crate::files::namespace::make_empty;
+use crate::files::fs::Reader;
 use crate::files::path::PathData;
 use crate::files::shell::Shell;
 use hadal_client::AppendOptions;
-use std::path::{Path, PathBuf};
+use std::fs::File;
 
 /// Runs the verb.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
-    let (last, sources) = shell
-        .args
-        .args
-        .split_last()
-        .expect("at least two arguments");
-    if sources.len() > 1 && sources.iter().any(|source| source == "-") {
-        return Err(Failure::Told(
-            "`-': standard input is appended alone, not among files".into(),
-        ));
-    }
-    // Open every source before touching the target.
-    let mut readers = Vec::new();
-    for source in sources {
-        readers.push(open(source).await?);
-    }
+    let (sources, last) = match &shell.args.args[..] {
+        [sources @ .., last] if !sources.is_empty() => (sources, last),
+        _ => return Err(Failure::Told("missing destination argument".into())),
+    };
     let target = shell.expand_one(last).await?;
     if target.is_dir() {
         return Err(Failure::is_directory(&target.shown));
     }
+    // Open every source before touching the target.
+    let mut readers = Vec::new();
+    for source in sources {
+        readers.push(match source.as_str() {
+            "-" if sources.len() == 1 => Reader::standard_input(),
+            "-" => {
+                let problem = "stdin (-) must be the sole input argument when present";
+                return Err(Failure::Told(problem.into()));
+            }
+            _ => open(source, &target).await?,
+        });
+    }
+    let _unfinished = shell.interrupt.begin()?;
     if target.status.is_none() {
-        match make_empty(shell, &target).await {
+        match target.create_empty(true).await {
             // Another command has just created it. Its bytes come first.
-            Err(failure) if failure.is_already_there() => {}
-            made => made?,
+            Err(Failure::Exists(_)) => {}
+            created => created?,
         }
     }
     append(shell, readers, &target).await
 }
 
-async fn open(source: &str) -> Result<(PathBuf, LocalReader), Failure> {
-    if source == "-" {
-        return Ok((source.into(), LocalReader::standard_input()));
+async fn open(written: &str, target: &PathData) -> Result<Reader, Failure> {
+    let source = local_argument(written).await?;
+    // The reader would never reach the end of a file that grows as it is read.
+    if source.is_same(target) {
+        return Err(Failure::between(
+            &source.shown,
+            &target.shown,
+            "are identical",
+        ));
     }
-    let local = local_path(source)?;
-    if local.is_dir() {
-        return Err(Failure::is_directory(source));
-    }
-    let reader = LocalReader::open(local.clone()).await;
-    match reader {
-        Ok(reader) => Ok((local, reader)),
-        Err(error) => Err(Failure::local(Path::new(source), &error)),
-    }
+    Reader::open(&source).await
 }
 
-async fn append(
-    shell: &Shell,
-    readers: Vec<(PathBuf, LocalReader)>,
-    target: &PathData,
-) -> Result<(), Failure> {
-    let options = AppendOptions {
-        new_block: shell.args.has("n"),
+async fn append(shell: &Shell, readers: Vec<Reader>, target: &PathData) -> Result<(), Failure> {
+    let mut output = match target.fs.client() {
+        Some(client) => {
+            let options = AppendOptions {
+                new_block: shell.args.has("n"),
+            };
+            let opened = client.dfs.append(&target.path, &options).await;
+            Output::Cluster(Box::new(opened.at(&target.shown)?))
+        }
+        None => {
+            let path = target.path.clone();
+            Output::Local(LocalWriter::new(|| File::options().append(true).open(path)))
+        }
     };
-    let _unfinished = shell.interrupt.begin()?;
-    let opened = shell.dfs.append(&target.path, &options).await;
-    let mut file = opened.at(&target.shown)?;
     let appended = shell.interrupt.unless_stopped(async {
-        for (local, mut reader) in readers {
-            let failed = |error| Failure::local(&local, &error);
-            while let Some(bytes) = reader.next().await.map_err(failed)? {
-                file.write_bytes(bytes).await.at(&target.shown)?;
+        for mut reader in readers {
+            while let Some(bytes) = reader.next().await? {
+                output.write(bytes, &target.shown).await?;
             }
         }
         Ok(())
     });
     let appended = appended.await;
-    match appended {
-        Ok(()) => file.close().await.at(&target.shown),
-        Err(failure) => {
-            // Keep what was read of the sources, as Hadoop does, but do not leave the file open.
-            if let Err(error) = file.close().await {
-                tracing::warn!("closing {}: {error}", target.shown);
-            }
-            Err(failure)
-        }
-    }
+    // After a failure, keep what was appended so far, as Hadoop does, but close the file.
+    let closed = match output {
+        Output::Cluster(mut stream) => stream.close().await.at(&target.shown),
+        Output::Local(writer) => writer.finish().await.at(&target.shown).map(drop),
+    };
+    appended.and(closed)
 }

@@ -6,9 +6,8 @@
 
 use super::local_writer::LocalWriter;
 use super::temporary::temporary_name;
-use crate::files::failure::Failure;
-use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+use crate::files::failure::{At, Failure};
+use crate::files::fs::local::rename_new;
 use nix::unistd::{AccessFlags, access};
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -33,24 +32,22 @@ pub(super) enum LocalTarget {
 }
 
 impl LocalTarget {
-    /// The target for the file `path`. With `overwrite`, an existing file may be replaced.
-    pub(super) fn new(path: &Path, overwrite: bool) -> Result<Self, Failure> {
-        let failed = |error| Failure::local(path, &error);
+    /// The target for the file `path`, called `shown` in errors. With `overwrite`, an existing
+    /// file may be replaced.
+    pub(super) fn new(path: &Path, shown: &str, overwrite: bool) -> Result<Self, Failure> {
+        let failed = |error| Failure::local(shown, &error);
         let there = match std::fs::metadata(path) {
             Ok(metadata) => Some(metadata),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(failed(error)),
         };
-        let shown = path.display().to_string();
         match &there {
-            Some(_) if !overwrite => return Err(Failure::exists(&shown)),
-            Some(metadata) if metadata.is_dir() => return Err(Failure::is_directory(&shown)),
+            Some(_) if !overwrite => return Err(Failure::exists(shown)),
+            Some(metadata) if metadata.is_dir() => return Err(Failure::is_directory(shown)),
             Some(metadata) if !metadata.is_file() => return Ok(Self::Through(path.to_owned())),
             Some(_) => {}
             None if path.is_symlink() => {
-                return Err(Failure::Told(format!(
-                    "`{shown}': a symbolic link to what is not there"
-                )));
+                return Err(Failure::path(shown, "Is a broken symbolic link"));
             }
             None => {}
         }
@@ -60,7 +57,7 @@ impl LocalTarget {
             None => path.to_owned(),
         };
         let Some(name) = to.file_name() else {
-            return Err(Failure::is_directory(&shown));
+            return Err(Failure::is_directory(shown));
         };
         let partial = to.with_file_name(temporary_name(&name.to_string_lossy()));
         let directory = match to.parent() {
@@ -96,7 +93,7 @@ impl LocalTarget {
     /// removes it.
     pub(super) async fn finish(
         self,
-        path: &Path,
+        shown: &str,
         outcome: Result<File, Failure>,
         keep: impl FnOnce(&File) -> io::Result<()> + Send + 'static,
     ) -> Result<(), Failure> {
@@ -111,7 +108,7 @@ impl LocalTarget {
         let finished = finished
             .await
             .map_err(|error| Failure::Told(error.to_string()))?;
-        finished?.map_err(|error| Failure::local(path, &error))
+        finished?.at(shown)
     }
 
     fn complete(
@@ -134,7 +131,7 @@ impl LocalTarget {
         };
         let Some(replaced) = replaced else {
             keep(written)?;
-            return without_replacing(partial, to);
+            return rename_new(partial, to);
         };
         let own = written.metadata()?;
         let same_owner = (own.uid(), own.gid()) == (replaced.uid(), replaced.gid());
@@ -151,35 +148,22 @@ impl LocalTarget {
     }
 }
 
-/// Renames a file. Fails if the new name exists by now.
-fn without_replacing(from: &Path, to: &Path) -> io::Result<()> {
-    match renameat2(AT_FDCWD, from, AT_FDCWD, to, RenameFlags::RENAME_NOREPLACE) {
-        // Not every file system supports this.
-        Err(Errno::EINVAL | Errno::ENOSYS) if to.symlink_metadata().is_ok() => {
-            Err(ErrorKind::AlreadyExists.into())
-        }
-        Err(Errno::EINVAL | Errno::ENOSYS) => std::fs::rename(from, to),
-        outcome => Ok(outcome?),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::fs::Permissions;
     use std::os::unix::fs::{PermissionsExt, symlink};
 
-    async fn fill(target: LocalTarget, path: &Path, content: &'static [u8]) -> Result<(), Failure> {
+    async fn fill(target: LocalTarget, content: &'static [u8]) -> Result<(), Failure> {
         let mut writer = target.writer().unwrap();
         writer.write(content.into()).await.unwrap();
-        let written = writer.finish().await;
-        let written = written.map_err(|error| Failure::local(path, &error));
-        target.finish(path, written, |_| Ok(())).await
+        let written = writer.finish().await.at("file");
+        target.finish("file", written, |_| Ok(())).await
     }
 
     async fn write(path: &Path, overwrite: bool, content: &'static [u8]) -> Result<(), Failure> {
-        let target = LocalTarget::new(path, overwrite)?;
-        fill(target, path, content).await
+        let target = LocalTarget::new(path, "file", overwrite)?;
+        fill(target, content).await
     }
 
     fn names(dir: &Path) -> Vec<String> {
@@ -235,11 +219,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("same");
         let (one, other) = (
-            LocalTarget::new(&path, false),
-            LocalTarget::new(&path, false),
+            LocalTarget::new(&path, "file", false),
+            LocalTarget::new(&path, "file", false),
         );
-        fill(one.unwrap(), &path, b"one").await.unwrap();
-        let refused = fill(other.unwrap(), &path, b"two").await.unwrap_err();
+        fill(one.unwrap(), b"one").await.unwrap();
+        let refused = fill(other.unwrap(), b"two").await.unwrap_err();
         assert!(
             refused.message().ends_with("File exists"),
             "{}",

@@ -64,7 +64,7 @@ impl LocalWriter {
         if thread.batches.send(batch).await.is_err() {
             let thread = self.thread.take().expect("it just refused a batch");
             thread.outcome.await.map_err(io::Error::other)??;
-            return Err(io::Error::other("the writing thread ended early"));
+            return Err(ended_early());
         }
         Ok(())
     }
@@ -75,7 +75,7 @@ impl LocalWriter {
         let outcome = match self.thread.take() {
             // A small file: write it in one go.
             None => {
-                let open = self.open.take().expect("it is opened once");
+                let open = self.open.take().ok_or_else(ended_early)?;
                 spawn_blocking(move || {
                     let mut file = open()?;
                     write_all(&mut file, batch)?;
@@ -96,6 +96,10 @@ impl LocalWriter {
         self.batch_bytes = 0;
         std::mem::take(&mut self.batch)
     }
+}
+
+fn ended_early() -> io::Error {
+    io::Error::other("the writing thread ended early")
 }
 
 fn write_all(file: &mut File, batch: Vec<Bytes>) -> io::Result<()> {

@@ -1,26 +1,19 @@
-//! `-getmerge`: joins several files of the cluster in one local file.
+//! `-getmerge`: concatenates files into one local file.
 
-use super::local_path;
-use super::local_target::LocalTarget;
-use super::local_writer::LocalWriter;
-use crate::files::failure::{At, Failure};
+use super::local_argument;
+use super::target_file::{Attributes, CopyFlags, TargetFile};
+use crate::files::failure::Failure;
+use crate::files::fs::Reader;
 use crate::files::path::PathData;
 use crate::files::shell::Shell;
 use bytes::Bytes;
-use std::fs::File;
-use std::io;
-use std::path::Path;
 
 /// Runs the verb.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
-    let (last, sources) = shell
-        .args
-        .args
-        .split_last()
-        .expect("at least two arguments");
-    let local = local_path(last)?;
-    if local.is_dir() {
-        return Err(Failure::is_directory(last));
+    let (last, sources) = shell.args.args.split_last().expect("two arguments");
+    let target = local_argument(last).await?;
+    if target.is_dir() {
+        return Err(Failure::is_directory(&target.shown));
     }
     let mut files = Vec::new();
     for source in shell.existing(sources).await {
@@ -36,49 +29,35 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     if shell.exit_code() != 0 {
         return Ok(());
     }
-    let _unfinished = shell.interrupt.begin()?;
-    // An existing file is overwritten, as with Hadoop.
-    let target = LocalTarget::new(&local, true)?;
-    let merging = merge(shell, &files, &target, &local);
-    let merged = shell.interrupt.unless_stopped(merging).await;
-    target.finish(&local, merged, |_| Ok(())).await
+    // Like FsShell, create missing directories and overwrite an existing file.
+    if let Some(parent) = target.parent() {
+        parent.mkdir(true).await?;
+    }
+    let flags = CopyFlags {
+        overwrite: true,
+        ..CopyFlags::default()
+    };
+    let attributes = Attributes::default();
+    let mut merged = TargetFile::create(shell, &target, flags, &attributes, false).await?;
+    let merging = merge(shell, &files, &mut merged);
+    let outcome = shell.interrupt.unless_stopped(merging).await;
+    merged.finish(outcome).await
 }
 
 async fn merge(
     shell: &Shell,
     files: &[PathData],
-    target: &LocalTarget,
-    local: &Path,
-) -> Result<File, Failure> {
+    merged: &mut TargetFile<'_>,
+) -> Result<(), Failure> {
     let (newlines, skip_empty) = (shell.args.has("nl"), shell.args.has("skip-empty-file"));
-    let failed = |error: io::Error| Failure::local(local, &error);
-    let mut writer = target.writer().map_err(failed)?;
     for file in files {
-        append(shell, &mut writer, file, newlines, skip_empty)
-            .await?
-            .map_err(failed)?;
-    }
-    writer.finish().await.map_err(failed)
-}
-
-/// The outer error is the cluster's, the inner the local disk's.
-async fn append(
-    shell: &Shell,
-    writer: &mut LocalWriter,
-    source: &PathData,
-    newline: bool,
-    skip_empty: bool,
-) -> Result<io::Result<()>, Failure> {
-    let mut file = shell.dfs.open(&source.path).await.at(&source.shown)?;
-    let mut empty = true;
-    while let Some(bytes) = file.read_chunk().await.at(&source.shown)? {
-        empty = false;
-        if let Err(error) = writer.write(bytes).await {
-            return Ok(Err(error));
+        let mut reader = Reader::open(file).await?;
+        while let Some(bytes) = reader.next().await? {
+            merged.write(bytes).await?;
+        }
+        if newlines && !(skip_empty && reader.position == 0) {
+            merged.write(Bytes::from_static(b"\n")).await?;
         }
     }
-    if newline && !(empty && skip_empty) {
-        return Ok(writer.write(Bytes::from_static(b"\n")).await);
-    }
-    Ok(Ok(()))
+    Ok(())
 }

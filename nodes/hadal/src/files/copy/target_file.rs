@@ -1,21 +1,32 @@
-//! Writes a file of the cluster under a temporary name until it is complete, as HDFS's shell does.
+//! Writes a file under a temporary name until it is complete, as FsShell does.
 
+use super::local_target::LocalTarget;
+use super::local_writer::LocalWriter;
 use super::temporary::temporary_name;
 use crate::files::failure::{At, Failure};
+use crate::files::fs::local;
 use crate::files::interrupt::Unfinished;
 use crate::files::path::{PathData, join, name_of, parent_of};
 use crate::files::shell::Shell;
+use crate::session;
 use bytes::Bytes;
-use hadal_client::{CreateOptions, DfsOutputStream, TokioRuntime, inode_path};
+use hadal_client::{DfsOutputStream, FileStatus, TokioRuntime, inode_path};
 use hadal_proto::client::PATH_LEN_MAX;
+use std::fs::{File, FileTimes, Permissions};
+use std::io;
+use std::os::unix::fs::{PermissionsExt, fchown};
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Options for writing files.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct CopyFlags {
     /// Replace an existing file.
     pub(super) overwrite: bool,
-    /// Write directly, without a temporary name.
+    /// Write to the cluster without a temporary name.
     pub(super) direct: bool,
+    /// Store a single replica.
+    pub(super) one_replica: bool,
     /// Which attributes of the source are preserved.
     pub(super) preserve: Preserve,
 }
@@ -73,6 +84,15 @@ pub(super) struct Attributes {
 }
 
 impl Attributes {
+    pub(super) fn of(status: &FileStatus) -> Self {
+        Self {
+            permission: Some(status.permission),
+            owner: Some(status.owner.clone()),
+            group: Some(status.group.clone()),
+            times: Some((status.modified_ms, status.accessed_ms)),
+        }
+    }
+
     /// Removes the attributes that are not preserved.
     pub(super) fn only(self, preserve: Preserve) -> Self {
         Self {
@@ -83,124 +103,175 @@ impl Attributes {
         }
     }
 
-    /// Sets them on a file or directory. The permission bits are set again, because the umask may have reduced those
-    /// of a directory.
-    pub(super) async fn apply(&self, shell: &Shell, target: &PathData) -> Result<(), Failure> {
-        self.apply_at(shell, &target.path, &target.shown).await
-    }
-
-    async fn apply_at(&self, shell: &Shell, path: &str, shown: &str) -> Result<(), Failure> {
-        let dfs = &shell.dfs;
+    /// Sets them on a file or directory.
+    pub(super) async fn apply(&self, target: &PathData) -> Result<(), Failure> {
+        if *self == Self::default() {
+            return Ok(());
+        }
+        if target.fs.is_local() {
+            let applied = File::open(&target.path).and_then(|file| self.apply_local(&file));
+            return applied.at(&target.shown);
+        }
         if let Some((modified_ms, accessed_ms)) = self.times {
-            let set = dfs.set_times(path, Some(modified_ms), Some(accessed_ms));
-            set.await.at(shown)?;
+            target
+                .set_times(Some(modified_ms), Some(accessed_ms))
+                .await?;
         }
         if self.owner.is_some() || self.group.is_some() {
-            let set = dfs.set_owner(path, self.owner.as_deref(), self.group.as_deref());
-            set.await.at(shown)?;
+            target
+                .set_owner(self.owner.as_deref(), self.group.as_deref())
+                .await?;
         }
         if let Some(permission) = self.permission {
-            dfs.set_permission(path, permission).await.at(shown)?;
+            target.set_permission(permission).await?;
+        }
+        Ok(())
+    }
+
+    fn apply_local(&self, file: &File) -> io::Result<()> {
+        if let Some((modified_ms, accessed_ms)) = self.times {
+            let at = |ms| UNIX_EPOCH + Duration::from_millis(ms);
+            let times = FileTimes::new().set_modified(at(modified_ms));
+            file.set_times(times.set_accessed(at(accessed_ms)))?;
+        }
+        // The cluster's accounts need not exist on this host. `supergroup` rarely does.
+        let owner = self.owner.as_deref().map_or(Ok(None), local::uid)?;
+        let group = self.group.as_deref().map_or(Ok(None), local::gid)?;
+        if owner.is_some() || group.is_some() {
+            fchown(file, owner, group)?;
+        }
+        if let Some(permission) = self.permission {
+            file.set_permissions(Permissions::from_mode(permission.into()))?;
         }
         Ok(())
     }
 }
 
-/// The file.
+/// A file that is open for writing.
+pub(super) enum Output {
+    Cluster(Box<DfsOutputStream<TokioRuntime>>),
+    Local(LocalWriter),
+}
+
+impl Output {
+    pub(super) async fn write(&mut self, bytes: Bytes, shown: &str) -> Result<(), Failure> {
+        match self {
+            Self::Cluster(stream) => stream.write_bytes(bytes).await.at(shown),
+            Self::Local(writer) => writer.write(bytes).await.at(shown),
+        }
+    }
+}
+
+/// A new file, which appears under its name completely or not at all.
 pub(super) struct TargetFile<'a> {
     shell: &'a Shell,
-    stream: DfsOutputStream<TokioRuntime>,
     target: &'a PathData,
-    /// Its path until it is complete. `None`: it is written under its final name.
-    temporary: Option<String>,
+    attributes: &'a Attributes,
     overwrite: bool,
+    output: Output,
+    staging: Staging,
     _unfinished: Unfinished,
 }
 
+/// Where the bytes go until the file is complete.
+enum Staging {
+    /// A temporary path, or with `-d` the final one.
+    Cluster(String),
+    Local(Box<LocalTarget>),
+}
+
 impl<'a> TargetFile<'a> {
-    /// Creates it.
+    /// Creates the file, which gets `attributes` when it is complete. With `has_data`, its first
+    /// block is allocated in the same call.
     pub(super) async fn create(
         shell: &'a Shell,
         target: &'a PathData,
         flags: CopyFlags,
-        mut options: CreateOptions,
+        attributes: &'a Attributes,
+        has_data: bool,
     ) -> Result<Self, Failure> {
         let unfinished = shell.interrupt.begin()?;
-        let temporary = temporary_path(&target.path).filter(|_| !flags.direct);
-        options.overwrite = flags.overwrite && temporary.is_none();
-        let written = temporary.as_ref().unwrap_or(&target.path);
-        // Not interrupted by signals: a file would remain that nobody knows of.
-        match shell.dfs.create(written, &options).await.at(&target.shown) {
-            Ok(stream) => Ok(Self {
-                shell,
-                stream,
-                target,
-                temporary,
-                overwrite: flags.overwrite,
-                _unfinished: unfinished,
-            }),
-            Err(failure) => Err(failure.renamed(written, &target.path)),
-        }
-    }
-
-    /// Its present path.
-    fn written(&self) -> &str {
-        self.temporary.as_ref().unwrap_or(&self.target.path)
-    }
-
-    /// Appends bytes.
-    pub(super) async fn write(&mut self, bytes: Bytes) -> Result<(), Failure> {
-        let written = self.stream.write_bytes(bytes).await;
-        written
-            .at(&self.target.shown)
-            .map_err(|failure| failure.renamed(self.written(), &self.target.path))
-    }
-
-    /// Finishes the file according to `outcome`, the result of producing its content: completes it with these
-    /// attributes and renames it, or removes it.
-    pub(super) async fn finish(
-        mut self,
-        outcome: Result<(), Failure>,
-        attributes: &Attributes,
-    ) -> Result<(), Failure> {
-        let completed = match outcome {
-            Ok(()) => self.complete(attributes).await,
-            Err(failure) => Err(failure),
+        let (output, staging) = match target.fs.client() {
+            Some(client) => {
+                let default = 0o666 & !client.config.client.umask.0;
+                let permission = attributes.permission.unwrap_or(default);
+                let temporary = temporary_path(&target.path).filter(|_| !flags.direct);
+                let mut options = session::create_options(&client.config, permission);
+                options.overwrite = flags.overwrite && temporary.is_none();
+                options.first_block = has_data;
+                if flags.one_replica {
+                    options.replication = Some(1);
+                }
+                let path = temporary.unwrap_or_else(|| target.path.clone());
+                // A signal must not interrupt this call, or it could leave an untracked file.
+                let created = client.dfs.create(&path, &options).await.at(&target.shown);
+                let stream = created.map_err(|failure| failure.renamed(&path, &target.path))?;
+                (Output::Cluster(Box::new(stream)), Staging::Cluster(path))
+            }
+            None => {
+                let local =
+                    LocalTarget::new(Path::new(&target.path), &target.shown, flags.overwrite)?;
+                let writer = local.writer().at(&target.shown)?;
+                (Output::Local(writer), Staging::Local(Box::new(local)))
+            }
         };
-        match completed {
-            // The file is complete, though some attributes may be missing.
-            Ok(attributes) => attributes,
-            Err(failure) => {
-                let written = self.written().to_owned();
-                self.shell.discard(self.stream).await;
-                Err(failure.renamed(&written, &self.target.path))
-            }
-        }
+        Ok(Self {
+            shell,
+            target,
+            attributes,
+            overwrite: flags.overwrite,
+            output,
+            staging,
+            _unfinished: unfinished,
+        })
     }
 
-    /// The inner result is that of the attributes.
-    async fn complete(&mut self, attributes: &Attributes) -> Result<Result<(), Failure>, Failure> {
-        let (shell, shown) = (self.shell, &self.target.shown);
-        let closing = async { self.stream.close().await.at(shown) };
-        shell.interrupt.unless_stopped(closing).await?;
-        // Named by its inode, so that this file is meant whatever happens to its path meanwhile.
-        let file = inode_path(self.stream.written_file().inode);
-        let attributes = attributes.apply_at(shell, &file, shown).await;
-        let attributes =
-            attributes.map_err(|failure| failure.renamed(self.written(), &self.target.path));
-        if self.temporary.is_some() {
-            let to = &self.target.path;
-            let named = shell.dfs.rename(&file, to, self.overwrite).await;
-            if let Err(failure) = named.at(shown) {
-                let now = shell.refresh(self.target.clone()).await;
-                return Err(if now.is_ok_and(|target| target.is_dir()) {
-                    Failure::is_directory(shown)
-                } else {
-                    failure
-                });
+    pub(super) async fn write(&mut self, bytes: Bytes) -> Result<(), Failure> {
+        self.output.write(bytes, &self.target.shown).await
+    }
+
+    /// Completes the file if `outcome`, the result of producing its content, is a success.
+    /// Otherwise removes it.
+    pub(super) async fn finish(self, outcome: Result<(), Failure>) -> Result<(), Failure> {
+        let (target, interrupt) = (self.target, &self.shell.interrupt);
+        match (self.output, self.staging, target.fs.client()) {
+            (Output::Cluster(mut stream), Staging::Cluster(path), Some(client)) => {
+                let completed = async {
+                    outcome?;
+                    let closing = async { stream.close().await.at(&target.shown) };
+                    interrupt.unless_stopped(closing).await?;
+                    // Address the file by its inode, in case its path changes meanwhile.
+                    let file = PathData {
+                        path: inode_path(stream.written_file().inode),
+                        ..target.clone()
+                    };
+                    // A complete file is kept even if its attributes cannot be set.
+                    let applied = self.attributes.apply(&file).await;
+                    if path != target.path {
+                        let renamed = client.dfs.rename(&file.path, &target.path, self.overwrite);
+                        renamed.await.at(&target.shown)?;
+                    }
+                    Ok(applied)
+                };
+                let completed: Result<_, Failure> = completed.await;
+                if completed.is_err() {
+                    client.discard(*stream).await;
+                }
+                let completed = completed.flatten();
+                completed.map_err(|failure| failure.renamed(&path, &target.path))
             }
+            (Output::Local(writer), Staging::Local(local), None) => {
+                let flushing = async {
+                    outcome?;
+                    writer.finish().await.at(&target.shown)
+                };
+                let written = interrupt.unless_stopped(flushing).await;
+                let attributes = self.attributes.clone();
+                let apply = move |file: &File| attributes.apply_local(file);
+                local.finish(&target.shown, written, apply).await
+            }
+            _ => unreachable!("output and staging were created on the target's file system"),
         }
-        Ok(attributes)
     }
 }
 

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use std::fs::{File, Metadata};
-use std::io::{self, Read};
-use std::path::PathBuf;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -68,52 +68,50 @@ fn next_piece(file: &mut impl Read) -> io::Result<Bytes> {
 
 /// A local file, or standard input, being read.
 pub(super) struct LocalReader {
-    first: Option<Bytes>,
-    rest: Option<mpsc::Receiver<io::Result<Bytes>>>,
-    /// The file's metadata; `None` for standard input.
-    pub(super) metadata: Option<Metadata>,
+    /// `None` for standard input.
+    file: Option<Arc<File>>,
+    /// Set by the first read.
+    pieces: Option<mpsc::Receiver<io::Result<Bytes>>>,
 }
 
 impl LocalReader {
-    /// Opens a file. A small one is read completely at once.
-    pub(super) async fn open(path: PathBuf) -> io::Result<Self> {
-        let opened = spawn_blocking(move || {
-            let mut file = File::open(&path)?;
-            let metadata = file.metadata()?;
-            if metadata.len() > PIECE_BYTES as u64 {
-                // Only advice: reading works without it, too.
-                let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_SEQUENTIAL);
-            }
-            let first = next_piece(&mut file)?;
-            Ok::<_, io::Error>((file, metadata, first))
-        });
-        let (file, metadata, first) = opened.await.map_err(io::Error::other)??;
-        let rest = (first.len() == PIECE_BYTES).then(|| read_ahead(file));
-        Ok(Self {
-            first: Some(first),
-            rest,
-            metadata: Some(metadata),
-        })
+    /// Opens a file. This blocks: a pipe waits for its writer.
+    pub(super) fn open(path: &Path) -> io::Result<(Self, Metadata)> {
+        let file = File::open(path)?;
+        let metadata = file.metadata()?;
+        if metadata.len() > PIECE_BYTES as u64 {
+            // Only advice: reading works without it, too.
+            let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_SEQUENTIAL);
+        }
+        let reader = Self {
+            file: Some(Arc::new(file)),
+            pieces: None,
+        };
+        Ok((reader, metadata))
     }
 
-    /// Standard input.
     pub(super) fn standard_input() -> Self {
         Self {
-            first: None,
-            rest: Some(read_ahead(io::stdin())),
-            metadata: None,
+            file: None,
+            pieces: None,
         }
     }
 
-    /// The next bytes; `None` at the end.
+    /// Continues at `position`. Call it only before the first read or after the last, because the
+    /// reading thread shares the file's offset.
+    pub(super) fn seek(&mut self, position: u64) -> io::Result<()> {
+        let file = self.file.as_mut().ok_or(io::ErrorKind::NotSeekable)?;
+        self.pieces = None;
+        file.seek(SeekFrom::Start(position)).map(drop)
+    }
+
+    /// The next bytes, or `None` at the end.
     pub(super) async fn next(&mut self) -> io::Result<Option<Bytes>> {
-        if let Some(first) = self.first.take().filter(|first| !first.is_empty()) {
-            return Ok(Some(first));
-        }
-        match &mut self.rest {
-            Some(rest) => rest.recv().await.transpose(),
-            None => Ok(None),
-        }
+        let pieces = self.pieces.get_or_insert_with(|| match &self.file {
+            Some(file) => read_ahead(Arc::clone(file)),
+            None => read_ahead(io::stdin()),
+        });
+        pieces.recv().await.transpose()
     }
 }
 
@@ -142,7 +140,7 @@ mod tests {
         let path = dir.path().join("file");
         let content: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
         std::fs::write(&path, &content).unwrap();
-        let mut reader = LocalReader::open(path).await.unwrap();
+        let (mut reader, _) = LocalReader::open(&path).unwrap();
         let mut all = Vec::new();
         while let Some(bytes) = reader.next().await.unwrap() {
             assert!(!bytes.is_empty() && bytes.len() <= PIECE_BYTES);
@@ -164,11 +162,5 @@ mod tests {
         ] {
             assert_eq!(read(length).await.len(), length);
         }
-    }
-
-    #[tokio::test]
-    async fn a_missing_file_is_told() {
-        let error = LocalReader::open("/nowhere/at/all".into()).await;
-        assert!(matches!(error, Err(error) if error.kind() == io::ErrorKind::NotFound));
     }
 }
