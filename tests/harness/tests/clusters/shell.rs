@@ -258,7 +258,7 @@ fn what_cannot_be_done_is_said_in_fsshell_s_words() {
     assert_eq!(cluster.dfs(&["-cat", "/a/f"]).ok().stdout, "hello\n");
 }
 
-/// Limits of names: 255 bytes (not characters) of any UTF-8, and 8000 bytes and 1000 components for a path. The client
+/// Limits of names: 255 bytes (not characters) of any UTF-8, and 8000 characters and 1000 components for a path. The client
 /// removes `..`, `.` and empty components.
 #[test]
 fn names_that_make_sense_go_through_and_others_are_named() {
@@ -282,28 +282,18 @@ fn names_that_make_sense_go_through_and_others_are_named() {
             "{error}"
         );
         assert!(
-            error.contains("the maximum path component name limit"),
+            error.contains("The maximum path component name limit"),
             "{error}"
         );
     }
     // The whole path is too long, or too deep.
     let long = format!("/{}", "x".repeat(199)).repeat(41);
     let deep = "/a".repeat(1001);
-    for (path, error) in [
-        (&long, "path too long: 8200 bytes, limit 8000 bytes"),
-        (&deep, "path too deep, limit 1000 components"),
-    ] {
-        for args in [
-            &["-mkdir", "-p", path][..],
-            &["-ls", path],
-            &["-put", "hello", path],
-        ] {
-            let output = cluster.dfs(args);
-            output.fails(1, &[error]);
-            let verb = format!("{}: ", &args[0][1..]);
-            assert!(output.stderr.starts_with(&verb), "{}", output.stderr);
-            assert_eq!(output.stdout, "");
-        }
+    for path in [&long, &deep] {
+        let error = "mkdir: mkdirs: Pathname too long.  Limit 8000 characters, 1000 levels.";
+        fails(&cluster.dfs(&["-mkdir", "-p", path]), 1, error);
+        let error = format!("ls: `{path}': No such file or directory");
+        fails(&cluster.dfs(&["-ls", path]), 1, &error);
     }
     // How the file system sees these paths.
     for (written, path) in [

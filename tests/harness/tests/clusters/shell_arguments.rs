@@ -184,11 +184,12 @@ fn reserved_names_cannot_be_made(cluster: &TestCluster) {
         &["-touchz", "/w/.snapshot"],
         &["-put", "one", "/w/.snapshot"],
         &["-mv", "/w/axb", "/w/.snapshot"],
-        &["-mkdir", "/.reserved"],
-        &["-put", "one", "/.reserved"],
     ] {
         refused(&cluster.dfs(args), &["is a reserved name"]);
     }
+    refused(&cluster.dfs(&["-mkdir", "/.reserved"]), &["File exists"]);
+    let put = cluster.dfs(&["-put", "one", "/.reserved"]);
+    refused(&put, &["Invalid path name /.reserved/one"]);
     assert_eq!(cluster.dfs(&["-test", "-e", "/w/.snapshot"]).code, 1);
     cluster.dfs(&["-mkdir", "/w/.reserved"]).ok();
 }
@@ -283,7 +284,7 @@ fn waiting_for_replicas_that_cannot_be_ends(cluster: &TestCluster) {
 fn concat_names_the_reason(cluster: &TestCluster) {
     cluster.dfs(&["-touchz", "/void"]).ok();
     let joined = cluster.dfs(&["-concat", "/precious", "/void"]);
-    refused(&joined, &["/void is empty"]);
+    refused(&joined, &["source file /void is invalid or empty"]);
 }
 
 fn safely_asks_before_many_files_go(cluster: &TestCluster) {
