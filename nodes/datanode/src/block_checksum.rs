@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hadal_env::Env;
 use hadal_proto::transfer::{BlockChecksum, BlockChecksumKind};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{Block, CrcType};
+use hadal_types::{Block, CrcType, WriterCrc};
 use md5::{Digest, Md5};
 use std::rc::Rc;
 use store_record::checksum::{crc32c, crc32c_append};
@@ -15,7 +15,10 @@ use store_replica::{ReadPart, StoreError};
 
 /// What HDFS writes unless told otherwise (`dfs.checksum.type`, `dfs.bytes-per-checksum`). Writers that chose nothing get it, so
 /// that their files compare equal to those in HDFS.
-const HDFS_DEFAULT: (CrcType, u32) = (CrcType::Crc32c, 512);
+const HDFS_DEFAULT: WriterCrc = WriterCrc {
+    crc_type: CrcType::Crc32c,
+    bytes_per_crc: 512,
+};
 
 /// Computes the checksum of the first `block.length` bytes.
 pub(crate) async fn block_checksum<E: Env>(
@@ -27,12 +30,19 @@ pub(crate) async fn block_checksum<E: Env>(
     let info = store
         .get(block.id)
         .ok_or_else(|| fault_of(&StoreError::NotFound { id: block.id }))?;
-    let (crc_type, bytes_per_crc) = match info.writer_crc {
-        Some(chosen) => (chosen, info.bytes_per_checksum),
-        None => HDFS_DEFAULT,
-    };
+    let WriterCrc {
+        crc_type,
+        bytes_per_crc,
+    } = info.writer_crc.unwrap_or(HDFS_DEFAULT);
+    if bytes_per_crc == 0 || (crc_type, kind) == (CrcType::Null, BlockChecksumKind::CompositeCrc) {
+        let message = format!(
+            "{block} has no CRC: it was written with checksum type {crc_type} over {bytes_per_crc} bytes"
+        );
+        return Err(Fault::new(FaultClass::InvalidArgument, message));
+    }
     let mut digest = BlockDigest::new(kind, crc_type, bytes_per_crc);
-    let mut left = block.length.min(info.visible_length);
+    // A replica that is too short fails here. Its checksum would pass for that of the block.
+    let mut left = block.length;
     let mut reader = store
         .open_reader(block.id, block.generation_stamp, 0, left)
         .await
@@ -57,7 +67,10 @@ pub(crate) async fn block_checksum<E: Env>(
         value: digest.finish(),
         crc_type,
         bytes_per_crc,
-        crcs_per_block: info.visible_length.div_ceil(bytes_per_crc.into()),
+        crcs_per_block: match crc_type {
+            CrcType::Null => 0,
+            _ => info.visible_length.div_ceil(bytes_per_crc.into()),
+        },
     })
 }
 
@@ -104,6 +117,8 @@ impl BlockDigest {
                     hasher.finalize()
                 }
                 CrcType::Crc32c => crc32c_append(self.crc, now),
+                // HDFS digests the stored checksums, of which there are none.
+                CrcType::Null => return,
             };
             self.filled += now.len() as u64;
             data = rest;

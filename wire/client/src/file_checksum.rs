@@ -7,7 +7,7 @@ use hadal_env::{Expect, Runtime};
 use hadal_proto::client::{LocatedBlock, LocatedBlocks};
 use hadal_proto::transfer::{BlockChecksum, BlockChecksumKind, Request, Response};
 use hadal_proto::{Fault, FaultClass, inode_path};
-use hadal_types::{BlockPoolId, Role};
+use hadal_types::{BlockPoolId, CrcType, Role};
 use md5::{Digest, Md5};
 use std::fmt;
 
@@ -26,11 +26,13 @@ pub struct FileChecksum {
 }
 
 impl FileChecksum {
-    /// `None` when the blocks were written with different CRCs. HDFS has no checksum for such a file either.
+    /// `None` when the blocks were written with different CRCs, or with none. HDFS has no checksum
+    /// for such a file either.
     fn of(blocks: &[BlockChecksum]) -> Option<Self> {
         let settings = |block: &BlockChecksum| (block.crc_type, block.bytes_per_crc);
         let (kind, chunk) = match blocks.first().map(settings) {
             None => ("CRC32".to_owned(), 0),
+            Some((CrcType::Null, _)) => return None,
             Some(first) if blocks.iter().all(|block| settings(block) == first) => {
                 (first.0.to_string(), first.1)
             }
@@ -76,7 +78,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// HDFS's defaults: CRC32C for each 512 bytes.
     ///
     /// # Errors
-    /// [`ClientError`]; [`FaultClass::Unsupported`] when the blocks of the file were written with different CRCs.
+    /// [`ClientError`]; [`FaultClass::Unsupported`] when the blocks of the file were written with different CRCs, or with none.
     pub async fn file_checksum(&self, path: &str) -> Result<FileChecksum, ClientError> {
         let located = self.locations(path, 0, u64::MAX).await?;
         let mut blocks = Vec::with_capacity(located.blocks.len());
@@ -85,7 +87,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         }
         FileChecksum::of(&blocks).ok_or_else(|| {
             let message = format!(
-                "{path} has no checksum: its blocks were written with different dfs.checksum.type or dfs.bytes-per-checksum; a copy of the file has one"
+                "{path} has no checksum: its blocks were written with dfs.checksum.type NULL, or with different checksum settings; a copy of the file has one"
             );
             ClientError::Fault(Fault::new(FaultClass::Unsupported, message))
         })
@@ -155,7 +157,6 @@ impl<R: Runtime> DistributedFileSystem<R> {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use hadal_types::CrcType;
 
     fn block(crc_type: CrcType, chunk: u32, crcs_per_block: u64, md5: u128) -> BlockChecksum {
         BlockChecksum {

@@ -9,7 +9,7 @@ use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 use hadal_types::{
     Block, BlockId, BlockPoolId, CallId, ClientId, ClusterId, CrcType, DatanodeUuid, Digest, Epoch,
     FormatRange, FormatVersion, GenerationStamp, HaState, InodeId, NamespaceInfo, ReplicaState,
-    StorageUuid, TxId,
+    StorageUuid, TxId, WriterCrc,
 };
 
 macro_rules! integer {
@@ -239,6 +239,11 @@ record!(NamespaceInfo {
     created_ms: u64
 });
 
+record!(WriterCrc {
+    crc_type: CrcType,
+    bytes_per_crc: u32
+});
+
 macro_rules! state {
     ($ty:ident { $($tag:literal => $variant:ident),* $(,)? }) => {
         impl Wire for $ty {
@@ -259,5 +264,5 @@ macro_rules! state {
 }
 
 state!(ReplicaState { 0 => Finalized, 1 => Rbw, 2 => Rwr, 3 => Rur, 4 => Temporary });
-state!(CrcType { 0 => Crc32, 1 => Crc32c });
+state!(CrcType { 0 => Crc32, 1 => Crc32c, 2 => Null });
 state!(HaState { 0 => Initializing, 1 => Active, 2 => Standby, 3 => Observer });

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_types::{
     Block, BlockPoolId, ClientId, CrcType, DatanodeUuid, GenerationStamp, NamespaceInfo,
-    ReplicaState, StorageUuid, TxId,
+    ReplicaState, StorageUuid, TxId, WriterCrc,
 };
 
 /// The protocol towards DataNodes.
@@ -54,9 +54,9 @@ wire_struct! {
         pub targets: Vec<ReplicaTarget>,
         /// Data bytes per checksum.
         pub bytes_per_checksum: u32,
-        /// What HDFS's checksum of the file is computed from: this function for each `bytes_per_checksum` bytes. `None`: the
-        /// writer did not choose, and HDFS's defaults count. A replica that exists keeps what it was created with.
-        pub writer_crc: Option<CrcType>,
+        /// What HDFS's checksum of the file is computed from. `None`: the writer did not choose,
+        /// and HDFS's defaults apply. An existing replica keeps what it was created with.
+        pub writer_crc: Option<WriterCrc>,
         /// Who writes; zero for DataNode copies.
         pub client: ClientId,
         /// Whether finished replicas must be durable before the last ack. The default is true; in HDFS (`synconclose`) it is false.

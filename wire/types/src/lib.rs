@@ -22,7 +22,7 @@ mod state;
 mod tick;
 
 pub use block::{Block, PARTITION_COUNT, chunk_salt, mix, partition_of, shard_of, unmix};
-pub use crc_type::CrcType;
+pub use crc_type::{CrcType, WriterCrc};
 pub use digest::{
     DIGEST_FAN_OUT, DIGEST_LEAF_BITS, DIGEST_LEAVES, Digest, DigestKey, DigestTree, digest_leaf,
     digest_leaf_keys,

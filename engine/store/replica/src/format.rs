@@ -2,7 +2,9 @@
 //! misdirected write is noticed, and ends in a CRC32C.
 
 use crate::geometry::{Geometry, SLOT_FIXED};
-use hadal_types::{Block, BlockId, CrcType, GenerationStamp, StorageUuid, TxId, chunk_salt};
+use hadal_types::{
+    Block, BlockId, CrcType, GenerationStamp, StorageUuid, TxId, WriterCrc, chunk_salt,
+};
 use store_record::checksum::{crc32c, crc32c_append};
 
 const VERSION: u32 = 1;
@@ -42,26 +44,38 @@ impl StoredState {
     }
 }
 
-/// The CRC that the writer chose for HDFS's checksums, in both kinds of header.
-const WRITER_CRC_AT: usize = 14;
+/// Offsets of the type and the chunk size of the writer's CRC, in both kinds of header.
+const WRITER_CRC_TYPE_AT: usize = 14;
+const WRITER_CRC_CHUNK_AT: usize = 112;
 /// The upgrade for which a slot is set aside.
 const UPGRADE_AT: usize = 104;
 
-const fn writer_crc_code(chosen: Option<CrcType>) -> u8 {
-    match chosen {
-        None => 0,
-        Some(CrcType::Crc32) => 1,
-        Some(CrcType::Crc32c) => 2,
-    }
+fn put_writer_crc(header: &mut [u8], chosen: Option<WriterCrc>) {
+    let Some(chosen) = chosen else { return };
+    header[WRITER_CRC_TYPE_AT] = match chosen.crc_type {
+        CrcType::Crc32 => 1,
+        CrcType::Crc32c => 2,
+        CrcType::Null => 3,
+    };
+    put(
+        header,
+        WRITER_CRC_CHUNK_AT,
+        &chosen.bytes_per_crc.to_le_bytes(),
+    );
 }
 
-/// A code that is not known counts as no choice: only the answer to a question for a checksum depends on it.
-const fn writer_crc(code: u8) -> Option<CrcType> {
-    match code {
-        1 => Some(CrcType::Crc32),
-        2 => Some(CrcType::Crc32c),
-        _ => None,
-    }
+/// An unknown type counts as no choice. Only the checksum of the file depends on it, not the data.
+fn writer_crc(header: &[u8]) -> Option<WriterCrc> {
+    let crc_type = match header[WRITER_CRC_TYPE_AT] {
+        1 => CrcType::Crc32,
+        2 => CrcType::Crc32c,
+        3 => CrcType::Null,
+        _ => return None,
+    };
+    Some(WriterCrc {
+        crc_type,
+        bytes_per_crc: u32_at(header, WRITER_CRC_CHUNK_AT),
+    })
 }
 
 /// What is found where a record may be.
@@ -92,7 +106,7 @@ fn put(bytes: &mut [u8], at: usize, value: &[u8]) {
 ///
 /// `0 magic[8] | 8 version u32 | 12 state u8 | 13 settled u8 | 14 writer's crc u8 | 16 id u64 | 24 stamp u64 | 32 length u64 |
 /// 40 synced length u64 | 48 sequence u64 | 56 tail sequence u64 | 64 bytes per checksum u32 | 68 group bytes u32 |
-/// 72 storage u128 | 88 tail floor u64 | 508 crc32c of 0..508`
+/// 72 storage u128 | 88 tail floor u64 | 112 writer's chunk u32 | 508 crc32c of 0..508`
 ///
 /// *length* is exact for FINALIZED and 0 otherwise. *Synced length* was known durable when the header was
 /// written. *Tail sequence* names the tail record of a FINALIZED replica (0: none). *Tail floor* is the least sequence
@@ -111,7 +125,7 @@ pub(crate) struct FileHeader {
     pub(crate) tail_sequence: u64,
     pub(crate) tail_floor: u64,
     pub(crate) bytes_per_checksum: u32,
-    pub(crate) writer_crc: Option<CrcType>,
+    pub(crate) writer_crc: Option<WriterCrc>,
     pub(crate) group_bytes: u32,
     pub(crate) storage: StorageUuid,
 }
@@ -124,7 +138,7 @@ impl FileHeader {
         put(sector, 8, &VERSION.to_le_bytes());
         sector[12] = self.state.code();
         sector[13] = u8::from(self.settled);
-        sector[WRITER_CRC_AT] = writer_crc_code(self.writer_crc);
+        put_writer_crc(sector, self.writer_crc);
         for (at, value) in [
             (16, self.id.0),
             (24, self.stamp.0),
@@ -168,7 +182,7 @@ impl FileHeader {
             tail_sequence: u64_at(sector, 56),
             tail_floor: u64_at(sector, 88),
             bytes_per_checksum: u32_at(sector, 64),
-            writer_crc: writer_crc(sector[WRITER_CRC_AT]),
+            writer_crc: writer_crc(sector),
             group_bytes: u32_at(sector, 68),
             storage: StorageUuid(u128::from_le_bytes(
                 sector[72..88].try_into().expect("sixteen bytes"),
@@ -253,7 +267,7 @@ impl TailRecord {
 ///
 /// `0 magic[8] | 8 version u32 | 12 state u8 | 14 writer's crc u8 | 16 id u64 | 24 stamp u64 | 32 length u64 | 40 synced length u64 |
 /// 48 sequence u64 | 56 synced sequence u64 | 64 bytes per checksum u32 | 72 crc32c of the checksums u32 | 76 extent u32 |
-/// 80 class u32 | 84 slot u32 | 88 storage u128 | 104 upgrade u64 | 124 crc32c of 0..124`
+/// 80 class u32 | 84 slot u32 | 88 storage u128 | 104 upgrade u64 | 112 writer's chunk u32 | 124 crc32c of 0..124`
 ///
 /// *Upgrade* is 0, or the upgrade for which a deleted replica is set aside (see `trash`). Only this is ever changed in place.
 /// A slot is written once, header and data in one write; every change writes another slot and then frees this one.
@@ -270,7 +284,7 @@ pub(crate) struct SlotHeader {
     pub(crate) sequence: u64,
     pub(crate) synced_sequence: u64,
     pub(crate) bytes_per_checksum: u32,
-    pub(crate) writer_crc: Option<CrcType>,
+    pub(crate) writer_crc: Option<WriterCrc>,
     pub(crate) upgrade: Option<TxId>,
     pub(crate) place: SlotPlace,
     /// CRC32C per chunk, without the salt.
@@ -292,7 +306,7 @@ impl SlotHeader {
         put(out, 0, SLOT_MAGIC);
         put(out, 8, &VERSION.to_le_bytes());
         out[12] = self.state.code();
-        out[WRITER_CRC_AT] = writer_crc_code(self.writer_crc);
+        put_writer_crc(out, self.writer_crc);
         for (at, value) in [
             (16, self.id.0),
             (24, self.stamp.0),
@@ -382,7 +396,7 @@ impl SlotHeader {
             sequence: u64_at(header, 48),
             synced_sequence: u64_at(header, 56),
             bytes_per_checksum: chunk,
-            writer_crc: writer_crc(header[WRITER_CRC_AT]),
+            writer_crc: writer_crc(header),
             upgrade: Some(TxId(u64_at(header, UPGRADE_AT))).filter(|upgrade| upgrade.0 > 0),
             place,
             checksums: decode_checksums(id, 0, count, &header[SLOT_FIXED..]),

@@ -1,7 +1,7 @@
 //! Where the bytes of a replica lie: pure arithmetic.
 
 use crate::StoreError;
-use hadal_types::CrcType;
+use hadal_types::WriterCrc;
 
 /// Direct I/O works in pages of this many bytes.
 pub(crate) const PAGE: usize = hadal_env::ALIGN;
@@ -41,8 +41,8 @@ pub struct Geometry {
     pub group: usize,
     /// Bytes of a group's head.
     pub head: usize,
-    /// See [`crate::CreateSpec::writer_crc`]. No byte lies elsewhere for it, but it belongs to the chunk size.
-    pub writer_crc: Option<CrcType>,
+    /// See [`crate::CreateSpec::writer_crc`]. It does not affect the layout.
+    pub writer_crc: Option<WriterCrc>,
 }
 
 impl Geometry {
@@ -67,7 +67,7 @@ impl Geometry {
         })
     }
 
-    pub(crate) fn with_writer_crc(self, writer_crc: Option<CrcType>) -> Self {
+    pub(crate) fn with_writer_crc(self, writer_crc: Option<WriterCrc>) -> Self {
         Self { writer_crc, ..self }
     }
 

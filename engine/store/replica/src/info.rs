@@ -1,7 +1,7 @@
 //! What the store reports about replicas and volumes.
 
 use crate::{Geometry, StoreError};
-use hadal_types::{Block, BlockId, CrcType, GenerationStamp, ReplicaState, StorageUuid};
+use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, StorageUuid, WriterCrc};
 use std::path::PathBuf;
 
 /// One replica as the map knows it.
@@ -28,7 +28,7 @@ pub struct ReplicaInfo {
     /// Bytes per checksum.
     pub bytes_per_checksum: u32,
     /// See [`crate::CreateSpec::writer_crc`].
-    pub writer_crc: Option<CrcType>,
+    pub writer_crc: Option<WriterCrc>,
 }
 
 /// What a replica answers when block recovery begins. The primary DataNode decides by it which replicas count.

@@ -1,7 +1,7 @@
 //! Options of the store, its volumes, and new replicas.
 
 use crate::DiskSpace;
-use hadal_types::{CrcType, DatanodeUuid, FormatRange, NamespaceInfo, StorageUuid};
+use hadal_types::{DatanodeUuid, FormatRange, NamespaceInfo, StorageUuid, WriterCrc};
 use std::path::PathBuf;
 
 /// Sizes and bounds of a store.
@@ -74,9 +74,9 @@ pub struct VolumeSpec {
 pub struct CreateSpec {
     /// Bytes per checksum, as the data arrive. Default 4096.
     pub bytes_per_checksum: u32,
-    /// The function that the writer chose for checksums of `bytes_per_checksum` bytes, if it did. The store has its own CRC32C in
-    /// any case. It remembers this for HDFS's checksums of files, which depend on it.
-    pub writer_crc: Option<CrcType>,
+    /// The checksums that the writer chose, if any. The store only records them: it protects the
+    /// data with a CRC32C for each `bytes_per_checksum` bytes in any case.
+    pub writer_crc: Option<WriterCrc>,
     /// How long it may get (the block size, or the length of the copy): reserved on the volume. A
     /// known small length also picks a small buffer.
     pub expected_length: u64,

@@ -7,6 +7,17 @@ use hadal_proto::{Fault, FaultClass};
 /// The most data in one frame.
 const FRAME_BYTES: usize = 1 << 20;
 
+/// The chunk size of a new replica for this client. The replica store aligns chunks with pages, so
+/// it takes only some sizes. Readers accept whichever size a DataNode announces.
+pub(crate) fn stored_chunk(client: DataChecksum) -> u32 {
+    let chunk = client.chunk();
+    if chunk.is_power_of_two() && (64..=64 << 10).contains(&chunk) {
+        chunk
+    } else {
+        hadal_hadoop::hdfs::BYTES_PER_CHECKSUM
+    }
+}
+
 /// Data to store at `offset`, with a little-endian CRC32C for each chunk of the replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Piece {
@@ -19,6 +30,7 @@ pub(crate) struct Piece {
 /// CRC32C, and the packet starts at a chunk boundary. All others are verified here and divided into new chunks:
 ///
 /// * The Go client uses CRC32.
+/// * The client's chunk size may be one that replicas cannot have: see [`stored_chunk`].
 /// * An append must keep the chunk size of the block.
 /// * An append may start within a chunk. Java's first packets then begin in the middle of it, and are repeated from
 ///   there after an hflush.

@@ -1,7 +1,7 @@
 //! Serves WRITE_BLOCK.
 
 use crate::answer::{Broken, answer};
-use crate::chunker::Chunker;
+use crate::chunker::{Chunker, stored_chunk};
 use crate::client::{Client, ClientError};
 use crate::datanode::Writing;
 use crate::forward::{Stopped, forward};
@@ -188,8 +188,8 @@ async fn set_up<'a>(
         stage,
         storage: Default::default(),
         targets,
-        bytes_per_checksum: checksum.chunk(),
-        writer_crc: checksum.crc_type(),
+        bytes_per_checksum: stored_chunk(checksum),
+        writer_crc: Some(checksum.writer_crc()),
         client: ClientId::default(),
         sync_on_close: shared.options.sync_on_close,
         expected_length: known.length.max(acked),
@@ -197,7 +197,7 @@ async fn set_up<'a>(
     };
     let is_closing = matches!(header.stage, WriteStage::CloseRecovery { .. });
     let chunker = if is_new || is_closing {
-        Chunker::new(checksum, checksum.chunk(), 0, Bytes::new())
+        Chunker::new(checksum, header.bytes_per_checksum, 0, Bytes::new())
     } else {
         let end = replica_end(shared, &header, old).await;
         let (chunk, tail) = end.map_err(Failure::here)?;

@@ -3,7 +3,7 @@
 use crate::scene::{Plan, Scene, block};
 use hadal_proto::datanode::{Action, TransferWork};
 use hadal_proto::transfer::{BlockChecksum, BlockChecksumKind, Request, Response};
-use hadal_types::{BlockPoolId, CrcType, ReplicaState};
+use hadal_types::{BlockPoolId, CrcType, ReplicaState, WriterCrc};
 
 const LENGTH: u64 = 2500;
 
@@ -30,7 +30,10 @@ fn every_replica_has_the_checksum_that_hdfs_would_have() {
         (None, CrcType::Crc32c, CRC32C, 0xee8b_d9af),
     ] {
         let scene = Scene::ready(&Plan::new(2));
-        scene.writer_crc.set(chosen);
+        scene.writer_crc.set(chosen.map(|crc_type| WriterCrc {
+            crc_type,
+            bytes_per_crc: 512,
+        }));
         let data: Vec<u8> = (0..LENGTH).map(|at| (at % 251) as u8).collect();
         scene.put(block(1, 1, 0), &data, &[0]);
         let work = vec![TransferWork {
@@ -55,9 +58,65 @@ fn every_replica_has_the_checksum_that_hdfs_would_have() {
             let part = checksum(&scene, node, 1, BlockChecksumKind::CompositeCrc);
             let zero = match crc_type {
                 CrcType::Crc32 => 0xd202_ef8d_u32,
-                CrcType::Crc32c => 0x527d_5351,
+                _ => 0x527d_5351,
             };
             assert_eq!(part.value, zero.to_be_bytes()[..]);
         }
+    }
+}
+
+/// The replica itself has a CRC32C for each 512 bytes in all these cases.
+#[test]
+fn the_checksum_follows_the_writers_chunk_size_and_type() {
+    let data: Vec<u8> = (0..LENGTH).map(|at| (at % 251) as u8).collect();
+    for (crc_type, bytes_per_crc, count, md5) in [
+        (
+            CrcType::Crc32,
+            1,
+            2500,
+            0x9a75_8711_76c4_e3f4_beed_2fdb_ded4_571e,
+        ),
+        (
+            CrcType::Crc32,
+            1_000,
+            3,
+            0xeea9_6082_2cbc_b4a8_5335_8953_efe5_03ea,
+        ),
+        (
+            CrcType::Crc32,
+            1_000_000,
+            1,
+            0x8b15_d82f_330e_8330_a89e_0b17_81c9_1012,
+        ),
+        (
+            CrcType::Null,
+            512,
+            0,
+            0xd41d_8cd9_8f00_b204_e980_0998_ecf8_427e,
+        ),
+    ] {
+        let scene = Scene::ready(&Plan::new(1));
+        scene.writer_crc.set(Some(WriterCrc {
+            crc_type,
+            bytes_per_crc,
+        }));
+        scene.put(block(1, 1, 0), &data, &[0]);
+        let expected = BlockChecksum {
+            value: u128::to_be_bytes(md5).to_vec().into(),
+            crc_type,
+            bytes_per_crc,
+            crcs_per_block: count,
+        };
+        assert_eq!(
+            checksum(&scene, 0, LENGTH, BlockChecksumKind::Md5OfCrcs),
+            expected
+        );
+        let longer = Request::GetBlockChecksum {
+            pool: BlockPoolId("BP-test".into()),
+            block: block(1, 1, LENGTH + 1),
+            kind: BlockChecksumKind::Md5OfCrcs,
+            token: Default::default(),
+        };
+        scene.call(0, longer).expect_err("the replica is too short");
     }
 }

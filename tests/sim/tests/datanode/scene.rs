@@ -18,8 +18,8 @@ use hadal_quic::{
     AckReceiver, AppendSender, CallClient, FrameReceiver, Incoming, accept, open_append, open_read,
 };
 use hadal_types::{
-    Block, BlockId, BlockPoolId, ClientId, ClusterId, CrcType, DatanodeUuid, Epoch, FormatVersion,
-    GenerationStamp, HaState, NamespaceInfo, Role, StorageUuid, TxId,
+    Block, BlockId, BlockPoolId, ClientId, ClusterId, DatanodeUuid, Epoch, FormatVersion,
+    GenerationStamp, HaState, NamespaceInfo, Role, StorageUuid, TxId, WriterCrc,
 };
 use sim::daemons::{
     datanode_address, datanode_config, datanode_name, namenode_address, namenode_name,
@@ -257,7 +257,7 @@ pub(crate) struct Scene {
     /// What the client presents.
     pub(crate) token: RefCell<BlockToken>,
     /// The CRC that writers choose for HDFS's checksums.
-    pub(crate) writer_crc: Cell<Option<CrcType>>,
+    pub(crate) writer_crc: Cell<Option<WriterCrc>>,
     /// The block pool in which the client writes, reads and looks.
     pub(crate) pool: RefCell<BlockPoolId>,
     admin: NodeId,

@@ -291,6 +291,7 @@ impl From<CrcType> for ChecksumTypeProto {
         match kind {
             CrcType::Crc32 => Self::ChecksumCrc32,
             CrcType::Crc32c => Self::ChecksumCrc32c,
+            CrcType::Null => Self::ChecksumNull,
         }
     }
 }

@@ -3,10 +3,10 @@
 use super::{ChecksumProto, TransferError};
 use crate::hdfs::ChecksumTypeProto;
 use bytes::{BufMut, Bytes, BytesMut};
-use hadal_types::CrcType;
+use hadal_types::{CrcType, WriterCrc};
 
-/// The largest chunk size that Hadal's DataNodes store.
-const CHUNK_MAX: u32 = 64 << 10;
+/// The largest chunk size. HDFS reads the field as a Java `int`.
+const CHUNK_MAX: u32 = i32::MAX as u32;
 
 /// A checksum function and its chunk size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,13 +70,16 @@ impl DataChecksum {
         self.kind == ChecksumTypeProto::ChecksumCrc32c
     }
 
-    /// The function; `None` without checksums.
+    /// The form in which replicas record it.
     #[must_use]
-    pub const fn crc_type(self) -> Option<CrcType> {
-        match self.kind {
-            ChecksumTypeProto::ChecksumNull => None,
-            ChecksumTypeProto::ChecksumCrc32 => Some(CrcType::Crc32),
-            ChecksumTypeProto::ChecksumCrc32c => Some(CrcType::Crc32c),
+    pub const fn writer_crc(self) -> WriterCrc {
+        WriterCrc {
+            crc_type: match self.kind {
+                ChecksumTypeProto::ChecksumNull => CrcType::Null,
+                ChecksumTypeProto::ChecksumCrc32 => CrcType::Crc32,
+                ChecksumTypeProto::ChecksumCrc32c => CrcType::Crc32c,
+            },
+            bytes_per_crc: self.chunk,
         }
     }
 

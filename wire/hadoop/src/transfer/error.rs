@@ -53,10 +53,8 @@ pub enum TransferError {
         /// Bytes of data, as its header says.
         data: i64,
     },
-    /// A checksum that Hadal does not support.
-    #[error(
-        "checksum type {kind} over {chunk} bytes is not supported: use CRC32C or CRC32 over 1 to 65536 bytes"
-    )]
+    /// An unknown checksum type, or a chunk size that is not a positive Java `int`.
+    #[error("Could not create DataChecksum of type {kind} with bytesPerChecksum {chunk}")]
     Checksum {
         /// Number of the type.
         kind: i32,

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::testing::{Keep, block_on};
-use hadal_types::CrcType;
+use hadal_types::{CrcType, WriterCrc};
 use std::path::{Path, PathBuf};
 
 fn file_of(disk: &TestDisk, prefix: &str) -> PathBuf {
@@ -55,7 +55,18 @@ fn an_rbw_is_an_rwr_of_its_flushed_length_after_a_restart() {
 #[test]
 fn the_writers_choice_of_a_crc_is_kept() {
     for options in [small(), files_only()] {
-        for writer_crc in [None, Some(CrcType::Crc32), Some(CrcType::Crc32c)] {
+        let chosen = [
+            (CrcType::Crc32, 1),
+            (CrcType::Crc32c, 1 << 20),
+            (CrcType::Null, 512),
+        ];
+        let chosen = chosen.map(|(crc_type, bytes_per_crc)| {
+            Some(WriterCrc {
+                crc_type,
+                bytes_per_crc,
+            })
+        });
+        for writer_crc in chosen.into_iter().chain([None]) {
             block_on(async {
                 let disk = TestDisk::default();
                 let (store, _) = open(&disk, options).await;

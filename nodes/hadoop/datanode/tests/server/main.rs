@@ -64,7 +64,7 @@ async fn blocks_are_written_and_read_with_either_checksum() {
             .pipelines
             .last()
             .map(|header| header.writer_crc);
-        assert_eq!(written, Some(checksum.crc_type()));
+        assert_eq!(written, Some(Some(checksum.writer_crc())));
         assert_eq!(replica.data, bytes(0..length));
         // One connection can serve several reads.
         let mut reader = Java::connect(node.tcp).await;
@@ -82,6 +82,42 @@ async fn blocks_are_written_and_read_with_either_checksum() {
             Status::Error
         );
     }
+}
+
+#[tokio::test]
+async fn every_chunk_size_and_checksum_type_is_accepted() {
+    use ChecksumTypeProto::{ChecksumCrc32, ChecksumCrc32c, ChecksumNull};
+    let node = Node::start(&authority(), "dn1").await;
+    let mut id = 0;
+    for kind in [ChecksumCrc32, ChecksumCrc32c, ChecksumNull] {
+        for chunk in [1, 10, 100, 1000, 4096, 100_000] {
+            let wanted = ChecksumProto {
+                r#type: kind.into(),
+                bytes_per_checksum: chunk,
+            };
+            let checksum = DataChecksum::parse(&wanted).unwrap();
+            id += 1;
+            let mut client = Java::connect(node.tcp).await;
+            client.begin(create(id, checksum)).await;
+            // After each hflush, Java starts again with the incomplete chunk.
+            let mut length = 0;
+            for (number, end) in (0..).zip([7, 1234, 1235, 100_001]) {
+                let start = length - length % u64::from(chunk);
+                client.packet(number, start..end, checksum).await;
+                client.acked(number, 1).await;
+                length = end;
+            }
+            assert_eq!(client_read(&node, id, length).await, bytes(0..length));
+            let recorded = node.state().pipelines.last().unwrap().writer_crc;
+            assert_eq!(recorded, Some(checksum.writer_crc()));
+            assert_eq!(node.replica(id).chunk % 512, 0, "{wanted:?}");
+        }
+    }
+}
+
+async fn client_read(node: &Node, id: u64, length: u64) -> bytes::Bytes {
+    let mut reader = Java::connect(node.tcp).await;
+    reader.read(id, 0..length).await.unwrap()
 }
 
 #[tokio::test]
