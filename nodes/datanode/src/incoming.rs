@@ -20,6 +20,15 @@ pub(crate) fn is_copy(header: &WriteBlock) -> bool {
     )
 }
 
+/// The stamp of the empty replica that an earlier attempt to set up this pipeline left here.
+/// Java's client retries with a new stamp and without the node that failed (HDFS-17299).
+pub(crate) fn earlier_attempt<E: Env>(shard: &Shard<E>, block: Block) -> Option<GenerationStamp> {
+    let here = shard.store().ok()?.get(block.id)?;
+    let is_empty = here.state == ReplicaState::Rbw && here.block.length == 0;
+    let stamp = here.block.generation_stamp;
+    (is_empty && stamp < block.generation_stamp).then_some(stamp)
+}
+
 /// Opens the replica. This takes no longer than peers wait for an answer.
 pub(crate) async fn open_in_time<E: Env>(
     shard: &Rc<Shard<E>>,
@@ -65,7 +74,10 @@ async fn open_writer<E: Env>(
         length,
     };
     let opened = match &header.stage {
-        WriteStage::Create => store.create_rbw(id, stamp, spec).await,
+        WriteStage::Create => match earlier_attempt(shard, header.block) {
+            Some(old) => store.recover_rbw(id, old, stamp, 0, 0).await,
+            None => store.create_rbw(id, stamp, spec).await,
+        },
         WriteStage::Copy | WriteStage::Replace { .. } => {
             let created = store.create_temporary(id, stamp, spec).await;
             if let Err(StoreError::AlreadyExists { .. }) = created {

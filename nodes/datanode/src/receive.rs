@@ -8,7 +8,9 @@ use crate::closing::close_recovery;
 use crate::common::Counted;
 use crate::downstream::{NextNode, open_downstream};
 use crate::error::fault_of;
-use crate::incoming::{discard_copy, is_copy, join_pipeline, keep_for_recovery, open_in_time};
+use crate::incoming::{
+    discard_copy, earlier_attempt, is_copy, join_pipeline, keep_for_recovery, open_in_time,
+};
 use crate::shard::{NetConn, Shard};
 use crate::timeouts::{IDLE_MS, LAST_WORD_MS};
 use crate::tokens::only_datanodes;
@@ -166,7 +168,7 @@ async fn admit<E: Env>(
         let (token, id) = (&header.token, header.block.id);
         let access = Access::Write(header.block.generation_stamp);
         shard.check_token(caller, token, id, access).await?;
-        if header.stage == WriteStage::Create {
+        if header.stage == WriteStage::Create && earlier_attempt(shard, header.block).is_none() {
             shard.admit_new(token, id)?;
         }
     }

@@ -110,9 +110,10 @@ impl Tokens {
             Response::NewStamp {
                 generation_stamp,
                 token,
+                creates_on,
             } => vec![Place {
                 block: asked,
-                right: Right::Use(Access::Write(*generation_stamp)),
+                right: Right::Create(*generation_stamp, creates_on),
                 token,
             }],
             _ => return,

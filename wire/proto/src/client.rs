@@ -91,7 +91,13 @@ wire_enum! {
         /// To AddBlock and GetAdditionalDatanode.
         5 => LocatedBlock { block: Option<LocatedBlock> },
         /// To UpdateBlockForPipeline.
-        6 => NewStamp { generation_stamp: GenerationStamp, token: BlockToken },
+        6 => NewStamp {
+            generation_stamp: GenerationStamp,
+            token: BlockToken,
+            /// The DataNodes on which the token may still create a replica: the pipeline of a block
+            /// without recorded bytes. Java's client retries a failed setup with a new stamp.
+            creates_on: Vec<ReplicaTarget>,
+        },
         /// To GetBlockLocations.
         7 => Locations { locations: LocatedBlocks },
         /// To GetServerDefaults.

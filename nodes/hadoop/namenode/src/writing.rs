@@ -272,7 +272,7 @@ impl RpcCall<'_> {
         let updated = self.ask_writer(&asked.client_name, request).await?;
         let (generation_stamp, token): (GenerationStamp, _) = parts!(
             updated,
-            Response::NewStamp { generation_stamp, token } => (generation_stamp, token)
+            Response::NewStamp { generation_stamp, token, .. } => (generation_stamp, token)
         );
         let renewed = Block {
             generation_stamp,

@@ -491,13 +491,22 @@ impl Namesystem {
         block: Block,
     ) -> Result<Response, Fault> {
         let open = self.check_lease(context, path, inode)?;
-        self.check_open_block(path, &open, block)?;
+        let last = self.check_open_block(path, &open, block)?;
         let generation_stamp = self.state.counters.generation_stamp.next();
         self.edit(context, EditOp::AllocateStamp { generation_stamp });
-        Ok(Response::NewStamp {
+        Ok(self.new_stamp(last, generation_stamp))
+    }
+
+    fn new_stamp(&self, last: Block, generation_stamp: GenerationStamp) -> Response {
+        let located = self
+            .blocks
+            .locate(last.id, None)
+            .filter(|_| last.length == 0);
+        Response::NewStamp {
             generation_stamp,
             token: BlockToken::default(),
-        })
+            creates_on: located.map_or_else(Vec::new, |located| located.locations),
+        }
     }
 
     /// The answer to a repeated call for a new generation stamp.
@@ -512,11 +521,8 @@ impl Namesystem {
         };
         let inode = self.file_by_block(path, *inode, *block)?;
         let open = self.check_lease(context, path, inode)?;
-        self.check_open_block(path, &open, *block)?;
-        Ok(Response::NewStamp {
-            generation_stamp,
-            token: BlockToken::default(),
-        })
+        let last = self.check_open_block(path, &open, *block)?;
+        Ok(self.new_stamp(last, generation_stamp))
     }
 
     pub(super) fn update_pipeline(

@@ -361,3 +361,29 @@ fn inner_doors_open_for_one_role_only() {
     assert_eq!(scene.replicas(0), before);
     assert!(scene.replicas(1).is_empty());
 }
+
+/// Java's client does this if `replace-datanode-on-failure.min-replication` is set.
+#[test]
+fn a_failed_setup_is_retried_with_a_new_stamp() {
+    let namenode = signer(1);
+    let pipeline = ["dn1", "dn2", "dn3"];
+    let scene = scene(namenode.keys(NOW), &creating(&namenode, 1, &pipeline));
+    let create = |stamp, nodes: &[usize]| {
+        let token = namenode.sign_new(NOW, "alice", (BlockId(2), GenerationStamp(stamp)), pipeline);
+        scene.token.replace(token);
+        scene.open(block(2, stamp, 0), WriteStage::Create, nodes)
+    };
+    // The first attempt reached only one node.
+    drop(create(1, &[0]).expect("set up"));
+    let writer = create(2, &[0, 2]).expect("set up again");
+    let data = content(2, 1000);
+    let writer = scene.send(writer, &data, 0, FrameKind::Flush);
+    drop(writer.expect("acknowledged"));
+    // A replica that has data is not replaced.
+    let fault = create(3, &[0]).map(drop).expect_err("refused");
+    assert_eq!(fault.class, FaultClass::InvalidToken, "{fault}");
+    for node in [0, 2] {
+        let replica = scene.replica(node, 2).expect("it is there");
+        assert_eq!(replica.block, block(2, 2, 1000));
+    }
+}

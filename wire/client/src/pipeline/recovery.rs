@@ -166,6 +166,7 @@ impl<R: Runtime> Pipeline<R> {
             Response::NewStamp {
                 generation_stamp,
                 token,
+                ..
             } => {
                 self.token = token;
                 generation_stamp
