@@ -54,7 +54,10 @@ pub(crate) async fn read_block(
     let mut opened = match opened {
         Ok(opened) => opened,
         Err(fault) => {
-            let response = client.failed(status_of(fault.class), fault.message);
+            let (block, reason) = (&asked.header.base_header.block, fault.message);
+            let message =
+                format!("opReadBlock {block} received exception java.io.IOException: {reason}");
+            let response = client.failed(status_of(fault.class), message);
             client.output.message(&response).await?;
             return Ok(true);
         }
@@ -71,7 +74,8 @@ pub(crate) async fn read_block(
             checksum: checksum.to_proto(),
             chunk_offset: opened.start,
         }),
-        ..BlockOpResponseProto::new(Status::Success, "")
+        status: Status::Success.into(),
+        ..BlockOpResponseProto::default()
     };
     client.output.message(&response).await?;
     let mut packets = Packets {
@@ -194,8 +198,14 @@ async fn from_stream(
     }
 }
 
+/// HDFS takes a negative length for the visible length of the replica.
+fn is_whole_block(length: u64) -> bool {
+    i64::try_from(length).is_err()
+}
+
 async fn open<'a>(shared: &'a Shared, asked: &OpReadBlockProto) -> Result<Opened<'a>, Fault> {
     if asked.len >= FILE_WORTH_BYTES
+        && !is_whole_block(asked.len)
         && let Some(opened) = open_file(shared, asked).await
     {
         return Ok(opened);
@@ -258,13 +268,16 @@ async fn open_stream<'a>(
     };
     let reading = shared.datanode.read(&header).await?;
     let reply = &reading.reply;
-    let is_whole = offset
-        .checked_add(length)
-        .is_some_and(|end| end <= reply.visible_length);
-    if !is_whole || reply.bytes_per_checksum == 0 {
+    let visible = reply.visible_length;
+    let length = if is_whole_block(length) {
+        visible
+    } else {
+        length
+    };
+    if offset.checked_add(length).is_none_or(|end| end > visible) {
         let message = format!(
-            "offset {offset} and length {length} do not fit {block}, of which {} bytes can be read here",
-            reply.visible_length
+            " Offset {offset} and length {length} don't match block {} ( blockLen {visible} )",
+            base.block
         );
         return Err(Fault::new(FaultClass::InvalidArgument, message));
     }

@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::{Either, select};
 use hadal_hadoop::transfer::{
     BlockConstructionStage, BlockOpResponseProto, DataChecksum, OpWriteBlockProto,
-    PipelineAckProto, Status, UNKNOWN_SEQNO,
+    PipelineAckProto, Status, TransferError, UNKNOWN_SEQNO,
 };
 use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::{ReadBlock, WriteBlock, WriteStage, ack_timeout_ms};
@@ -40,11 +40,18 @@ pub(crate) async fn write_block(
     shared: &Shared,
     asked: &OpWriteBlockProto,
 ) -> Result<(), ClientError> {
+    // Like HDFS, this closes the connection on a malformed request.
+    let checksum = DataChecksum::parse(&asked.requested_checksum)?;
+    // The generated getter would turn an unknown stage into the first one, which is an append.
+    BlockConstructionStage::try_from(asked.stage).map_err(|error| TransferError::Malformed {
+        what: "WRITE_BLOCK",
+        detail: error.to_string(),
+    })?;
     let nodes = asked.targets.len() + 1;
     let block = asked.header.base_header.block.block();
     let patience = ack_timeout_ms(shared.options.stream_timeout_ms, nodes);
     let patience = Duration::from_millis(patience);
-    let outcome = timeout(patience, set_up(shared, asked)).await;
+    let outcome = timeout(patience, set_up(shared, asked, checksum)).await;
     let outcome = outcome.unwrap_or_else(|_| {
         let message = format!("the pipeline was not set up within {patience:?}");
         Err(Failure::here(Fault::new(FaultClass::Retry, message)))
@@ -141,10 +148,8 @@ async fn stream(
 async fn set_up<'a>(
     shared: &'a Shared,
     asked: &OpWriteBlockProto,
+    checksum: DataChecksum,
 ) -> Result<Option<Pipeline<'a>>, Failure> {
-    let checksum = DataChecksum::parse(&asked.requested_checksum).map_err(|error| {
-        Failure::here(Fault::new(FaultClass::InvalidArgument, error.to_string()))
-    })?;
     let base = &asked.header.base_header;
     let known = base.block.block();
     let old = known.generation_stamp;

@@ -17,6 +17,7 @@ use hadal_proto::client::{
 use hadal_types::{
     Block, BlockId, BlockPoolId, CrcType, DatanodeUuid, GenerationStamp, StorageUuid,
 };
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 /// The kind of Hadoop's own block tokens.
@@ -57,6 +58,17 @@ impl ExtendedBlockProto {
     #[must_use]
     pub fn pool(&self) -> BlockPoolId {
         BlockPoolId(self.pool_id.clone())
+    }
+}
+
+/// As HDFS's `ExtendedBlock.toString`.
+impl fmt::Display for ExtendedBlockProto {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}:blk_{}_{}",
+            self.pool_id, self.block_id, self.generation_stamp
+        )
     }
 }
 

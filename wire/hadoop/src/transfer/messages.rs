@@ -261,14 +261,15 @@ pub struct BlockOpResponseProto {
 }
 
 impl BlockOpResponseProto {
-    /// An answer with this status. `firstBadLink` and a message are always present, even if empty. Otherwise the answer
-    /// would be shorter than what the Go client reads at first.
+    /// An answer with this status. As in HDFS it has either a message or an empty `firstBadLink`.
+    /// With neither, it would be shorter than what the Go client reads at first.
     #[must_use]
     pub fn new(status: Status, message: impl Into<String>) -> Self {
+        let message = Some(message.into()).filter(|message| !message.is_empty());
         Self {
             status: status.into(),
-            first_bad_link: Some(String::new()),
-            message: Some(message.into()),
+            first_bad_link: message.is_none().then(String::new),
+            message,
             ..Self::default()
         }
     }
@@ -314,6 +315,9 @@ pub struct PipelineAckProto {
     /// How long the nodes after this one took.
     #[prost(uint64, optional, tag = "3")]
     pub downstream_ack_time_nanos: Option<u64>,
+    /// The status of each node again. The higher bits, for congestion and slowness, stay zero.
+    #[prost(uint32, repeated, packed = "true", tag = "4")]
+    pub flag: Vec<u32>,
 }
 
 impl PipelineAckProto {
@@ -325,6 +329,7 @@ impl PipelineAckProto {
             reply: vec![Status::Success.into(); nodes],
             // Without this field the answer would be shorter than what the Go client reads at first.
             downstream_ack_time_nanos: Some(0),
+            flag: vec![Status::Success as u32; nodes],
         }
     }
 
@@ -333,6 +338,7 @@ impl PipelineAckProto {
     pub fn failed(seqno: i64, node: usize, status: Status) -> Self {
         let mut ack = Self::new(seqno, node);
         ack.reply.push(status.into());
+        ack.flag.push(status as u32);
         ack
     }
 }

@@ -250,6 +250,22 @@ async fn the_node_at_fault_is_named() {
 }
 
 #[tokio::test]
+async fn a_malformed_write_closes_the_connection() {
+    let node = Node::start(&authority(), "dn1").await;
+    let (mut negative_chunk, mut unknown_stage) = (create(1, JAVA), create(1, JAVA));
+    negative_chunk.requested_checksum.bytes_per_checksum = u32::MAX;
+    unknown_stage.stage = 99;
+    for request in [negative_chunk, unknown_stage] {
+        let mut out = BytesMut::new();
+        put_operation(&mut out, &Operation::WriteBlock(Box::new(request)));
+        let mut client = Java::connect(node.tcp).await;
+        client.send(&out).await;
+        assert!(client.is_ended().await);
+    }
+    assert!(node.state().pipelines.is_empty());
+}
+
+#[tokio::test]
 async fn wrong_data_are_refused() {
     let node = Node::start(&authority(), "dn1").await;
     let mut client = Java::connect(node.tcp).await;
