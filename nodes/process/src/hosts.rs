@@ -7,6 +7,7 @@ use hadal_blocks::HostLists;
 use hadal_namenode::HostLookup;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -96,7 +97,7 @@ fn parse_maintenance(text: &str, now_ms: u64) -> Result<BTreeMap<String, Option<
             },
             _ => return Err(bad_line(line)),
         };
-        list.insert(name.to_owned(), left_ms);
+        list.insert(canonical(name), left_ms);
     }
     Ok(list)
 }
@@ -112,14 +113,29 @@ fn parse(text: &str) -> BTreeSet<String> {
     text.lines()
         .flat_map(|line| {
             let line = line.split('#').next().unwrap_or_default();
-            line.split_whitespace().map(str::to_owned)
+            line.split_whitespace().map(canonical)
         })
         .collect()
+}
+
+/// The NameNode compares entries as text, and an IPv6 address has many spellings.
+fn canonical(entry: &str) -> String {
+    if let Ok(address) = entry.parse::<SocketAddr>() {
+        return address.to_string();
+    }
+    let ip = entry.trim_matches(['[', ']']).parse::<IpAddr>();
+    ip.map_or_else(|_| entry.to_owned(), |ip| ip.to_string())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ipv6_addresses_match_in_any_spelling() {
+        let entries = parse("[fd00::2] FD00:0:0:0:0:0:0:2 [fd00:0::3]:9866");
+        assert_eq!(Vec::from_iter(entries), ["[fd00::3]:9866", "fd00::2"]);
+    }
 
     #[test]
     fn lists_are_read_anew_each_time() {

@@ -3,6 +3,7 @@
 use crate::exception::{IO, RemoteException};
 use hadal_client::{Dfs, NamenodeAddress};
 use hadal_env::Expect;
+use hadal_hadoop::hdfs::host_of;
 use hadal_proto::admin::{DatanodeState, DatanodeStatus, Request, Response, Space};
 use hadal_proto::client::ReplicaTarget;
 use hadal_types::{DatanodeUuid, Role};
@@ -61,7 +62,7 @@ impl Excluded {
     }
 
     fn has(&self, node: &Datanode) -> bool {
-        let (address, host) = (node.data.to_string(), node.data.ip().to_string());
+        let (address, host) = (node.data.to_string(), host_of(node.data.ip()));
         let mut names = self.0.iter();
         names.any(|name| *name == address || *name == host)
     }

@@ -7,7 +7,7 @@ use axum::response::IntoResponse;
 use hadal_client::{
     ContentSummary, FileChecksum, FileStatus, FsStats, LocatedBlock, LocatedBlocks, ServerDefaults,
 };
-use hadal_hadoop::hdfs::{BYTES_PER_CHECKSUM, HOT_POLICY_ID, erasure_coding_label};
+use hadal_hadoop::hdfs::{BYTES_PER_CHECKSUM, HOT_POLICY_ID, erasure_coding_label, host_of};
 use hadal_proto::client::{ReplicaTarget, STORAGE_POLICY};
 use serde_json::{Value, json};
 
@@ -181,7 +181,7 @@ pub(crate) fn block_locations(located: &LocatedBlocks) -> Value {
         json!({
             "cachedHosts": [],
             "corrupt": block.corrupt,
-            "hosts": each(&|node| node.address.ip().to_string()),
+            "hosts": each(&|node| host_of(node.address.ip())),
             "length": block.block.length,
             "names": each(&|node| node.address.to_string()),
             "offset": block.offset,
@@ -234,7 +234,7 @@ fn located_block(pool: &str, located: &LocatedBlock, datanodes: &[Datanode]) -> 
 }
 
 fn datanode_info(target: &ReplicaTarget, known: Option<&Datanode>) -> Value {
-    let host = target.address.ip().to_string();
+    let host = host_of(target.address.ip());
     let space = known.map(|node| node.space).unwrap_or_default();
     json!({
         "adminState": "NORMAL",

@@ -18,7 +18,7 @@ use hadal_types::{
     Block, BlockId, BlockPoolId, CrcType, DatanodeUuid, GenerationStamp, StorageUuid,
 };
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 /// The kind of Hadoop's own block tokens.
 const BLOCK_TOKEN_KIND: &str = "HDFS_BLOCK_TOKEN";
@@ -102,7 +102,7 @@ impl DatanodeIdProto {
     ///   not 1 (`dn-0123...cdef/4`). So a server that gets it back can dial the shard that has a block.
     #[must_use]
     pub fn from_target(target: &ReplicaTarget) -> Self {
-        let ip = target.address.ip().to_string();
+        let ip = host_of(target.address.ip());
         let port = u32::from(target.address.port());
         let datanode_uuid = match target.shards {
             0 | 1 => target.datanode.to_string(),
@@ -137,13 +137,14 @@ impl DatanodeIdProto {
     #[must_use]
     pub fn target(&self, storage: StorageUuid) -> Option<ReplicaTarget> {
         let (datanode, shards) = self.uuid_and_shards()?;
-        let ip: IpAddr = self.ip_addr.parse().ok()?;
-        let port = u16::try_from(self.xfer_port).ok()?;
+        let address = format!("{}:{}", self.ip_addr, self.xfer_port)
+            .parse()
+            .ok()?;
         Some(ReplicaTarget {
             datanode,
             storage,
             name: String::new(),
-            address: SocketAddr::new(ip, port),
+            address,
             shards,
             rack: String::new(),
         })
@@ -349,6 +350,16 @@ fn quota(quota: Option<u64>) -> u64 {
     quota.unwrap_or(u64::MAX)
 }
 
+/// An IP address as a host for Hadoop's clients. They append `:port` to it, so an IPv6 address
+/// needs its brackets.
+#[must_use]
+pub fn host_of(ip: IpAddr) -> String {
+    match ip {
+        IpAddr::V4(ip) => ip.to_string(),
+        IpAddr::V6(ip) => format!("[{ip}]"),
+    }
+}
+
 /// The storage id that [`StorageUuid`] displays as `text`. `None` when it is not one of Hadal's.
 #[must_use]
 pub fn parse_storage(text: &str) -> Option<StorageUuid> {
@@ -386,6 +397,17 @@ mod tests {
             assert_eq!(info.target(storage).unwrap(), target);
             assert_eq!(info.id.uuid(), Some(target.datanode));
         }
+    }
+
+    #[test]
+    fn clients_can_append_a_port_to_an_ipv6_host() {
+        let target = ReplicaTarget {
+            address: "[fd00::2]:9866".parse().unwrap(),
+            ..target(1)
+        };
+        let info = DatanodeInfoProto::from_target(&target);
+        assert_eq!([&info.id.ip_addr, &info.id.host_name], ["[fd00::2]"; 2]);
+        assert_eq!(info.target(target.storage).unwrap(), target);
     }
 
     #[test]
