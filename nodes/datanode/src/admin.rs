@@ -82,7 +82,7 @@ fn all_slots<E: Env>(service: &BlockPoolService<E>) -> Vec<Rc<ActorSlot>> {
         .collect()
 }
 
-async fn answer<E: Env>(
+pub(crate) async fn answer<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     request: admin::Request,
 ) -> Result<admin::Response, Fault> {
@@ -124,6 +124,14 @@ async fn answer<E: Env>(
         }
         admin::Request::TriggerBlockReport => {
             for slot in all_slots(service) {
+                slot.actor.borrow_mut().full_report_now(now);
+                slot.wake.notify();
+            }
+            Ok(admin::Response::Done)
+        }
+        admin::Request::TriggerBlockReportTo { namenode } => {
+            let slots = all_slots(service).into_iter();
+            for slot in slots.filter(|slot| slot.peer.address == namenode) {
                 slot.actor.borrow_mut().full_report_now(now);
                 slot.wake.notify();
             }

@@ -7,7 +7,7 @@ use crate::notice::Notice;
 use crate::pools::Pools;
 use crate::recovery;
 use crate::shard::Shard;
-use crate::tokens::{only_datanodes, only_operators};
+use crate::tokens::{only_datanodes, only_itself, only_operators};
 use hadal_env::{Conn, Env};
 use hadal_proto::client::BlockToken;
 use hadal_proto::transfer::{Request, Response, TransferProtocol, WriteStage};
@@ -49,6 +49,25 @@ async fn check<E: Env>(
     shard.check_token(caller, token, block.id, access).await
 }
 
+fn visible_length<E: Env>(shard: &Shard<E>, block: Block) -> Result<Response, Fault> {
+    let length = shard
+        .store()?
+        .visible_length(block.id, block.generation_stamp);
+    let length = length.map_err(|error| fault_of(&error))?;
+    Ok(Response::VisibleLength { length })
+}
+
+/// Sends a notice to the service on the first shard, and waits for its answer.
+async fn ask_service<E: Env, T>(
+    shard: &Shard<E>,
+    notice: impl FnOnce(async_channel::Sender<Result<T, Fault>>) -> Notice,
+) -> Result<T, Fault> {
+    let (tx, rx) = async_channel::bounded(1);
+    shard.notices.send(notice(tx));
+    let ends = |_| Fault::new(FaultClass::Retry, "this DataNode is shutting down");
+    rx.recv().await.map_err(ends)?
+}
+
 async fn transfer<E: Env>(
     shard: &Rc<Shard<E>>,
     caller: &Principal,
@@ -58,10 +77,12 @@ async fn transfer<E: Env>(
     match request {
         Request::GetVisibleLength { pool, block, token } => {
             check(shard, caller, &pool, block, &token, Access::Read).await?;
-            let length = store?
-                .visible_length(block.id, block.generation_stamp)
-                .map_err(|error| fault_of(&error))?;
-            Ok(Response::VisibleLength { length })
+            visible_length(shard, block)
+        }
+        Request::PeekVisibleLength { pool, block } => {
+            only_itself(caller, &shard.config.name, "PeekVisibleLength")?;
+            shard.check_block(&pool, block.id)?;
+            visible_length(shard, block)
         }
         Request::GetBlockChecksum {
             pool,
@@ -112,11 +133,14 @@ async fn transfer<E: Env>(
             Ok(Response::Local { local })
         }
         Request::GetDatanodeInfo => {
-            let (answer, described) = async_channel::bounded(1);
-            shard.notices.send(Notice::Describe { answer });
-            let ends = |_| Fault::new(FaultClass::Retry, "this DataNode is ending");
-            let info = described.recv().await.map_err(ends)??;
+            let info = ask_service(shard, |answer| Notice::Describe { answer }).await?;
             Ok(Response::DatanodeInfo { info })
+        }
+        Request::Operate { request } => {
+            only_itself(caller, &shard.config.name, "Operate")?;
+            let response = ask_service(shard, |answer| Notice::Operate { request, answer });
+            let response = Box::new(response.await?);
+            Ok(Response::Operated { response })
         }
         Request::TransferReplica {
             pool,

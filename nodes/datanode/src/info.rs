@@ -66,6 +66,7 @@ fn pool<E: Env>(
             service.disk_of(&volume.dir),
             volume.dir.display().to_string(),
         );
+        let reserved_for_replicas = volume.reserved;
         let report = report(volume);
         used += report.pool_used;
         blocks += report.blocks;
@@ -74,7 +75,15 @@ fn pool<E: Env>(
                 known.report.pool_used += report.pool_used;
                 known.report.blocks += report.blocks;
             }
-            None => drop(volumes.insert(disk, VolumeInfo { dir, report })),
+            None => drop(volumes.insert(
+                disk,
+                VolumeInfo {
+                    dir,
+                    report,
+                    reserved: service.config.store.reserved_bytes,
+                    reserved_for_replicas,
+                },
+            )),
         }
     }
     let offer_service = service.offer_service.borrow();

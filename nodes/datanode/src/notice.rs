@@ -2,9 +2,9 @@
 
 use async_channel::{Receiver, Sender};
 use hadal_env::Env;
-use hadal_proto::Fault;
 use hadal_proto::datanode::{ChangeKind, Request};
 use hadal_proto::transfer::DatanodeInfo;
+use hadal_proto::{Fault, admin};
 use hadal_types::{Block, DatanodeUuid, StorageUuid};
 
 /// Notices that may wait before senders have to wait.
@@ -36,6 +36,11 @@ pub(crate) enum Notice {
     /// Somebody asks about this DataNode.
     Describe {
         answer: Sender<Result<DatanodeInfo, Fault>>,
+    },
+    /// An operator's request that came through the Hadoop front end.
+    Operate {
+        request: Box<admin::Request>,
+        answer: Sender<Result<admin::Response, Fault>>,
     },
 }
 

@@ -32,7 +32,7 @@ impl<E: Env> BlockPoolService<E> {
             Shutdown::Final
         };
         if self.common.shutdown.set(shutdown).is_err() {
-            let message = format!("{} is shutting down already", self.config.name);
+            let message = format!("Shutdown already in progress on {}.", self.config.name);
             return Err(Fault::new(FaultClass::InvalidArgument, message));
         }
         self.evict_writers();

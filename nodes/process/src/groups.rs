@@ -49,6 +49,16 @@ pub fn lookup(file: &Path) -> Result<(GroupLookup, GroupRefresh)> {
     ))
 }
 
+/// The groups of one user, without a cache. For DataNodes, which rarely need them, and which must
+/// start even if their host has no `cluster.groups` file.
+pub(crate) fn read_now(file: &Path, user: &str) -> Result<Vec<String>, String> {
+    if file.as_os_str().is_empty() {
+        return Ok(os_groups(user));
+    }
+    let mut users = read(file).map_err(|error| format!("{error:#}"))?;
+    Ok(users.remove(user).unwrap_or_default())
+}
+
 /// A `cluster.groups` file, and the groups of each user in it.
 struct GroupsFile {
     path: PathBuf,

@@ -3,18 +3,19 @@
 //! latter. The servers run in the node's process, on a thread of their own, and talk to the node as clients and
 //! operators do.
 
-use crate::{client_options, host_names};
+use crate::{client_options, groups, host_names};
 use anyhow::{Context, Result, bail};
 use hadal_client::NamenodeAddress;
 use hadal_daemon::config::{Config, Hadoop, Member};
 use hadal_hadoop::access::Access;
+use hadal_hadoop_datanode::SuperuserCheck;
 use hadal_namenode::GroupLookup;
 use hadal_quic::Identity;
 use hadal_shard::Cores;
 use hadal_webhdfs::DataPath;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use tokio::net::TcpListener;
 
 /// A server that listens.
@@ -91,7 +92,8 @@ pub(crate) fn beside_datanode(
     let access = access(&config.hadoop);
     let mut options = hadal_hadoop_datanode::Options::new(section.address);
     options.listen = SocketAddr::new(config.hadoop.listen, section.address.port());
-    options.networks.clone_from(&access.networks);
+    options.access = access.clone();
+    options.is_superuser = superuser_check(config);
     options.sync_on_close = config.client.sync_on_close;
     options.stream_timeout_ms = section.stream_timeout.0.max(1);
     options.shards = shards;
@@ -125,6 +127,20 @@ pub(crate) fn beside_datanode(
         serving.push(Box::pin(hadal_webhdfs::serve(listener, routes)));
         Ok(serving)
     })
+}
+
+/// A DataNode decides by its own configuration, as in HDFS, so that it can be shut down while no
+/// NameNode answers.
+fn superuser_check(config: &Config) -> Option<SuperuserCheck> {
+    let cluster = config.cluster.clone();
+    let check = move |user: &str| {
+        Ok(user == cluster.superuser
+            || groups::read_now(&cluster.groups, user)?.contains(&cluster.supergroup))
+    };
+    config
+        .namenode
+        .permissions_enabled
+        .then(|| Arc::new(check) as SuperuserCheck)
 }
 
 /// Serves browsers and monitoring beside a JournalNode.

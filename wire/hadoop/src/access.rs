@@ -18,6 +18,12 @@ pub fn may_connect(networks: &[IpNet], address: IpAddr) -> bool {
     networks.is_empty() || networks.iter().any(|network| network.contains(&address))
 }
 
+/// The user in a Kerberos principal such as `ann/host@REALM`.
+#[must_use]
+pub fn short_name(name: &str) -> &str {
+    name.split(['/', '@']).next().unwrap_or_default()
+}
+
 /// Where a client runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Origin {

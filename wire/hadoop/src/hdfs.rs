@@ -3,7 +3,9 @@
 
 mod conversions;
 
-pub use conversions::{BYTES_PER_CHECKSUM, HOT_POLICY_ID, erasure_coding_label, host_of, parse_storage};
+pub use conversions::{
+    BYTES_PER_CHECKSUM, HOT_POLICY_ID, erasure_coding_label, host_of, parse_storage,
+};
 
 use bytes::Bytes;
 

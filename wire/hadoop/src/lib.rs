@@ -6,6 +6,7 @@
 //! * [`exception`]: the Java exception for each fault.
 //! * [`access`]: which clients are accepted, without authentication.
 //! * [`client`]: ClientProtocol, with which clients call NameNodes.
+//! * [`client_datanode`]: ClientDatanodeProtocol, with which readers and operators call DataNodes.
 //! * [`transfer`]: DataTransferProtocol, with which they call DataNodes.
 //!
 //! The message types are written by hand, with the field numbers of Hadoop's `.proto` files and only the fields that
@@ -15,6 +16,7 @@
 
 pub mod access;
 pub mod client;
+pub mod client_datanode;
 pub mod exception;
 pub mod hdfs;
 pub mod meta_info;

@@ -20,7 +20,6 @@ pub use error::TransferError;
 pub use messages::{
     BaseHeaderProto, BlockChecksumOptionsProto, BlockChecksumTypeProto, BlockConstructionStage,
     BlockOpResponseProto, ChecksumProto, ClientOperationHeaderProto, ClientReadStatusProto,
-    GetReplicaVisibleLengthRequestProto, GetReplicaVisibleLengthResponseProto,
     OpBlockChecksumProto, OpBlockChecksumResponseProto, OpReadBlockProto, OpTransferBlockProto,
     OpWriteBlockProto, PacketHeaderProto, PipelineAckProto, ReadOpChecksumInfoProto,
     ShortCircuitRefusalProto, Status,

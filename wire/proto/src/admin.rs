@@ -91,6 +91,8 @@ wire_enum! {
         23 => FindBlock { block: BlockId },
         /// Active NameNode: prepare, look after or finalize a rolling upgrade.
         24 => RollingUpgrade { action: UpgradeAction },
+        /// DataNode: full report now, to the NameNode at this address only.
+        25 => TriggerBlockReportTo { namenode: SocketAddr },
         /// Active NameNode, for tests of upgrades: the call that the next version has and this one has not. Pins a note to the
         /// namespace, which `NamenodeStats` shows.
         @since(FormatVersion::NEXT.0, cfg(debug_assertions))

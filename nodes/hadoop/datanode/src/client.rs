@@ -2,6 +2,7 @@
 
 use crate::server::Shared;
 use bytes::{Buf, BytesMut};
+use hadal_hadoop::access::Origin;
 use hadal_hadoop::rpc::RpcError;
 use hadal_hadoop::transfer::{
     BlockOpResponseProto, Packet, Status, TransferError, packet_length, put_message, take_message,
@@ -48,6 +49,7 @@ pub(crate) enum ClientError {
 
 pub(crate) struct Client<'a> {
     pub(crate) address: SocketAddr,
+    pub(crate) origin: Origin,
     pub(crate) input: Input<'a>,
     pub(crate) output: Output,
 }
@@ -77,9 +79,11 @@ impl<'a> Client<'a> {
         stream.set_nodelay(true)?;
         let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE);
         socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
+        let origin = Origin::of(address.ip(), stream.local_addr()?.ip());
         let (reader, writer) = stream.into_split();
         Ok(Self {
             address,
+            origin,
             input: Input {
                 shared,
                 reader,

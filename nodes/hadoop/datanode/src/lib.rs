@@ -5,7 +5,7 @@
 //! node first, which forwards it to the others.
 //!
 //! Clients send the block tokens that a NameNode gave them, and the DataNode checks them. This server cannot tell who the
-//! clients are, so whoever has a token can use it. [`Options::networks`] limits where clients may come from.
+//! clients are, so whoever has a token can use it. [`Options::access`] limits where clients may come from.
 //!
 //! ```no_run
 //! # async fn example(identity: &hadal_quic::Identity) -> Result<(), Box<dyn std::error::Error>> {
@@ -29,13 +29,13 @@ mod operations;
 mod options;
 mod parts;
 mod read;
+mod rpc;
 mod server;
 mod status;
 mod target;
 mod transfer;
-mod visible_length;
 mod waiting;
 mod write;
 
-pub use options::Options;
+pub use options::{Options, SuperuserCheck};
 pub use server::{Server, StartError};

@@ -3,9 +3,9 @@
 use crate::checksum::block_checksum;
 use crate::client::{Client, ClientError};
 use crate::read::read_block;
+use crate::rpc;
 use crate::server::Shared;
 use crate::transfer::transfer_block;
-use crate::visible_length;
 use crate::write::write_block;
 use bytes::BytesMut;
 use hadal_hadoop::transfer::{
@@ -38,9 +38,7 @@ pub(crate) async fn serve(mut client: Client<'_>, shared: &Shared) {
             .await;
         let outcome = match next {
             Ok(Some(Asked::Operation(operation))) => perform(&mut client, shared, operation).await,
-            Ok(Some(Asked::Rpc)) => visible_length::serve(&mut client, shared)
-                .await
-                .map(|()| false),
+            Ok(Some(Asked::Rpc)) => rpc::serve(&mut client, shared).await.map(|()| false),
             Ok(None) => return,
             Err(error) => Err(error),
         };

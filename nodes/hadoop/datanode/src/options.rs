@@ -1,16 +1,22 @@
 //! The settings of the server.
 
-use hadal_hadoop::access::IpNet;
+use hadal_hadoop::access::Access;
 use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// Says whether a user is a superuser, or why that is unknown. It may block.
+pub type SuperuserCheck = Arc<dyn Fn(&str) -> Result<bool, String> + Send + Sync>;
 
 /// Settings of a [`Server`](crate::Server).
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone)]
 pub struct Options {
     /// The TCP address for Hadoop's clients. Its port must be that of the DataNode's own protocol, as the NameNode
     /// gives clients that number.
     pub listen: SocketAddr,
-    /// The networks from which clients may come; empty: any.
-    pub networks: Vec<IpNet>,
+    /// Which clients are accepted. Data transfers state no user, so only the networks apply to them.
+    pub access: Access,
+    /// Who may make administrative calls. `None`: permissions are disabled, and everybody may.
+    pub is_superuser: Option<SuperuserCheck>,
     /// The UDP address of the DataNode itself. A wildcard address stands for loopback.
     pub datanode: SocketAddr,
     /// The number of its shards. They use consecutive ports, starting with that one.
@@ -40,7 +46,8 @@ impl Options {
     pub fn new(address: SocketAddr) -> Self {
         Self {
             listen: address,
-            networks: Vec::new(),
+            access: Access::default(),
+            is_superuser: Some(Arc::new(|_| Ok(false))),
             datanode: address,
             shards: 1,
             sync_on_close: true,

@@ -12,7 +12,7 @@ use hadal_quic::{Identity, TransportError};
 use hadal_types::{LeftOut, LogLimit};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use thiserror::Error;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -44,6 +44,8 @@ pub(crate) struct Shared {
     pub(crate) waiting: Waiting,
     /// Permits for large packets, one per KiB.
     pub(crate) large_packets: Arc<Semaphore>,
+    /// When this server started, which it does with the process.
+    pub(crate) started: Instant,
     log_limit: LogLimit,
 }
 
@@ -76,6 +78,7 @@ impl Server {
             datanode,
             waiting: Waiting::new(options.waiting_max),
             large_packets: Arc::new(Semaphore::new(large_packets >> 10)),
+            started: Instant::now(),
             log_limit: LogLimit::default(),
             options,
         });
@@ -91,7 +94,7 @@ impl Server {
     }
 
     fn lets_in(&self, address: SocketAddr) -> bool {
-        may_connect(&self.shared.options.networks, address.ip())
+        may_connect(&self.shared.options.access.networks, address.ip())
     }
 
     /// Serves clients until the future is dropped. This also ends all connections.

@@ -10,7 +10,7 @@ use crate::rpc_call::{RpcCall, Session};
 use crate::server::Shared;
 use bytes::BytesMut;
 use hadal_env::uptime;
-use hadal_hadoop::access::{HadoopProtocol, Origin, Refusal};
+use hadal_hadoop::access::{HadoopProtocol, Origin, Refusal, short_name};
 use hadal_hadoop::exception;
 use hadal_hadoop::rpc::{
     Authentication, Call, Frame, IpcConnectionContextProto, RpcErrorCode, SaslState, put_failure,
@@ -134,11 +134,6 @@ fn admit(
         user,
         host: origin.address,
     })
-}
-
-/// The user name in a Kerberos principal (`ann/host@REALM`), as HDFS derives it. Other names stay as they are.
-fn short_name(name: &str) -> &str {
-    name.split(['/', '@']).next().unwrap_or_default()
 }
 
 async fn serve_calls(

@@ -81,6 +81,7 @@ impl Namesystem {
             Request::JournalStats
             | Request::Replicas { .. }
             | Request::TriggerBlockReport
+            | Request::TriggerBlockReportTo { .. }
             | Request::TriggerHeartbeat
             | Request::RefreshNamenodes
             | Request::GetBalancerBandwidth

@@ -343,22 +343,6 @@ impl PipelineAckProto {
     }
 }
 
-/// `getReplicaVisibleLength` of ClientDatanodeProtocol, which is Hadoop RPC.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetReplicaVisibleLengthRequestProto {
-    /// The block.
-    #[prost(message, required, tag = "1")]
-    pub block: ExtendedBlockProto,
-}
-
-/// The answer to it.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct GetReplicaVisibleLengthResponseProto {
-    /// The number of readable bytes.
-    #[prost(uint64, required, tag = "1")]
-    pub length: u64,
-}
-
 /// The answer to requests for short-circuit reads, which are not supported over this protocol.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ShortCircuitRefusalProto {

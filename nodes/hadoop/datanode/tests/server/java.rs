@@ -1,13 +1,19 @@
 //! A client that behaves like Java's.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use hadal_hadoop::client_datanode::{
+    GetReplicaVisibleLengthRequestProto, GetReplicaVisibleLengthResponseProto, PROTOCOL,
+};
 use hadal_hadoop::hdfs::{DatanodeIdProto, DatanodeInfoProto, ExtendedBlockProto};
-use hadal_hadoop::rpc::{RequestHeaderProto, RpcRequestHeaderProto, RpcResponseHeaderProto};
+use hadal_hadoop::rpc::{
+    IpcConnectionContextProto, RequestHeaderProto, RpcRequestHeaderProto, RpcResponseHeaderProto,
+    UserInformationProto,
+};
 use hadal_hadoop::transfer::{
     BaseHeaderProto, BlockConstructionStage, BlockOpResponseProto, ClientOperationHeaderProto,
-    DataChecksum, GetReplicaVisibleLengthRequestProto, GetReplicaVisibleLengthResponseProto,
-    OpReadBlockProto, OpWriteBlockProto, Operation, Packet, PacketHeaderProto, PipelineAckProto,
-    Status, put_message, put_operation, put_packet_head, take_message, take_packet,
+    DataChecksum, OpReadBlockProto, OpWriteBlockProto, Operation, Packet, PacketHeaderProto,
+    PipelineAckProto, Status, put_message, put_operation, put_packet_head, take_message,
+    take_packet,
 };
 use prost::Message;
 use std::net::SocketAddr;
@@ -194,32 +200,62 @@ impl Java {
             .slice(skip..skip + (range.end - range.start) as usize))
     }
 
-    /// Calls `getReplicaVisibleLength` on a connection that speaks Hadoop RPC: the length, or the exception.
-    pub(crate) async fn visible_length(&mut self, id: u64) -> Result<u64, String> {
+    /// Connects with Hadoop RPC, as this user.
+    pub(crate) async fn connect_as(address: SocketAddr, user: &str) -> Self {
+        let mut client = Self::connect(address).await;
+        client.send(b"hrpc\x09\0\0").await;
+        let context = IpcConnectionContextProto {
+            user_info: Some(UserInformationProto {
+                effective_user: Some(user.into()),
+                real_user: None,
+            }),
+            ..IpcConnectionContextProto::default()
+        };
+        client
+            .frame(-3, &context.encode_length_delimited_to_vec())
+            .await;
+        client
+    }
+
+    async fn frame(&mut self, call_id: i32, body: &[u8]) {
         let header = RpcRequestHeaderProto {
             rpc_kind: Some(2),
             rpc_op: Some(0),
-            call_id: 5,
+            call_id,
             client_id: Bytes::from_static(&[7; 16]),
             ..RpcRequestHeaderProto::default()
         };
+        let header = header.encode_length_delimited_to_vec();
+        let mut out = BytesMut::new();
+        out.put_u32((header.len() + body.len()) as u32);
+        out.put_slice(&header);
+        out.put_slice(body);
+        self.send(&out).await;
+    }
+
+    pub(crate) async fn visible_length(&mut self, id: u64) -> Result<u64, String> {
+        let block = base(id, 1001, 0).block;
+        let request = GetReplicaVisibleLengthRequestProto { block };
+        let response: GetReplicaVisibleLengthResponseProto =
+            self.call("getReplicaVisibleLength", &request).await?;
+        Ok(response.length)
+    }
+
+    /// Calls a method of ClientDatanodeProtocol. The error is the class of the exception.
+    pub(crate) async fn call<M: Message + Default>(
+        &mut self,
+        method: &str,
+        request: &impl Message,
+    ) -> Result<M, String> {
         let method = RequestHeaderProto {
-            method_name: "getReplicaVisibleLength".into(),
-            declaring_class_protocol_name: "org.apache.hadoop.hdfs.protocol.ClientDatanodeProtocol"
-                .into(),
+            method_name: method.into(),
+            declaring_class_protocol_name: PROTOCOL.into(),
             client_protocol_version: 1,
         };
-        let request = GetReplicaVisibleLengthRequestProto {
-            block: base(id, 1001, 0).block,
-        };
         let mut body = BytesMut::new();
-        put_message(&mut body, &header);
         put_message(&mut body, &method);
-        put_message(&mut body, &request);
-        let mut out = BytesMut::new();
-        out.put_u32(body.len() as u32);
-        out.put_slice(&body);
-        self.send(&out).await;
+        put_message(&mut body, request);
+        self.frame(5, &body).await;
         while self.buffer.len() < 4 {
             self.more().await;
         }
@@ -232,11 +268,7 @@ impl Java {
         assert_eq!(header.call_id, 5);
         match header.exception_class_name {
             Some(class) => Err(class),
-            None => {
-                let response =
-                    GetReplicaVisibleLengthResponseProto::decode_length_delimited(&mut answer);
-                Ok(response.unwrap().length)
-            }
+            None => Ok(M::decode_length_delimited(&mut answer).unwrap()),
         }
     }
 

@@ -4,6 +4,8 @@ mod java;
 mod node;
 
 use bytes::BytesMut;
+use hadal_hadoop::client::EmptyProto;
+use hadal_hadoop::exception;
 use hadal_hadoop::hdfs::{ChecksumTypeProto, TokenProto};
 use hadal_hadoop::transfer::{
     BaseHeaderProto, BlockChecksumOptionsProto, BlockChecksumTypeProto, BlockConstructionStage,
@@ -12,9 +14,9 @@ use hadal_hadoop::transfer::{
     Operation, PacketHeaderProto, PipelineAckProto, ShortCircuitRefusalProto, Status,
     put_operation,
 };
-use hadal_proto::FaultClass;
 use hadal_proto::client::BlockToken;
 use hadal_proto::transfer::WriteStage;
+use hadal_proto::{FaultClass, admin};
 use hadal_types::{BlockId, GenerationStamp};
 use java::{Java, base, bytes, create, header, target};
 use node::{Node, Replica, authority};
@@ -378,10 +380,6 @@ async fn no_operation_succeeds_without_the_right_token() {
             assert_eq!(response.status(), Status::ErrorAccessToken, "{name}");
         }
     }
-    // Hadoop's clients cannot send a token with this one.
-    let mut reader = Java::connect(node.tcp).await;
-    reader.send(b"hrpc\x09\0\0").await;
-    assert!(reader.visible_length(1).await.is_err());
     assert_eq!(done(), before);
     assert!(
         victim.recv_from(&mut [0]).is_err(),
@@ -417,11 +415,52 @@ async fn readers_learn_how_much_of_an_open_block_there_is() {
     writer.begin(create(1, JAVA)).await;
     writer.packet(0, 0..700, JAVA).await;
     writer.acked(0, 1).await;
-    let mut reader = Java::connect(node.tcp).await;
-    reader.send(b"hrpc\x09\0\0").await;
+    // Readers cannot present their token, and state the name of the block as their user.
+    node.state().token = Some(BlockToken {
+        bytes: "right".into(),
+    });
+    let mut reader = Java::connect_as(node.tcp, "blk_1_1001").await;
     assert_eq!(reader.visible_length(1).await, Ok(700));
     let missing = reader.visible_length(2).await.unwrap_err();
     assert!(missing.ends_with(".ReplicaNotFoundException"), "{missing}");
+}
+
+#[tokio::test]
+async fn only_superusers_command_a_datanode() {
+    let node = Node::start(&authority(), "dn1").await;
+    let methods = [
+        "evictWriters",
+        "refreshNamenodes",
+        "triggerBlockReport",
+        "shutdownDatanode",
+    ];
+    let mut ann = Java::connect_as(node.tcp, "ann").await;
+    for method in methods
+        .iter()
+        .chain(&["getVolumeReport", "deleteBlockPool"])
+    {
+        let outcome = ann.call::<EmptyProto>(method, &EmptyProto {}).await;
+        assert_eq!(outcome.unwrap_err(), exception::ACCESS_CONTROL, "{method}");
+    }
+    let mut hdfs = Java::connect_as(node.tcp, "hdfs").await;
+    for method in methods {
+        let outcome = hdfs.call(method, &EmptyProto {}).await;
+        assert_eq!(outcome, Ok(EmptyProto {}), "{method}");
+    }
+    let expected = [
+        admin::Request::EvictWriters,
+        admin::Request::RefreshNamenodes,
+        admin::Request::TriggerBlockReport,
+        admin::Request::ShutdownDatanode { for_upgrade: false },
+    ];
+    assert_eq!(node.state().commands, expected);
+    for (method, class) in [
+        ("queryDiskBalancerPlan", exception::UNSUPPORTED),
+        ("nothing", exception::NO_SUCH_METHOD),
+    ] {
+        let outcome = hdfs.call::<EmptyProto>(method, &EmptyProto {}).await;
+        assert_eq!(outcome.unwrap_err(), class);
+    }
 }
 
 #[tokio::test]

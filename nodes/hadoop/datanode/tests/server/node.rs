@@ -9,7 +9,7 @@ use hadal_proto::transfer::{
     BlockChecksum, ReadBlock, ReadReply, Request, Response, TransferProtocol, WriteBlock,
     WriteStage,
 };
-use hadal_proto::{Fault, FaultClass, encode};
+use hadal_proto::{Fault, FaultClass, admin, encode};
 use hadal_quic::{
     AppendReceiver, ClusterCa, Identity, Incoming, QuicConn, QuicNet, ReadResponder,
     TransportOptions, Validity, accept,
@@ -37,6 +37,7 @@ pub(crate) struct State {
     pub(crate) replicas: HashMap<BlockId, Replica>,
     pub(crate) pipelines: Vec<WriteBlock>,
     pub(crate) transfers: Vec<Vec<ReplicaTarget>>,
+    pub(crate) commands: Vec<admin::Request>,
     /// After this many bytes the node reports this fault.
     pub(crate) fault: Option<(usize, u8, FaultClass)>,
     /// The only block token that is good; `None` if clients need none.
@@ -89,6 +90,7 @@ impl Node {
         let quic = net.local_addr();
         let options = Options {
             listen: (Ipv4Addr::LOCALHOST, 0).into(),
+            is_superuser: Some(Arc::new(|user| Ok(user == "hdfs"))),
             ..Options::new(quic)
         };
         let server = Server::bind(options, &identity).await.unwrap();
@@ -130,7 +132,8 @@ async fn serve(conn: QuicConn, state: Arc<Mutex<State>>) {
                 tokio::spawn(async move {
                     while let Some((request, responder)) = requests.next().await {
                         let mut state = state.lock().unwrap();
-                        if let Err(fault) = state.check(token_of(&request)) {
+                        if let Some(Err(fault)) = token_of(&request).map(|token| state.check(token))
+                        {
                             responder.answer(Err(fault));
                             continue;
                         }
@@ -139,7 +142,13 @@ async fn serve(conn: QuicConn, state: Arc<Mutex<State>>) {
                                 state.transfers.push(targets);
                                 Ok(Response::Done)
                             }
-                            Request::GetVisibleLength { block, .. } => {
+                            Request::Operate { request } => {
+                                state.commands.push(*request);
+                                let response = Box::new(admin::Response::Done);
+                                Ok(Response::Operated { response })
+                            }
+                            Request::GetVisibleLength { block, .. }
+                            | Request::PeekVisibleLength { block, .. } => {
                                 let replica = state.replicas.get(&block.id);
                                 let length = replica.map(|replica| replica.flushed as u64);
                                 let missing = || Fault::new(FaultClass::NotFound, "no replica");
@@ -173,13 +182,13 @@ async fn serve(conn: QuicConn, state: Arc<Mutex<State>>) {
     }
 }
 
-fn token_of(request: &Request) -> &BlockToken {
+fn token_of(request: &Request) -> Option<&BlockToken> {
     match request {
         Request::TransferReplica { token, .. }
         | Request::GetVisibleLength { token, .. }
         | Request::GetBlockChecksum { token, .. }
-        | Request::OpenLocal { token, .. } => token,
-        other => panic!("an unexpected call: {other:?}"),
+        | Request::OpenLocal { token, .. } => Some(token),
+        _ => None,
     }
 }
 

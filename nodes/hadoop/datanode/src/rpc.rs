@@ -1,0 +1,386 @@
+//! Serves ClientDatanodeProtocol: the length of an open block for readers, and the calls of
+//! `hdfs dfsadmin` that go to a DataNode. HDFS has a separate port for this Hadoop RPC. Here it
+//! shares the port with the data.
+
+use crate::client::{Client, ClientError};
+use crate::server::Shared;
+use bytes::BytesMut;
+use hadal_hadoop::access::{HadoopProtocol, Origin, short_name};
+use hadal_hadoop::client::EmptyProto;
+use hadal_hadoop::client_datanode::{
+    DatanodeLocalInfoProto, DatanodeVolumeInfoProto, DeleteBlockPoolRequestProto,
+    GetBalancerBandwidthResponseProto, GetDatanodeInfoResponseProto,
+    GetReplicaVisibleLengthRequestProto, GetReplicaVisibleLengthResponseProto,
+    GetVolumeReportResponseProto, PROTOCOL, ShutdownDatanodeRequestProto,
+    TriggerBlockReportRequestProto,
+};
+use hadal_hadoop::exception;
+use hadal_hadoop::hdfs::StorageTypeProto;
+use hadal_hadoop::meta_info::{self, Protocol};
+use hadal_hadoop::rpc::{
+    Authentication, Call, Frame, RpcError, RpcErrorCode, UserInformationProto, frame_length,
+    put_failure, put_success, put_switch_to_simple, take_frame, take_preamble,
+};
+use hadal_proto::client::ProxiedUser;
+use hadal_proto::transfer::{DatanodeInfo, Request, Response};
+use hadal_proto::{Fault, FaultClass, admin};
+use hadal_types::BlockId;
+use prost::Message;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The largest call. Those that are supported take 200 bytes.
+const CALL_LEN_MAX: usize = 64 << 10;
+/// On this error a reader asks another node, and treats the block as empty if all of them give it.
+const REPLICA_NOT_FOUND: &str = "org.apache.hadoop.hdfs.server.datanode.ReplicaNotFoundException";
+/// `dfsadmin -reconfig`, which HDFS serves on the same port.
+const RECONFIGURATION_PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ReconfigurationProtocol";
+/// Any shard answers calls that are not about a block.
+const ANY_BLOCK: BlockId = BlockId(0);
+
+/// What ProtocolMetaInfo tells clients: the methods that [`Session::answer`] carries out.
+const SUPPORTED: Protocol = Protocol {
+    name: PROTOCOL,
+    interface: "org.apache.hadoop.hdfs.protocolPB.ClientDatanodeProtocolPB",
+    methods: &[(
+        "org.apache.hadoop.hdfs.protocol.proto.ClientDatanodeProtocolProtos",
+        &[
+            "getReplicaVisibleLength",
+            "getDatanodeInfo",
+            "getBalancerBandwidth",
+            "getVolumeReport",
+            "triggerBlockReport",
+            "refreshNamenodes",
+            "evictWriters",
+            "shutdownDatanode",
+        ],
+    )],
+};
+
+/// Answers calls until the client disconnects.
+pub(crate) async fn serve(client: &mut Client<'_>, shared: &Shared) -> Result<(), ClientError> {
+    let outcome = serve_calls(client, shared).await;
+    if let Err(ClientError::Rpc(error)) = &outcome {
+        client.output.send(error.last_words()).await?;
+    }
+    outcome
+}
+
+async fn serve_calls(client: &mut Client<'_>, shared: &Shared) -> Result<(), ClientError> {
+    let within = Duration::from_millis(shared.options.first_operation_ms);
+    let Some(authentication) = client.input.request(within, take_preamble).await? else {
+        return Ok(());
+    };
+    if authentication == Authentication::Sasl {
+        let mut out = BytesMut::new();
+        put_switch_to_simple(&mut out);
+        client.output.send(out).await?;
+    }
+    let mut session = Session {
+        shared,
+        origin: client.origin,
+        user: UserInformationProto::default(),
+    };
+    while let Some(frame) = client.input.request(within, take_call).await? {
+        match frame {
+            Frame::Context(context) => session.user = context.user_info.unwrap_or_default(),
+            Frame::Call(call) => {
+                let mut out = BytesMut::new();
+                match session.answer(&call).await {
+                    Ok(body) => put_success(&mut out, &call.header, None, &body),
+                    Err(Exception {
+                        code,
+                        class,
+                        message,
+                    }) => {
+                        if class == exception::ACCESS_CONTROL {
+                            client.log(format_args!("is refused: {message}"));
+                        }
+                        put_failure(&mut out, &call.header, code, class, &message);
+                    }
+                }
+                client.output.send(out).await?;
+            }
+            Frame::Ping | Frame::Sasl(_) => {}
+        }
+    }
+    Ok(())
+}
+
+fn take_call(buffer: &mut BytesMut) -> Result<Option<Frame>, RpcError> {
+    match frame_length(buffer)? {
+        Some(length) if length > CALL_LEN_MAX => Err(RpcError::TooLong {
+            length: u32::try_from(length).unwrap_or(u32::MAX),
+        }),
+        _ => take_frame(buffer),
+    }
+}
+
+/// The Java exception with which a call fails.
+struct Exception {
+    code: RpcErrorCode,
+    class: &'static str,
+    message: String,
+}
+
+impl Exception {
+    fn new(class: &'static str, message: impl Into<String>) -> Self {
+        Self {
+            code: RpcErrorCode::ErrorApplication,
+            class,
+            message: message.into(),
+        }
+    }
+
+    fn unsupported(method: &str) -> Self {
+        Self::new(
+            exception::UNSUPPORTED,
+            format!("{method} is not supported by Hadal"),
+        )
+    }
+
+    fn unexpected(response: &str) -> Self {
+        Self::new(
+            exception::IO,
+            format!("the DataNode answered with {response}"),
+        )
+    }
+}
+
+impl From<Fault> for Exception {
+    fn from(fault: Fault) -> Self {
+        let class = match fault.class {
+            FaultClass::NotFound => REPLICA_NOT_FOUND,
+            // The DataNode may not have met the NameNodes of this block pool yet.
+            FaultClass::IdentityMismatch => exception::RETRIABLE,
+            FaultClass::InvalidArgument => exception::IO,
+            _ => exception::class_of(&fault),
+        };
+        Self::new(class, fault.message)
+    }
+}
+
+impl From<RpcError> for Exception {
+    fn from(error: RpcError) -> Self {
+        Self::new(exception::RPC_SERVER, error.to_string())
+    }
+}
+
+/// An encoded response, preceded by its length.
+type Answer = Result<Vec<u8>, Exception>;
+
+fn respond(response: &impl Message) -> Answer {
+    Ok(response.encode_length_delimited_to_vec())
+}
+
+/// The caller on one connection.
+struct Session<'a> {
+    shared: &'a Shared,
+    origin: Origin,
+    user: UserInformationProto,
+}
+
+impl Session<'_> {
+    async fn answer(&self, call: &Call) -> Answer {
+        let method = call.method.method_name.as_str();
+        let protocol = call.method.declaring_class_protocol_name.as_str();
+        let unknown = || Exception {
+            code: RpcErrorCode::ErrorNoSuchMethod,
+            class: exception::NO_SUCH_METHOD,
+            message: format!("Unknown method {method} called on {protocol} protocol."),
+        };
+        match protocol {
+            PROTOCOL => {}
+            meta_info::NAME => return meta_info::answer(call, &[&SUPPORTED])?.ok_or_else(unknown),
+            RECONFIGURATION_PROTOCOL => return Err(Exception::unsupported(method)),
+            other => {
+                return Err(Exception {
+                    code: RpcErrorCode::ErrorNoSuchProtocol,
+                    class: exception::NO_SUCH_PROTOCOL,
+                    message: format!("Unknown protocol: {other}"),
+                });
+            }
+        }
+        match method {
+            "getReplicaVisibleLength" => self.visible_length(call.request()?).await,
+            "getDatanodeInfo" => self.local_info().await,
+            "getBalancerBandwidth" => self.balancer_bandwidth().await,
+            "getVolumeReport" => self.volume_report().await,
+            "deleteBlockPool" => self.delete_block_pool(call.request()?).await,
+            "triggerBlockReport" => self.trigger_block_report(call.request()?).await,
+            "refreshNamenodes" => self.command(admin::Request::RefreshNamenodes).await,
+            "evictWriters" => self.command(admin::Request::EvictWriters).await,
+            "shutdownDatanode" => {
+                let ShutdownDatanodeRequestProto { for_upgrade } = call.request()?;
+                self.command(admin::Request::ShutdownDatanode { for_upgrade })
+                    .await
+            }
+            "getBlockLocalPathInfo"
+            | "startReconfiguration"
+            | "getReconfigurationStatus"
+            | "listReconfigurableProperties"
+            | "submitDiskBalancerPlan"
+            | "cancelDiskBalancerPlan"
+            | "queryDiskBalancerPlan"
+            | "getDiskBalancerSetting" => Err(Exception::unsupported(method)),
+            _ => Err(unknown()),
+        }
+    }
+
+    /// Clients can present a block token here only through SASL, which Hadal does not offer. So
+    /// every client that may connect can learn the length of a replica, though not its data.
+    async fn visible_length(&self, request: GetReplicaVisibleLengthRequestProto) -> Answer {
+        let (pool, block) = (request.block.pool(), request.block.block());
+        let request = Request::PeekVisibleLength { pool, block };
+        match self.shared.datanode.call(block.id, &request).await? {
+            Response::VisibleLength { length } => {
+                respond(&GetReplicaVisibleLengthResponseProto { length })
+            }
+            other => Err(Exception::unexpected(other.name())),
+        }
+    }
+
+    /// Scripts poll this to see whether the process is up, so it must not depend on a NameNode.
+    async fn local_info(&self) -> Answer {
+        self.admit()?;
+        match self.operate(admin::Request::GetStatus).await? {
+            admin::Response::Status { status } => respond(&GetDatanodeInfoResponseProto {
+                local_info: DatanodeLocalInfoProto {
+                    software_version: status.software,
+                    // HDFS's word for configuration files that declare no version.
+                    config_version: "UNSPECIFIED".into(),
+                    uptime: self.shared.started.elapsed().as_secs(),
+                },
+            }),
+            other => Err(Exception::unexpected(other.name())),
+        }
+    }
+
+    async fn balancer_bandwidth(&self) -> Answer {
+        self.admit()?;
+        match self.operate(admin::Request::GetBalancerBandwidth).await? {
+            admin::Response::BalancerBandwidth { bytes_per_s } => {
+                respond(&GetBalancerBandwidthResponseProto {
+                    bandwidth: bytes_per_s,
+                })
+            }
+            other => Err(Exception::unexpected(other.name())),
+        }
+    }
+
+    async fn volume_report(&self) -> Answer {
+        self.check_superuser().await?;
+        let volumes = self.describe().await?.volumes.into_iter();
+        let volumes = volumes.map(|volume| DatanodeVolumeInfoProto {
+            path: volume.dir,
+            storage_type: StorageTypeProto::Disk.into(),
+            used_space: volume.report.used,
+            free_space: volume.report.remaining,
+            reserved_space: volume.reserved,
+            reserved_space_for_replicas: volume.reserved_for_replicas,
+            num_blocks: volume.report.blocks,
+        });
+        respond(&GetVolumeReportResponseProto {
+            volume_info: volumes.collect(),
+        })
+    }
+
+    async fn delete_block_pool(&self, request: DeleteBlockPoolRequestProto) -> Answer {
+        self.check_superuser().await?;
+        let pools = self.describe().await?.pools;
+        if pools
+            .iter()
+            .any(|served| served.pool.0 == request.block_pool)
+        {
+            return Err(Exception::new(
+                exception::IO,
+                "The block pool is still running.",
+            ));
+        }
+        Err(Exception::unsupported("deleteBlockPool"))
+    }
+
+    async fn trigger_block_report(&self, request: TriggerBlockReportRequestProto) -> Answer {
+        self.check_superuser().await?;
+        if request.incremental {
+            // Changes are reported as they happen. Only deletions wait, for the next heartbeat.
+            self.operate(admin::Request::TriggerHeartbeat).await?;
+        } else if let Some(address) = &request.nn_address {
+            let namenodes = tokio::net::lookup_host(address).await.map_err(|error| {
+                Exception::new(exception::ILLEGAL_ARGUMENT, format!("{address}: {error}"))
+            })?;
+            for namenode in namenodes {
+                self.operate(admin::Request::TriggerBlockReportTo { namenode })
+                    .await?;
+            }
+        } else {
+            self.operate(admin::Request::TriggerBlockReport).await?;
+        }
+        respond(&EmptyProto {})
+    }
+
+    /// Carries out a superuser's request that has no result.
+    async fn command(&self, request: admin::Request) -> Answer {
+        self.check_superuser().await?;
+        let (user, address) = (self.user.effective_user(), self.origin.address);
+        tracing::info!("{user} at {address} requests {}", request.name());
+        self.operate(request).await?;
+        respond(&EmptyProto {})
+    }
+
+    async fn operate(&self, request: admin::Request) -> Result<admin::Response, Exception> {
+        let request = Request::Operate {
+            request: Box::new(request),
+        };
+        match self.shared.datanode.call(ANY_BLOCK, &request).await? {
+            Response::Operated { response } => Ok(*response),
+            other => Err(Exception::unexpected(other.name())),
+        }
+    }
+
+    async fn describe(&self) -> Result<DatanodeInfo, Exception> {
+        match self
+            .shared
+            .datanode
+            .call(ANY_BLOCK, &Request::GetDatanodeInfo)
+            .await?
+        {
+            Response::DatanodeInfo { info } => Ok(info),
+            other => Err(Exception::unexpected(other.name())),
+        }
+    }
+
+    /// Fails unless the user is one who may connect. This is not checked when the connection opens,
+    /// because readers state the name of a block in place of a user.
+    fn admit(&self) -> Result<ProxiedUser, Exception> {
+        let access = &self.shared.options.access;
+        let user = short_name(self.user.effective_user());
+        let real_user = self.user.real_user.as_deref().map(short_name);
+        let user = access.admit(self.origin, HadoopProtocol::Rpc, user, real_user);
+        user.map_err(|refusal| Exception::new(exception::AUTHORIZATION, refusal.to_string()))
+    }
+
+    /// HDFS: `DataNode.checkSuperuserPrivilege`.
+    async fn check_superuser(&self) -> Result<(), Exception> {
+        let user = self.admit()?;
+        let Some(is_superuser) = self.shared.options.is_superuser.as_ref().map(Arc::clone) else {
+            return Ok(());
+        };
+        if user.may_be_superuser {
+            let name = user.name.clone();
+            // Only NameNodes know the rules for proxy users, so a proxy must be a superuser itself.
+            let proxy = user.client.and_then(|client| client.real_user);
+            let check = move || {
+                Ok(is_superuser(&name)? && proxy.map_or(Ok(true), |proxy| is_superuser(&proxy))?)
+            };
+            let lookup = tokio::task::spawn_blocking(check).await;
+            let verdict = lookup.unwrap_or_else(|error| Err(error.to_string()));
+            if verdict.map_err(|reason| Exception::new(exception::IO, reason))? {
+                return Ok(());
+            }
+        }
+        let name = user.name;
+        let message = format!("Access denied for user {name}. Superuser privilege is required");
+        Err(Exception::new(exception::ACCESS_CONTROL, message))
+    }
+}
