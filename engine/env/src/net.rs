@@ -84,21 +84,28 @@ pub struct Expect {
     pub role: Role,
     /// The name in its certificate, if it is known beforehand.
     pub name: Option<String>,
+    /// The connection should outlast a pause of the peer's process, if the peer allows that. The
+    /// caller then needs its own timeout, because a dead peer is noticed much later.
+    pub may_pause: bool,
 }
 
 impl Expect {
     /// Any node of this role.
     #[must_use]
     pub fn role(role: Role) -> Self {
-        Self { role, name: None }
+        Self {
+            role,
+            name: None,
+            may_pause: false,
+        }
     }
 
     /// This node.
     #[must_use]
     pub fn node(role: Role, name: impl Into<String>) -> Self {
         Self {
-            role,
             name: Some(name.into()),
+            ..Self::role(role)
         }
     }
 

@@ -207,6 +207,7 @@ async fn open_targets<E: Env>(
         writer_crc: source.writer_crc,
         client: ClientId(0),
         sync_on_close: true,
+        tolerates_pauses: false,
         expected_length: block.length,
         token: Default::default(),
     };

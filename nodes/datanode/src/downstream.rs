@@ -2,12 +2,15 @@
 
 use crate::shard::{NetConn, Shard};
 use hadal_blockpool::PipelineError;
-use hadal_env::{Env, Expect};
+use hadal_env::{Env, Expect, NetErrorKind};
 use hadal_proto::transfer::{WriteBlock, ack_timeout_ms};
 use hadal_quic::{AckReceiver, AppendSender};
 use hadal_types::Role;
 use std::net::SocketAddr;
 use std::rc::Rc;
+
+/// The least time between two dials of a node that may be paused.
+const REDIAL_MS: u64 = 1_000;
 
 /// The stream to the next node.
 pub(crate) struct NextNode<E: Env> {
@@ -38,8 +41,22 @@ pub(crate) async fn open_downstream<E: Env>(
         targets: rest.to_vec(),
         ..header.clone()
     };
-    let expect = Expect::node(Role::Datanode, next.name.clone());
-    let open = shard.peers.open_pipeline(address, &expect, &forwarded);
+    let expect = Expect {
+        may_pause: header.tolerates_pauses,
+        ..Expect::node(Role::Datanode, next.name.clone())
+    };
+    let open = async {
+        let peers = shard.peers_for(header);
+        loop {
+            let next_dial = shard.env.now().after_ms(REDIAL_MS);
+            match peers.open_pipeline(address, &expect, &forwarded).await {
+                Err(error) if expect.may_pause && error.kind == NetErrorKind::Unreachable => {
+                    shard.env.sleep_until(next_dial).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    };
     let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
     let opened = shard.within(timeout_ms, open).await;
     let opened = opened
@@ -54,4 +71,13 @@ pub(crate) async fn open_downstream<E: Env>(
         address,
         established: opened.first_ack.is_some(),
     }))
+}
+
+/// Drops the connection to the next node after a pipeline broke. If that node was killed, a
+/// connection that tolerates pauses would linger, and probe its successor less and less often.
+pub(crate) fn forget_downstream<E: Env>(shard: &Shard<E>, header: &WriteBlock) {
+    let next = header.targets.first().filter(|_| header.tolerates_pauses);
+    if let Some(address) = next.and_then(|next| next.address_for(header.block.id)) {
+        shard.peers_for(header).forget(address);
+    }
 }

@@ -6,7 +6,7 @@
 
 use crate::closing::close_recovery;
 use crate::common::Counted;
-use crate::downstream::{NextNode, open_downstream};
+use crate::downstream::{NextNode, forget_downstream, open_downstream};
 use crate::error::fault_of;
 use crate::incoming::{
     discard_copy, earlier_attempt, is_copy, join_pipeline, keep_for_recovery, open_in_time,
@@ -58,7 +58,13 @@ pub(crate) async fn receive<E: Env, C: Conn>(
             receive_block(&shard, &caller, &header, frames, &mut acks)
                 .inspect(|outcome| match outcome {
                     Ok(()) => tracing::debug!("finished"),
-                    Err(broken) => tracing::debug!("{}", broken.fault),
+                    Err(broken) => {
+                        tracing::debug!("{}", broken.fault);
+                        // This node's own refusals say nothing about the connection.
+                        if broken.fault.class == FaultClass::Retry {
+                            forget_downstream(&shard, &header);
+                        }
+                    }
                 })
                 .instrument(span)
                 .await
@@ -96,7 +102,7 @@ async fn receive_block<E: Env, C: Conn>(
     if let WriteStage::CloseRecovery { old, length } = header.stage {
         return close_recovery(shard, header, old, length, acks).await;
     }
-    let (mut writer, downstream) = set_up(shard, header).await?;
+    let (mut writer, downstream) = set_up(shard, header, &mut frames).await?;
     let next_node = match &downstream {
         None => Downstream::None,
         Some(next) if next.established => Downstream::Ready,
@@ -110,7 +116,6 @@ async fn receive_block<E: Env, C: Conn>(
     let next_address = downstream.as_ref().map(|next| next.address);
     let (mut sender, acks_of_next) = downstream.map(|next| (next.sender, next.acks)).unzip();
     let mut next_acks = acks_of_next.zip(next_address);
-    let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
     let streamed = {
         let frame_loop = pin!(frame_loop(
             shard,
@@ -121,7 +126,7 @@ async fn receive_block<E: Env, C: Conn>(
             &mut writer,
             &progress
         ));
-        let ack_loop = pin!(ack_loop(shard, timeout_ms, &mut next_acks, &progress));
+        let ack_loop = pin!(ack_loop(shard, header, &mut next_acks, &progress));
         let evicted = pin!(evicted(shard, header, mark));
         match select(select(frame_loop, ack_loop), evicted).await {
             Either::Left((Either::Left((outcome, _)), _)) => outcome,
@@ -147,7 +152,7 @@ async fn receive_block<E: Env, C: Conn>(
         if progress.receiver.borrow().is_complete() {
             return Ok(());
         }
-        let ack_loop = pin!(ack_loop(shard, timeout_ms, &mut next_acks, &progress));
+        let ack_loop = pin!(ack_loop(shard, header, &mut next_acks, &progress));
         match select(pin!(progress.changed.changed(mark)), ack_loop).await {
             Either::Left(_) => {}
             Either::Right((broken, _)) => return Err(broken),
@@ -181,14 +186,25 @@ async fn admit<E: Env>(
 }
 
 /// Opens the replica, and the stream to the next node, if there is one.
-async fn set_up<E: Env>(
+async fn set_up<E: Env, C: Conn>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
+    frames: &mut FrameReceiver<C>,
 ) -> Result<(ReplicaWriter<E::Disk>, Option<NextNode<E>>), PipelineError> {
     let (writer, downstream) = {
         // Side by side: the next node is set up while this one opens its replica.
         let open = pin!(open_in_time(shard, header));
-        let dial = pin!(open_downstream(shard, header));
+        let dial = pin!(async {
+            let dial = pin!(open_downstream(shard, header));
+            if !header.tolerates_pauses {
+                return dial.await;
+            }
+            // Such a writer sends no frame yet. It ends the stream if it finds the next node dead.
+            match select(dial, pin!(frames.next())).await {
+                Either::Left((downstream, _)) => downstream,
+                Either::Right(_) => Err(PipelineError::upstream("the writer gave up the setup")),
+            }
+        });
         match select(open, dial).await {
             Either::Left((writer, dial)) => (writer?, dial.await),
             Either::Right((downstream, open)) => (open.await?, downstream),
@@ -422,13 +438,14 @@ async fn send_acks<D: Disk, C: Conn>(
 /// Takes the acknowledgements of the next node. Returns only when the stream breaks.
 async fn ack_loop<E: Env>(
     shard: &Rc<Shard<E>>,
-    timeout_ms: u64,
+    header: &WriteBlock,
     acks: &mut Option<(AckReceiver<NetConn<E>>, SocketAddr)>,
     progress: &Progress,
 ) -> PipelineError {
     let Some((acks, address)) = acks else {
         return std::future::pending().await;
     };
+    let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
     let deadline = |now| progress.receiver.borrow().ack_deadline(now, timeout_ms);
     loop {
         let give_up = deadline(shard.env.now());
@@ -454,7 +471,7 @@ async fn ack_loop<E: Env>(
         if let Ok(None) = ack {
             return std::future::pending().await;
         }
-        shard.peers.note_answer(*address);
+        shard.peers_for(header).note_answer(*address);
         progress.changed.notify();
     }
 }

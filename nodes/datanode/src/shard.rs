@@ -12,6 +12,7 @@ use hadal_daemon::Notify;
 use hadal_env::{Env, Net, Runtime};
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::ChangeKind;
+use hadal_proto::transfer::WriteBlock;
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::ConnectionPool;
 use hadal_token::Access;
@@ -59,6 +60,8 @@ pub(crate) struct Shard<E: Env> {
     /// Replicas that are being deleted, up to these generation stamps: the command was accepted, but has not finished.
     pub(crate) deletions: RefCell<BTreeMap<BlockId, GenerationStamp>>,
     pub(crate) peers: ConnectionPool<E>,
+    /// Connections with a longer idle timeout, for [`WriteBlock::tolerates_pauses`].
+    pausing_peers: ConnectionPool<E>,
     /// How long it takes to close a replica durably, by storage.
     syncs: RefCell<BTreeMap<StorageUuid, RecentMean>>,
     log_limit: LogLimit,
@@ -90,6 +93,7 @@ impl<E: Env> Shard<E> {
             suspected: Notify::new(),
             deletions: RefCell::default(),
             peers: ConnectionPool::new(env.clone(), PEERS_MAX),
+            pausing_peers: ConnectionPool::new(env.clone(), PEERS_MAX),
             syncs: RefCell::default(),
             log_limit: LogLimit::default(),
             env,
@@ -100,6 +104,15 @@ impl<E: Env> Shard<E> {
     /// Whether there may be a line in the log that clients can cause in a loop, and what that line ends with.
     pub(crate) fn may_log(&self) -> Option<LeftOut> {
         self.log_limit.admit(self.env.now())
+    }
+
+    /// The connections over which this pipeline continues.
+    pub(crate) fn peers_for(&self, header: &WriteBlock) -> &ConnectionPool<E> {
+        if header.tolerates_pauses {
+            &self.pausing_peers
+        } else {
+            &self.peers
+        }
     }
 
     /// Starts to serve these replicas.

@@ -9,6 +9,8 @@ use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_daemon::config::{Config, Datanode, Member};
 use hadal_datanode::{DatanodeConfig, NamenodeList, NamenodePeer};
 use hadal_env::Compute;
+use hadal_proto::transfer::pause_timeout_ms;
+use hadal_quic::TransportOptions;
 use hadal_shard::{
     Cores, DEFAULT_BUFFER_POOL_BYTES, ShardOptions, machine_memory_bytes, pool_bytes_for,
 };
@@ -251,7 +253,10 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let endpoints = Endpoints {
         address: section.address,
         identity,
-        transport: transport(&config.cluster),
+        transport: TransportOptions {
+            pause_timeout_ms: pause_timeout_ms(section.stream_timeout.0),
+            ..transport(&config.cluster)
+        },
     };
     let (first, others) = hadal_datanode::federated_shards(settings);
     let mut beside: Vec<SideShard> = Vec::new();

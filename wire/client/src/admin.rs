@@ -126,8 +126,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         let window_ms = shared.options.failover.window_ms;
         let deadline = shared.runtime.now().after_ms(window_ms);
         let expect = Expect {
-            role: Role::Datanode,
             name: name.map(str::to_owned),
+            ..Expect::role(Role::Datanode)
         };
         let attempt = async {
             let client = shared.peers.transfer(address, &expect).await?;

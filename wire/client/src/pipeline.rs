@@ -269,6 +269,7 @@ impl<R: Runtime> Pipeline<R> {
             targets: self.state.nodes()[1..].to_vec(),
             bytes_per_checksum: self.file.bytes_per_checksum,
             writer_crc: None,
+            tolerates_pauses: false,
             client: self.dfs.client_id(),
             sync_on_close: self.dfs.shared.options.sync_on_close,
             expected_length: self.file.block_size,

@@ -37,6 +37,13 @@ pub fn ack_timeout_ms(stream_timeout_ms: u64, nodes_behind: usize) -> u64 {
     stream_timeout_ms.saturating_add(more)
 }
 
+/// How long a connection that tolerates pauses may be silent, in milliseconds. An idle Java writer
+/// notices a pause only with its next heartbeat, up to half a stream timeout later.
+#[must_use]
+pub fn pause_timeout_ms(stream_timeout_ms: u64) -> u32 {
+    u32::try_from(stream_timeout_ms.saturating_mul(2)).unwrap_or(u32::MAX)
+}
+
 wire_struct! {
     /// Header of an append stream to a DataNode: a block is coming. Frames are
     /// [`crate::frame::AppendFrame`]s whose `aux` is one little-endian CRC32C per chunk and whose payload is the
@@ -63,6 +70,10 @@ wire_struct! {
         pub client: ClientId,
         /// Whether finished replicas must be durable before the last ack. The default is true; in HDFS (`synconclose`) it is false.
         pub sync_on_close: bool,
+        /// Nodes wait for a silent neighbor for the whole stream timeout, as in HDFS, and not only
+        /// for the connection timeout. The writer must then detect killed nodes itself, and must
+        /// send no frame before the pipeline is set up.
+        pub tolerates_pauses: bool,
         /// Block size of the file: room to reserve.
         pub expected_length: u64,
         /// Right to write. Empty for copies: only DataNodes may send them.

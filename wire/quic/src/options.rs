@@ -52,6 +52,10 @@ pub struct TransportOptions {
     pub mtu: Option<u16>,
     /// A connection on which nothing arrives for so long is lost, in milliseconds.
     pub idle_timeout_ms: u32,
+    /// Replaces `idle_timeout_ms`, if it is longer, on connections that are dialed with
+    /// [`hadal_env::Expect::may_pause`]. A listener offers it to every peer: QUIC uses the shorter
+    /// timeout of the two sides, so the dialer decides.
+    pub pause_timeout_ms: u32,
     /// An idle connection sends a keep-alive datagram this often, in milliseconds; 0: never.
     pub keep_alive_ms: u32,
     /// A hand-shake that takes longer has failed, in milliseconds.
@@ -85,6 +89,7 @@ impl Default for TransportOptions {
             formats: hadal_env::formats(),
             mtu: None,
             idle_timeout_ms: 10_000,
+            pause_timeout_ms: 0,
             keep_alive_ms: 3_000,
             handshake_timeout_ms: 3_000,
             stream_window: 2 << 20,
@@ -147,7 +152,9 @@ impl TransportOptions {
 
     /// The settings of one connection. Segment offload is switched off if two datagrams exceed what the kernel takes
     /// in one send.
-    pub(crate) fn transport(&self, loopback: bool) -> Arc<TransportConfig> {
+    pub(crate) fn transport(&self, loopback: bool, may_pause: bool) -> Arc<TransportConfig> {
+        let pause_ms = if may_pause { self.pause_timeout_ms } else { 0 };
+        let idle_timeout = VarInt::from_u32(self.idle_timeout_ms.max(pause_ms));
         let (initial, bound, window_datagrams) = match self.mtu {
             Some(mtu) => (mtu, mtu, INITIAL_WINDOW_DATAGRAMS),
             None if loopback => (LOOPBACK_MTU, LOOPBACK_MTU, LOOPBACK_WINDOW_DATAGRAMS),
@@ -171,9 +178,7 @@ impl TransportOptions {
             .send_window(u64::from(self.send_window))
             .max_concurrent_bidi_streams(VarInt::from_u32(self.concurrent_streams))
             .max_concurrent_uni_streams(VarInt::from_u32(1))
-            .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(
-                self.idle_timeout_ms,
-            ))))
+            .max_idle_timeout(Some(IdleTimeout::from(idle_timeout)))
             .datagram_receive_buffer_size(None);
         if self.keep_alive_ms > 0 {
             let interval = Duration::from_millis(u64::from(self.keep_alive_ms));

@@ -204,6 +204,13 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
             .filter(|_| silent_ms >= CONNECTION_TRUSTED_MS)
     }
 
+    /// Makes the next caller dial this address again. Streams on the old connection continue.
+    pub fn forget(&self, address: SocketAddr) {
+        if let Some(peer) = self.peers().get_mut(&address) {
+            peer.conn = None;
+        }
+    }
+
     /// Notes that the node at this address answered.
     pub fn note_answer(&self, address: SocketAddr) {
         if let Some(peer) = self.peers().get_mut(&address) {

@@ -44,7 +44,6 @@ pub(crate) struct Configs {
     /// What they are made of.
     pub(crate) credentials: Arc<Credentials>,
     client: ClientConfig,
-    client_loopback: ClientConfig,
     pub(crate) server: Arc<ServerConfig>,
     pub(crate) server_loopback: Arc<ServerConfig>,
 }
@@ -61,22 +60,18 @@ impl Configs {
         let client = QuicClientConfig::try_from(client).map_err(no_suite)?;
         let server = tls::server(&credentials, options.formats)?;
         let server = QuicServerConfig::try_from(server).map_err(no_suite)?;
-        let mut client = ClientConfig::new(Arc::new(client));
-        let mut client_loopback = client.clone();
-        client.transport_config(options.transport(false));
-        client_loopback.transport_config(options.transport(true));
+        let client = ClientConfig::new(Arc::new(client));
         let mut server = ServerConfig::with_crypto(Arc::new(server));
         server
             .max_incoming(options.refuse_above.max(1))
             .incoming_buffer_size(INCOMING_BUFFER)
             .incoming_buffer_size_total(INCOMING_BUFFERS);
         let mut server_loopback = server.clone();
-        server.transport_config(options.transport(false));
-        server_loopback.transport_config(options.transport(true));
+        server.transport_config(options.transport(false, true));
+        server_loopback.transport_config(options.transport(true, true));
         Ok(Self {
             credentials,
             client,
-            client_loopback,
             server: Arc::new(server),
             server_loopback: Arc::new(server_loopback),
         })
@@ -383,16 +378,16 @@ async fn dial(
     expect: &Expect,
 ) -> Result<QuicConn, NetError> {
     let configs = shared.configs();
-    let config = if is_loopback(addr) {
-        &configs.client_loopback
-    } else {
-        &configs.client
-    };
     let failed = |error: &quinn::ConnectionError| {
         let (kind, said) = classify(error, NetErrorKind::Unreachable);
         NetError::new(kind, said)
     };
-    let mut config = config.clone();
+    let mut config = configs.client.clone();
+    config.transport_config(
+        shared
+            .options
+            .transport(is_loopback(addr), expect.may_pause),
+    );
     config.initial_dst_cid_provider(Arc::new(move || lane::first_id(addr)));
     let connecting = endpoint
         .connect_with(config, addr, &role_name(expect.role))

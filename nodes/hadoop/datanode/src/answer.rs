@@ -2,11 +2,14 @@
 
 use crate::ack_book::{AckBook, Sent};
 use crate::client::{ClientError, Output};
+use crate::probe::first_dead;
 use crate::status::Failure;
 use bytes::BytesMut;
 use hadal_hadoop::transfer::{PipelineAckProto, UNKNOWN_SEQNO, put_message};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{AckReceiver, QuicConn};
+use std::net::SocketAddr;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -30,12 +33,15 @@ pub(crate) async fn answer(
     output: &mut Output,
     mut sent: mpsc::Receiver<Sent>,
     acknowledged: &watch::Sender<Option<u64>>,
-    nodes: usize,
+    targets: &[SocketAddr],
     patience: Duration,
 ) -> Result<(), Broken> {
+    let nodes = targets.len() + 1;
     let mut book = AckBook::default();
     let mut is_all_sent = false;
     let mut deadline = Instant::now() + patience;
+    // Like the deadline, probing starts over whenever the pipeline makes progress.
+    let mut probing = pin!(first_dead(targets));
     loop {
         let due = book.poll_due();
         if !due.is_empty() {
@@ -58,6 +64,7 @@ pub(crate) async fn answer(
             next = sent.recv(), if !is_all_sent && book.len() < WAITING_MAX => {
                 if book.is_empty() {
                     deadline = Instant::now() + patience;
+                    probing.set(first_dead(targets));
                 }
                 match next {
                     Some(sent) => book.handle_sent(sent),
@@ -66,6 +73,10 @@ pub(crate) async fn answer(
                 continue;
             }
             ack = acks.next() => ack,
+            failure = &mut probing, if !book.is_empty() && !targets.is_empty() => {
+                let packet = book.oldest().unwrap_or(UNKNOWN_SEQNO);
+                return Err(Broken::Pipeline { failure, packet });
+            }
             () = sleep_until(deadline), if !book.is_empty() => {
                 let message = format!("nothing was acknowledged for {patience:?}");
                 return Err(broken(Fault::new(FaultClass::Retry, message)));
@@ -78,6 +89,7 @@ pub(crate) async fn answer(
                     return Err(Broken::Pipeline { failure, packet });
                 }
                 deadline = Instant::now() + patience;
+                probing.set(first_dead(targets));
                 // The first acknowledgement only says that the pipeline is set up.
                 if let Some(sequence) = ack.sequence {
                     book.handle_ack(sequence);

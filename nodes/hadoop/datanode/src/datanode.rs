@@ -1,9 +1,9 @@
 //! Connections to the DataNode itself, and the names of the other DataNodes.
 
-use hadal_env::{Conn, Expect, Net, NetError};
+use hadal_env::{Conn, Expect, Net, NetError, NetErrorKind};
 use hadal_proto::frame::Ack;
 use hadal_proto::transfer::{
-    ReadBlock, ReadReply, Request, Response, TransferProtocol, WriteBlock,
+    ReadBlock, ReadReply, Request, Response, TransferProtocol, WriteBlock, pause_timeout_ms,
 };
 use hadal_proto::{Fault, FaultClass, Protocol};
 use hadal_quic::{
@@ -15,11 +15,15 @@ use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
 
 /// The requested size of socket buffers in bytes. The system may grant less.
 const SOCKET_BUFFER: usize = 8 << 20;
 /// The most idle connections that are kept.
 const KEPT_MAX: usize = 32;
+/// The least time between two dials of a node that does not answer.
+const REDIAL: Duration = Duration::from_secs(1);
 /// The most names that are remembered.
 const NAMES_MAX: usize = 10_000;
 
@@ -30,6 +34,8 @@ pub(crate) struct Datanode {
     /// The address of its first shard.
     address: SocketAddr,
     shards: u16,
+    /// How long a DataNode may take to accept a connection.
+    stream_timeout: Duration,
     /// Idle connections, with the shard that they lead to.
     kept: Mutex<Vec<(u16, QuicConn)>>,
     /// The names of other DataNodes, by address.
@@ -54,6 +60,7 @@ impl Datanode {
     pub(crate) fn new(
         address: SocketAddr,
         shards: u16,
+        stream_timeout_ms: u64,
         identity: &Identity,
     ) -> Result<Self, TransportError> {
         let (loopback, any): (IpAddr, IpAddr) = if address.is_ipv6() {
@@ -72,11 +79,16 @@ impl Datanode {
         drop(sizes.set_recv_buffer_size(SOCKET_BUFFER));
         drop(sizes.set_send_buffer_size(SOCKET_BUFFER));
         let runtime = Arc::new(quinn::TokioRuntime);
-        let options = TransportOptions::default();
+        // The DataNode runs in this process. If it is silent, the whole process was paused.
+        let options = TransportOptions {
+            pause_timeout_ms: pause_timeout_ms(stream_timeout_ms),
+            ..TransportOptions::default()
+        };
         Ok(Self {
             net: QuicNet::new(socket, runtime, identity, &options, false)?,
             address,
             shards,
+            stream_timeout: Duration::from_millis(stream_timeout_ms),
             kept: Mutex::default(),
             names: Mutex::default(),
         })
@@ -88,6 +100,27 @@ impl Datanode {
 
     fn names(&self) -> MutexGuard<'_, HashMap<SocketAddr, String>> {
         self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Connects to a DataNode, which may be paused for longer than a handshake may take.
+    async fn dial(&self, address: SocketAddr) -> Result<QuicConn, NetError> {
+        let expect = Expect {
+            may_pause: true,
+            ..Expect::role(Role::Datanode)
+        };
+        let began = Instant::now();
+        loop {
+            let next_dial = Instant::now() + REDIAL;
+            match self.net.connect(address, &expect).await {
+                Err(error)
+                    if error.kind == NetErrorKind::Unreachable
+                        && began.elapsed() < self.stream_timeout =>
+                {
+                    sleep_until(next_dial).await;
+                }
+                outcome => return outcome,
+            }
+        }
     }
 
     /// A connection for one operation on this block, to the shard that has it.
@@ -105,8 +138,7 @@ impl Datanode {
             None => {
                 let port = self.address.port().saturating_add(shard);
                 let address = SocketAddr::new(self.address.ip(), port);
-                let expect = Expect::role(Role::Datanode);
-                self.net.connect(address, &expect).await?
+                self.dial(address).await?
             }
         };
         Ok(Lease {
@@ -192,14 +224,7 @@ impl Datanode {
         if let Some(name) = self.names().get(&address) {
             return Ok(name.clone());
         }
-        let expect = Expect::role(Role::Datanode);
-        let name = self
-            .net
-            .connect(address, &expect)
-            .await?
-            .peer()
-            .name
-            .clone();
+        let name = self.dial(address).await?.peer().name.clone();
         let mut names = self.names();
         if names.len() >= NAMES_MAX {
             names.clear();

@@ -28,6 +28,7 @@ mod forward;
 mod operations;
 mod options;
 mod parts;
+mod probe;
 mod read;
 mod rpc;
 mod server;

@@ -71,7 +71,12 @@ impl Server {
         let address = options.listen;
         let listener = TcpListener::bind(address).await;
         let listener = listener.map_err(|source| StartError::Listen { address, source })?;
-        let datanode = Datanode::new(options.datanode, options.shards, identity)?;
+        let datanode = Datanode::new(
+            options.datanode,
+            options.shards,
+            options.stream_timeout_ms,
+            identity,
+        )?;
         // Room for at least one packet of the largest size.
         let large_packets = options.large_packets.max(2 * PACKET_LEN_MAX);
         let shared = Arc::new(Shared {

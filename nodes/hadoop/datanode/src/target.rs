@@ -1,6 +1,7 @@
 //! Converts the other DataNodes of a pipeline from Hadoop's form to Hadal's.
 
 use crate::datanode::Datanode;
+use crate::probe::unless_dead;
 use crate::status::Failure;
 use futures_util::future::try_join_all;
 use hadal_hadoop::hdfs::{DatanodeInfoProto, parse_storage};
@@ -52,6 +53,7 @@ pub(crate) async fn targets_of(
     if targets.iter().any(|(_, address)| !datanode.knows(*address)) {
         check_token(datanode, base).await.map_err(Failure::here)?;
     }
+    let addresses: Vec<_> = targets.iter().map(|(_, address)| *address).collect();
     let targets = targets.into_iter().enumerate();
     let targets = targets.map(|(index, (target, address))| async move {
         match datanode.name_of(address).await {
@@ -59,7 +61,7 @@ pub(crate) async fn targets_of(
             Err(error) => Err(failed(index, FaultClass::Retry, error.to_string())),
         }
     });
-    try_join_all(targets).await
+    unless_dead(&addresses, try_join_all(targets)).await
 }
 
 /// Fails if the client has no good token for the block. Without this, anybody who reaches the port could have this node send

@@ -5,10 +5,12 @@ use crate::chunker::{Chunker, stored_chunk};
 use crate::client::{Client, ClientError};
 use crate::datanode::Writing;
 use crate::forward::{Stopped, forward};
+use crate::probe::unless_dead;
 use crate::server::Shared;
 use crate::status::Failure;
 use crate::target::{forget, link, targets_of};
 use bytes::{Bytes, BytesMut};
+use futures_util::TryFutureExt;
 use futures_util::future::{Either, select};
 use hadal_hadoop::transfer::{
     BlockConstructionStage, BlockOpResponseProto, DataChecksum, OpWriteBlockProto,
@@ -18,6 +20,7 @@ use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::{ReadBlock, WriteBlock, WriteStage, ack_timeout_ms};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, ClientId, GenerationStamp};
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -32,6 +35,8 @@ const LAST_WORD: Duration = Duration::from_millis(500);
 struct Pipeline<'a> {
     writing: Writing<'a>,
     chunker: Chunker,
+    /// The addresses of the nodes after this one.
+    targets: Vec<SocketAddr>,
 }
 
 /// Writes a new block or continues one. The connection cannot be used afterwards.
@@ -83,7 +88,7 @@ pub(crate) async fn write_block(
     let Some(pipeline) = pipeline else {
         return Ok(());
     };
-    match stream(client, pipeline, nodes, patience).await {
+    match stream(client, pipeline, patience).await {
         Ok(()) => Ok(()),
         Err(Broken::Client(error)) => Err(error),
         Err(Broken::Pipeline { failure, packet }) => {
@@ -103,12 +108,12 @@ pub(crate) async fn write_block(
 async fn stream(
     client: &mut Client<'_>,
     pipeline: Pipeline<'_>,
-    nodes: usize,
     patience: Duration,
 ) -> Result<(), Broken> {
     let Pipeline {
         mut writing,
         chunker,
+        targets,
     } = pipeline;
     let (tell, told) = mpsc::channel(TOLD_AHEAD);
     let (acknowledge, acknowledged) = watch::channel(None);
@@ -124,7 +129,7 @@ async fn stream(
         &mut client.output,
         told,
         &acknowledge,
-        nodes,
+        &targets,
         patience,
     );
     let here = |fault| Broken::Pipeline {
@@ -197,6 +202,7 @@ async fn set_up<'a>(
         writer_crc: Some(checksum.writer_crc()),
         client: ClientId::default(),
         sync_on_close: shared.options.sync_on_close,
+        tolerates_pauses: true,
         expected_length: known.length.max(acked),
         token: base.block_token(),
     };
@@ -209,15 +215,20 @@ async fn set_up<'a>(
         header.bytes_per_checksum = chunk;
         Chunker::new(checksum, chunk, acked, tail)
     };
-    let (writing, ack) = shared
-        .datanode
-        .write(&header)
-        .await
-        .map_err(Failure::here)?;
+    let targets = header.targets.iter();
+    let targets: Vec<_> = targets
+        .filter_map(|target| target.address_for(known.id))
+        .collect();
+    let opening = shared.datanode.write(&header).map_err(Failure::here);
+    let (writing, ack) = unless_dead(&targets, opening).await?;
     match Failure::in_ack(&ack) {
         Some(failure) => Err(failure),
         None if is_closing => Ok(None),
-        None => Ok(Some(Pipeline { writing, chunker })),
+        None => Ok(Some(Pipeline {
+            writing,
+            chunker,
+            targets,
+        })),
     }
 }
 

@@ -2,10 +2,12 @@
 //! `cargo test -p harness --test clusters -- --ignored`.
 
 use harness::{Roles, TestClient, TestCluster, run, take_turn};
+use nix::sys::signal::Signal;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
+use std::time::Duration;
 
 /// Hadoop's client libraries, downloaded once. The tests run at the same time, so one of them makes the directory for all.
 fn jars() -> &'static Path {
@@ -151,4 +153,37 @@ fn a_java_writer_does_not_notice_a_failover() {
         let read = admin.block_on(async { dfs.open(&path).await?.read_to_end().await });
         assert_eq!(read.expect("it is there"), format!("{number}\n").as_bytes());
     }
+}
+
+/// No other DataNode could replace one that the client gave up on, so the write would fail.
+#[test]
+#[ignore = "takes Java and Maven"]
+fn a_java_writer_outlasts_paused_datanodes() {
+    /// Longer than `cluster.connection_timeout` of the test cluster.
+    const PAUSE: Duration = Duration::from_millis(4_500);
+    let _turn = take_turn();
+    let cluster = TestCluster::start(3);
+    let mut java = client(&cluster, &["lines", "3"]);
+    let mut input = java.stdin.take().expect("a pipe");
+    let mut flushed = BufReader::new(java.stdout.take().expect("a pipe")).lines();
+    let mut flush = |line: &str| {
+        writeln!(input, "{line}").expect("java reads");
+        assert_eq!(flushed.next().expect("java runs").expect("UTF-8"), line);
+    };
+    let signal_all = |signal| {
+        for id in cluster.datanode_ids() {
+            cluster.signal(&id, signal);
+        }
+    };
+    flush("before");
+    signal_all(Signal::SIGSTOP);
+    std::thread::sleep(PAUSE);
+    signal_all(Signal::SIGCONT);
+    flush("after");
+    drop(input);
+    assert!(java.wait().expect("java ends").success());
+    assert_eq!(
+        cluster.dfs(&["-cat", "/lines"]).ok().stdout,
+        "before\nafter\n"
+    );
 }

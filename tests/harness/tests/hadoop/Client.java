@@ -13,6 +13,7 @@ public class Client {
     switch (args[0]) {
       case "shell" -> shell();
       case "write" -> write(Integer.parseInt(args[1]));
+      case "lines" -> lines(Short.parseShort(args[1]));
       default -> throw new IllegalArgumentException(args[0]);
     }
   }
@@ -23,6 +24,19 @@ public class Client {
     for (String line; (line = lines.readLine()) != null; ) {
       int code = ToolRunner.run(new Configuration(), new FsShell(), line.split(" "));
       System.out.println("exit " + code);
+    }
+  }
+
+  /** Writes each line of standard input to /lines, and prints it once it is flushed. */
+  private static void lines(short replication) throws Exception {
+    FileSystem files = FileSystem.get(new Configuration());
+    BufferedReader lines = new BufferedReader(new InputStreamReader(System.in));
+    try (FSDataOutputStream out = files.create(new Path("/lines"), replication)) {
+      for (String line; (line = lines.readLine()) != null; ) {
+        out.writeBytes(line + "\n");
+        out.hflush();
+        System.out.println(line);
+      }
     }
   }
 

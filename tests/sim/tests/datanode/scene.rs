@@ -512,6 +512,7 @@ impl Scene {
                 writer_crc,
                 client: ClientId(5),
                 sync_on_close: true,
+                tolerates_pauses: false,
                 expected_length: 256 << 10,
                 token,
             };
