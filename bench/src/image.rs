@@ -185,6 +185,7 @@ pub(crate) fn build(files: usize) -> Namesystem {
                 block: last.id,
                 generation_stamp: last.generation_stamp,
                 previous: None,
+                pipeline: Vec::new(),
             },
         );
         apply(

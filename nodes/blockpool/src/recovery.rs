@@ -173,7 +173,10 @@ pub fn plan(work: &RecoveryWork, answers: &[Answer]) -> Result<Plan, RecoveryErr
             _ => None,
         })
         .collect();
-    let reasons = || join(work, failures.iter().copied());
+    let reasons = || match join(work, failures.iter().copied()) {
+        reasons if reasons.is_empty() => "they have not registered with the NameNode".into(),
+        reasons => reasons,
+    };
     if failures.len() == answers.len() {
         let reasons = reasons();
         return Err(RecoveryError::AllFailed { block, reasons });
@@ -182,7 +185,7 @@ pub fn plan(work: &RecoveryWork, answers: &[Answer]) -> Result<Plan, RecoveryErr
     let with_bytes = replicas.iter().filter(|it| it.1.block.length > 0);
     let Some(best) = with_bytes.clone().map(|(_, info)| info.state).max() else {
         let is_proven = replicas.iter().any(|it| it.1.state != ReplicaState::Rwr);
-        if !is_proven && !failures.is_empty() {
+        if !is_proven && (work.awaits_others || !failures.is_empty()) {
             let reasons = reasons();
             return Err(RecoveryError::Unknown { block, reasons });
         }
@@ -192,7 +195,7 @@ pub fn plan(work: &RecoveryWork, answers: &[Answer]) -> Result<Plan, RecoveryErr
         });
     };
     let is_silent = |answer: &Answer| matches!(answer, Answer::Silent(_));
-    if best == ReplicaState::Rwr && answers.iter().any(is_silent) {
+    if best == ReplicaState::Rwr && (work.awaits_others || answers.iter().any(is_silent)) {
         let reasons = reasons();
         return Err(RecoveryError::OnlyRestarted { block, reasons });
     }
@@ -344,9 +347,27 @@ mod tests {
             block: block(5, 0),
             recovery_id: GenerationStamp(9),
             locations: (0..locations).map(target).collect(),
+            awaits_others: false,
             truncate_to,
             upgrade: None,
         }
+    }
+
+    #[test]
+    fn a_member_that_has_not_registered_counts_as_silent() {
+        let work = RecoveryWork {
+            awaits_others: true,
+            ..work(1, None)
+        };
+        let absent = plan(&work, &[Answer::Absent]);
+        assert!(matches!(absent, Err(RecoveryError::Unknown { .. })));
+        let restarted = plan(&work, &[replica(ReplicaState::Rwr, 7)]);
+        assert!(matches!(
+            restarted,
+            Err(RecoveryError::OnlyRestarted { .. })
+        ));
+        let running = plan(&work, &[replica(ReplicaState::Rbw, 7)]);
+        assert_eq!(running.map(|plan| plan.length), Ok(7));
     }
 
     fn replica(state: ReplicaState, length: u64) -> Answer {

@@ -8,7 +8,7 @@ use crate::viewer::{ViewerFiles, xml_value};
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
-use hadal_proto::edit::{Edit, EditOp};
+use hadal_proto::edit::{Edit, EditOp, PipelineMember};
 use hadal_proto::{DecodeError, decode_kept};
 use hadal_types::{
     Block, BlockId, ClientId, Epoch, FormatRange, FormatVersion, GenerationStamp, InodeId, TxId,
@@ -163,6 +163,12 @@ impl Shown for Block {
     }
 }
 
+impl Shown for PipelineMember {
+    fn shown(&self) -> Value {
+        json!(self.name)
+    }
+}
+
 impl<T: Shown> Shown for Option<T> {
     fn shown(&self) -> Value {
         self.as_ref().map_or(Value::Null, Shown::shown)
@@ -205,12 +211,12 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
             parent "PARENTID", inode "INODEID", name "NAME", permission "MODE", owner "USERNAME", group "GROUPNAME",
             replication "REPLICATION", block_size "BLOCKSIZE", holder "CLIENT_NAME", replaced "REPLACED"
         }
-        AddBlock "OP_ADD_BLOCK" { inode "INODEID", block "BLOCK_ID", generation_stamp "GENSTAMP", previous "PREVIOUS" }
+        AddBlock "OP_ADD_BLOCK" { inode "INODEID", block "BLOCK_ID", generation_stamp "GENSTAMP", previous "PREVIOUS", pipeline "PIPELINE" }
         AbandonBlock "OP_ABANDON_BLOCK" { inode "INODEID", block "BLOCK_ID" }
         Close "OP_CLOSE" { inode "INODEID", last "BLOCK" }
         UpdateLength "OP_UPDATE_LENGTH" { inode "INODEID", block "BLOCK" }
         AllocateStamp "OP_SET_GENSTAMP_V2" { generation_stamp "GENSTAMPV2" }
-        UpdatePipeline "OP_UPDATE_BLOCKS" { inode "INODEID", block "BLOCK" }
+        UpdatePipeline "OP_UPDATE_BLOCKS" { inode "INODEID", block "BLOCK", pipeline "PIPELINE" }
         Rename "OP_RENAME" { inode "INODEID", to_parent "DST_PARENTID", to_name "DST_NAME", replaced "REPLACED" }
         Delete "OP_DELETE" { inode "INODEID" }
         SetPermission "OP_SET_PERMISSIONS" { inode "INODEID", permission "MODE" }
@@ -218,7 +224,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         SetTimes "OP_TIMES" { inode "INODEID", modified_ms "MTIME", accessed_ms "ATIME" }
         SetReplication "OP_SET_REPLICATION" { inode "INODEID", replication "REPLICATION" }
         ReassignLease "OP_REASSIGN_LEASE" { inode "INODEID", holder "NEWHOLDER" }
-        Append "OP_APPEND" { inode "INODEID", holder "CLIENT_NAME", block "BLOCK" }
+        Append "OP_APPEND" { inode "INODEID", holder "CLIENT_NAME", block "BLOCK", pipeline "PIPELINE" }
         Truncate "OP_TRUNCATE" { inode "INODEID", length "NEWLENGTH", recovering "BLOCK" }
         Concat "OP_CONCAT_DELETE" { target "INODEID", sources "SOURCE" }
         Outcome "OP_OUTCOME" {}

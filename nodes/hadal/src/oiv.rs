@@ -317,6 +317,7 @@ mod tests {
                 block: first.0,
                 generation_stamp: first.1,
                 previous: None,
+                pipeline: Vec::new(),
             },
             EditOp::Close {
                 inode: InodeId(root + 2),

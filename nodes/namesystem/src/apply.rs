@@ -9,10 +9,11 @@ use crate::inode_page::{FileMut, InodeRef};
 use crate::lease::{Leases, TRUNCATE_HOLDER};
 use crate::state::State;
 use alloc::vec::Vec;
+use hadal_blocks::Pipeline;
 use hadal_proto::datanode::Newest;
-use hadal_proto::edit::{Edit, EditOp};
+use hadal_proto::edit::{Edit, EditOp, PipelineMember};
 use hadal_proto::upgrade::OpenUpgrade;
-use hadal_types::{Block, BlockId, GenerationStamp, InodeId, TxId, U48};
+use hadal_types::{Block, BlockId, ClientId, GenerationStamp, InodeId, TxId, U48};
 
 impl State {
     /// Applies the next edit and returns its txid. Appends to `effects` what the block manager must know.
@@ -233,11 +234,16 @@ impl State {
                 block,
                 generation_stamp,
                 previous,
-            } => self.add_block(*inode, *block, *generation_stamp, *previous, effects),
+                pipeline,
+            } => {
+                self.add_block(*inode, *block, *generation_stamp, *previous, effects);
+                self.set_pipeline(*inode, *block, pipeline, effects);
+            }
             EditOp::AbandonBlock { inode, block } => {
                 let last = self.open_file(*inode).pop_block().map(|last| last.id);
                 assert_eq!(last, Some(*block), "only the last block can be abandoned");
                 self.tree.counts.blocks -= 1;
+                self.leases.set_pipeline(*inode, Pipeline::default());
                 effects.push(Effect::Removed { block: *block });
             }
             EditOp::Close { inode, last } => {
@@ -252,32 +258,29 @@ impl State {
                     .remove(*inode)
                     .expect("an open file has a lease");
             }
-            EditOp::UpdateLength { inode, block } | EditOp::UpdatePipeline { inode, block } => {
-                replace_last(&mut self.open_file(*inode), *block);
-                effects.push(Effect::Updated { block: *block });
+            EditOp::UpdateLength { inode, block } => self.update_last(*inode, *block, effects),
+            EditOp::UpdatePipeline {
+                inode,
+                block,
+                pipeline,
+            } => {
+                self.update_last(*inode, *block, effects);
+                self.set_pipeline(*inode, block.id, pipeline, effects);
             }
             EditOp::AllocateStamp { generation_stamp } => {
                 self.take_stamp(*generation_stamp);
             }
-            EditOp::ReassignLease { inode, holder } => {
-                self.leases
-                    .remove(*inode)
-                    .expect("only an open file's lease is reassigned");
-                self.leases.add(*inode, *holder);
-            }
+            EditOp::ReassignLease { inode, holder } => self.leases.reassign(*inode, *holder),
             EditOp::Append {
                 inode,
                 holder,
                 block,
+                pipeline,
             } => {
-                let mut file = self.file(*inode);
-                assert!(!file.read().is_open, "inode {inode} is open already");
-                file.set_open(true);
+                self.append(*inode, *holder, *block, effects);
                 if let Some(block) = block {
-                    replace_last(&mut file, *block);
-                    effects.push(Effect::Reopened { block: *block });
+                    self.set_pipeline(*inode, block.id, pipeline, effects);
                 }
-                self.leases.add(*inode, *holder);
             }
             EditOp::Truncate {
                 inode,
@@ -323,6 +326,40 @@ impl State {
             block,
             replication,
         });
+    }
+
+    fn update_last(&mut self, inode: InodeId, block: Block, effects: &mut Vec<Effect>) {
+        replace_last(&mut self.open_file(inode), block);
+        effects.push(Effect::Updated { block });
+    }
+
+    fn set_pipeline(
+        &mut self,
+        inode: InodeId,
+        block: BlockId,
+        members: &[PipelineMember],
+        effects: &mut Vec<Effect>,
+    ) {
+        let pipeline = Pipeline::from(members);
+        self.leases.set_pipeline(inode, pipeline.clone());
+        effects.push(Effect::Pipeline { block, pipeline });
+    }
+
+    fn append(
+        &mut self,
+        inode: InodeId,
+        holder: ClientId,
+        block: Option<Block>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let mut file = self.file(inode);
+        assert!(!file.read().is_open, "inode {inode} is open already");
+        file.set_open(true);
+        if let Some(block) = block {
+            replace_last(&mut file, block);
+            effects.push(Effect::Reopened { block });
+        }
+        self.leases.add(inode, holder);
     }
 
     fn truncate(

@@ -6,8 +6,7 @@
 //! txid is that snapshot with those edits applied. It is built when the first read asks for it.
 
 use crate::history::History;
-use crate::lease::Leases;
-use crate::radix::{Radix, Sparse};
+use crate::lease::{Leases, OpenFiles};
 use crate::retry::RetryCache;
 use crate::state::{Counters, Format, State};
 use crate::tree::Tree;
@@ -16,7 +15,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_proto::decode_kept;
 use hadal_proto::edit::{Edit, EditOp};
-use hadal_types::{ClientId, FormatRange, InodeId, TxId};
+use hadal_types::{FormatRange, InodeId, TxId};
 
 /// Edits from one snapshot to the next. With more, the first read of an outage takes longer and more copied pages are
 /// held. With fewer, pages are copied more often.
@@ -24,7 +23,7 @@ const INTERVAL: u64 = 2_048;
 
 struct Snapshot {
     tree: Tree,
-    open: Radix<Sparse<ClientId>>,
+    open: OpenFiles,
     counters: Counters,
     format: Format,
     history: History,
@@ -43,8 +42,9 @@ impl Snapshot {
 
     fn state(&self) -> State {
         let mut leases = Leases::default();
-        for (inode, holder) in self.open.range(0) {
-            leases.add(InodeId(inode), *holder);
+        for (inode, lease) in self.open.range(0) {
+            leases.add(InodeId(inode), lease.holder);
+            leases.set_pipeline(InodeId(inode), lease.pipeline.clone());
         }
         State {
             tree: self.tree.clone(),

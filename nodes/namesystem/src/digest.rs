@@ -1,13 +1,13 @@
 //! A digest of the whole namespace, to compare active and standby at equal txid.
 //!
-//! It is the sum modulo 2^128 of a keyed hash of each inode (with its open file's holder) and of the id counters. So it
+//! It is the sum modulo 2^128 of a keyed hash of each inode (with its lease, if it is open) and of the id counters. So it
 //! does not depend on any order, on owner numbers, or on how the tree came to be. The hash finds bugs and damage. It
 //! does not resist somebody who crafts collisions.
 
+use crate::lease::Lease;
 use crate::state::{Counters, View};
 use crate::tree::{Entry, Tree};
 use alloc::vec::Vec;
-use hadal_types::ClientId;
 
 const KEYS: [u64; 4] = [
     0x2d35_8dcc_aa6c_78a5,
@@ -45,7 +45,7 @@ fn text(out: &mut Vec<u8>, text: &str) {
     out.extend_from_slice(text.as_bytes());
 }
 
-fn inode(out: &mut Vec<u8>, tree: &Tree, entry: Entry<'_>, holder: Option<ClientId>) {
+fn inode(out: &mut Vec<u8>, tree: &Tree, entry: Entry<'_>, lease: Option<&Lease>) {
     let inode = entry.inode;
     let (owner, group) = tree.owner(inode);
     let mut word = |value: u64| out.extend_from_slice(&value.to_le_bytes());
@@ -62,7 +62,9 @@ fn inode(out: &mut Vec<u8>, tree: &Tree, entry: Entry<'_>, holder: Option<Client
             }
         }
     }
-    out.extend_from_slice(&holder.unwrap_or_default().0.to_le_bytes());
+    if let Some(lease) = lease {
+        crate::image::records::put_lease(out, lease);
+    }
     text(out, entry.name());
     text(out, owner);
     text(out, group);
@@ -97,8 +99,7 @@ impl View {
         let mut sum = hash(&bytes);
         for entry in tree.entries() {
             bytes.clear();
-            let holder = open.get(entry.id.0).copied();
-            inode(&mut bytes, tree, entry, holder);
+            inode(&mut bytes, tree, entry, open.get(entry.id.0));
             sum = sum.wrapping_add(hash(&bytes));
         }
         sum.to_le_bytes()

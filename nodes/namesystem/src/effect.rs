@@ -1,6 +1,6 @@
 //! What applied edits mean for the block manager.
 
-use hadal_blocks::BlockManager;
+use hadal_blocks::{BlockManager, Pipeline};
 use hadal_types::{Block, BlockId, InodeId, TxId};
 
 /// A consequence of an applied edit outside the tree.
@@ -18,6 +18,8 @@ pub(crate) enum Effect {
     Completed { block: Block },
     /// The last block of an open file has a new generation stamp or length.
     Updated { block: Block },
+    /// The last block of an open file has a new pipeline.
+    Pipeline { block: BlockId, pipeline: Pipeline },
     /// A closed file's last block is open again.
     Reopened { block: Block },
     /// A block was removed from its file. Its replicas can be deleted.
@@ -49,6 +51,7 @@ pub(crate) fn forward(
             Effect::Committed { block } => blocks.committed(txid, block),
             Effect::Completed { block } => blocks.completed(txid, block),
             Effect::Updated { block } => blocks.updated(txid, block),
+            Effect::Pipeline { block, pipeline } => blocks.set_pipeline(block, pipeline),
             Effect::Reopened { block } => blocks.reopened(txid, block),
             Effect::Removed { block } => removed.push(block),
             Effect::Replication { block, replication } => {

@@ -60,7 +60,8 @@ pub enum Section {
     /// each entry (zigzag difference to the one before, the first to the directory's id). A directory may go on in the
     /// next record. Directories come in the order of their ids.
     Directories = 4,
-    /// Open files: inode id, holder (16 bytes, little-endian).
+    /// Open files: inode id, holder (16 bytes, little-endian), and the number of pipeline members.
+    /// Each member is its storage, as in [`Self::Storages`], and its name.
     OpenFiles = 5,
     /// Retry cache, oldest first: client (16 bytes, little-endian), call, txid, time, time of the cache's clock,
     /// outcome.
@@ -308,9 +309,9 @@ impl ImagePiece {
             Section::OpenFiles => {
                 let end = self.end;
                 let open = self.view.open.range(self.next);
-                for (inode, holder) in open.take_while(|(inode, _)| *inode < end) {
+                for (inode, lease) in open.take_while(|(inode, _)| *inode < end) {
                     records::put(out, inode);
-                    out.extend_from_slice(&holder.0.to_le_bytes());
+                    records::put_lease(out, lease);
                     self.next = inode + 1;
                     if out.len() >= CHUNK_BYTES {
                         break;

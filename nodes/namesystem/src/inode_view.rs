@@ -120,7 +120,7 @@ impl View {
             replication: file.replication,
             block_size: file.block_size,
             blocks: file.blocks.iter().collect(),
-            holder: self.open.get(entry.id.0).copied(),
+            holder: self.open.get(entry.id.0).map(|lease| lease.holder),
         };
         InodeView {
             id: entry.id,

@@ -3,6 +3,7 @@
 use crate::radix::{Radix, Sparse};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use hadal_blocks::Pipeline;
 use hadal_types::{ClientId, InodeId, Tick};
 
 /// The holder of files that the NameNode itself recovers (HDFS's `HDFS_NameNode`).
@@ -19,6 +20,17 @@ pub(crate) fn is_namenode(holder: ClientId) -> bool {
 /// Up to so many clients may renew all their leases at once without having any.
 const IDLE_HOLDERS_MAX: usize = 1_000;
 
+/// What edits and images say about an open file.
+#[derive(Clone)]
+pub(crate) struct Lease {
+    pub(crate) holder: ClientId,
+    /// The pipeline of the last block. Empty unless a writer has that block open.
+    pub(crate) pipeline: Pipeline,
+}
+
+/// The leases of all open files, by inode id.
+pub(crate) type OpenFiles = Radix<Sparse<Lease>>;
+
 /// The lease manager. Which file is open and who holds it is part of the namespace (edits, image). When a lease was
 /// last renewed is not: after a failover all leases count as renewed.
 ///
@@ -26,7 +38,7 @@ const IDLE_HOLDERS_MAX: usize = 1_000;
 /// for as long as the same program writes others.
 #[derive(Default)]
 pub(crate) struct Leases {
-    open: Radix<Sparse<ClientId>>,
+    open: OpenFiles,
     /// When the lease of each file held by a client was renewed.
     renewed: BTreeMap<InodeId, Tick>,
     by_age: BTreeSet<(Tick, InodeId)>,
@@ -48,8 +60,11 @@ impl Leases {
 
     /// Opens a file for `holder`.
     pub(crate) fn add(&mut self, inode: InodeId, holder: ClientId) {
+        let pipeline = Pipeline::default();
         assert!(
-            self.open.insert(inode.0, holder).is_none(),
+            self.open
+                .insert(inode.0, Lease { holder, pipeline })
+                .is_none(),
             "inode {inode} is open already"
         );
         self.count += 1;
@@ -63,7 +78,7 @@ impl Leases {
 
     /// Ends the lease of a file. Returns its holder, if it was open.
     pub(crate) fn remove(&mut self, inode: InodeId) -> Option<ClientId> {
-        let holder = self.open.remove(inode.0)?;
+        let holder = self.open.remove(inode.0)?.holder;
         self.count -= 1;
         match self.renewed.remove(&inode) {
             Some(renewed) => self.by_age.remove(&(renewed, inode)),
@@ -74,7 +89,26 @@ impl Leases {
 
     /// Who holds an open file.
     pub(crate) fn holder(&self, inode: InodeId) -> Option<ClientId> {
-        self.open.get(inode.0).copied()
+        self.open.get(inode.0).map(|lease| lease.holder)
+    }
+
+    /// Gives the lease of an open file to another holder.
+    pub(crate) fn reassign(&mut self, inode: InodeId, holder: ClientId) {
+        let pipeline = self.pipeline(inode);
+        self.remove(inode);
+        self.add(inode, holder);
+        self.set_pipeline(inode, pipeline);
+    }
+
+    /// The pipeline of an open file's last block.
+    pub(crate) fn pipeline(&self, inode: InodeId) -> Pipeline {
+        let lease = self.open.get(inode.0).expect("the file is open");
+        lease.pipeline.clone()
+    }
+
+    pub(crate) fn set_pipeline(&mut self, inode: InodeId, pipeline: Pipeline) {
+        let holder = self.holder(inode).expect("the file is open");
+        self.open.insert(inode.0, Lease { holder, pipeline });
     }
 
     /// Renews the lease of `inode`, if `holder` has it.
@@ -99,7 +133,7 @@ impl Leases {
         let open = usize::try_from(self.count).unwrap_or(usize::MAX);
         if self.holders.len() > open.saturating_mul(2).saturating_add(IDLE_HOLDERS_MAX) {
             // Clients make their ids up. Those without a lease need not be remembered: a new lease counts as renewed.
-            let with_lease: BTreeSet<ClientId> = self.open.range(0).map(|it| *it.1).collect();
+            let with_lease: BTreeSet<ClientId> = self.open.range(0).map(|it| it.1.holder).collect();
             self.holders.retain(|holder, _| with_lease.contains(holder));
         }
     }
@@ -173,7 +207,7 @@ impl Leases {
     ) -> impl Iterator<Item = (InodeId, ClientId)> + '_ {
         self.open
             .range(inode.0)
-            .map(|(inode, holder)| (InodeId(inode), *holder))
+            .map(|(inode, lease)| (InodeId(inode), lease.holder))
     }
 
     /// Number of open files.
@@ -182,7 +216,7 @@ impl Leases {
     }
 
     /// A view of the open files.
-    pub(crate) fn view(&self) -> Radix<Sparse<ClientId>> {
+    pub(crate) fn view(&self) -> OpenFiles {
         self.open.clone()
     }
 }

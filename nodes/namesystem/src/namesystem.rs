@@ -50,8 +50,6 @@ pub struct Namesystem {
     effects: Vec<Effect>,
     /// The lease monitor's next turn; `NEVER` unless active.
     next_lease_check: Tick,
-    /// When DataNodes were first allowed to report here.
-    pub(crate) started: Tick,
     has_caught_up: bool,
     pub(crate) active_hint: String,
     pub(crate) last_checkpoint: TxId,
@@ -138,7 +136,6 @@ impl Namesystem {
             standby_reads: StandbyReads::default(),
             effects: Vec::new(),
             next_lease_check: Tick::NEVER,
-            started: Tick::NEVER,
             has_caught_up: false,
             active_hint: String::new(),
             last_checkpoint: TxId(0),
@@ -163,10 +160,22 @@ impl Namesystem {
     /// The image is loaded. From now on this is a standby, and DataNodes may report.
     pub fn begin(&mut self, now: Tick) {
         self.ha = HaState::Standby;
-        self.started = now;
         self.blocks.become_standby(now, self.ha);
         self.blocks.begin(now);
+        self.load_pipelines();
         self.drain_block_events();
+    }
+
+    /// Tells the block manager the pipelines of the files that are open in the image.
+    fn load_pipelines(&mut self) {
+        for (inode, lease) in self.state.leases.view().range(0) {
+            let file = self.state.tree.inode(inode).and_then(|inode| inode.file());
+            if let Some(last) = file.and_then(|file| file.blocks.last())
+                && !lease.pipeline.is_empty()
+            {
+                self.blocks.set_pipeline(last.id, lease.pipeline.clone());
+            }
+        }
     }
 
     /// Every edit that was committed when this NameNode started is applied, so the number of blocks is known and safe
@@ -465,11 +474,15 @@ impl Namesystem {
 
     fn drain_block_events(&mut self) {
         while let Some(event) = self.blocks.poll_event() {
-            if let BlockEvent::Completed { inode, .. } = &event
-                && let Some(attempts) = self.recoveries.get_mut(inode)
-            {
-                // The lease monitor waited for this block. Let it close the file at its next turn.
-                attempts.next = Tick::default();
+            // If a recovery was waiting for this, the lease monitor resumes it at its next turn.
+            match &event {
+                BlockEvent::Completed { inode, .. } => {
+                    self.recoveries.entry(*inode).and_modify(Attempts::wake);
+                }
+                BlockEvent::Registered { .. } => {
+                    self.recoveries.values_mut().for_each(Attempts::wake);
+                }
+                _ => {}
             }
             self.event(Event::Block(event));
         }

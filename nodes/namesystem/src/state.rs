@@ -1,14 +1,13 @@
 //! Everything that edits change, and point-in-time views of it.
 
 use crate::history::History;
-use crate::lease::Leases;
-use crate::radix::{Radix, Sparse};
+use crate::lease::{Leases, OpenFiles};
 use crate::retry::{RetryCache, RetryView};
 use crate::tree::Tree;
 #[cfg(debug_assertions)]
 use alloc::string::String;
 use hadal_proto::upgrade::OpenUpgrade;
-use hadal_types::{BlockId, ClientId, FormatVersion, GenerationStamp, InodeId, TxId};
+use hadal_types::{BlockId, FormatVersion, GenerationStamp, InodeId, TxId};
 
 /// The highest ids handed out so far. They are journaled, so no id is ever used twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,7 +75,7 @@ const IMAGE_BYTES_PER_BLOCK: u64 = 24;
 #[derive(Clone)]
 pub struct View {
     pub(crate) tree: Tree,
-    pub(crate) open: Radix<Sparse<ClientId>>,
+    pub(crate) open: OpenFiles,
     pub(crate) retry: RetryView,
     pub(crate) counters: Counters,
     pub(crate) format: Format,

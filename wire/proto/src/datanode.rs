@@ -468,6 +468,9 @@ wire_struct! {
         pub recovery_id: GenerationStamp,
         /// DataNodes that may have a replica, the primary itself among them.
         pub locations: Vec<ReplicaTarget>,
+        /// `locations` lacks a member of the pipeline that may still register. The primary treats
+        /// it like a location that does not answer.
+        pub awaits_others: bool,
         /// For truncate: the length every participant is cut to, in place. Replicas shorter than this do not take
         /// part. CommitBlockSynchronization must carry exactly this length.
         pub truncate_to: Option<u64>,

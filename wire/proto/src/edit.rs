@@ -9,7 +9,8 @@ use crate::{wire_enum, wire_struct};
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_types::{
-    Block, BlockId, CallId, ClientId, Epoch, FormatVersion, GenerationStamp, InodeId, TxId,
+    Block, BlockId, CallId, ClientId, DatanodeUuid, Epoch, FormatVersion, GenerationStamp, InodeId,
+    StorageUuid, TxId,
 };
 
 wire_struct! {
@@ -23,6 +24,18 @@ wire_struct! {
         pub call: CallId,
         /// What changed.
         pub op: EditOp,
+    }
+}
+
+wire_struct! {
+    /// A DataNode in the pipeline of an open block.
+    pub struct PipelineMember {
+        /// The DataNode's identity, which changes when its disks are wiped.
+        pub datanode: DatanodeUuid,
+        /// The storage that the NameNode chose. The DataNode may put the replica on another one.
+        pub storage: StorageUuid,
+        /// Its node id, by which an operator can exclude a DataNode that never registers again.
+        pub name: String,
     }
 }
 
@@ -48,9 +61,14 @@ wire_enum! {
             holder: ClientId,
             replaced: Option<InodeId>,
         },
-        /// A block allocated, and `previous` committed with its final length. This is journaled so that a writer can go on after a
-        /// failover.
-        4 => AddBlock { inode: InodeId, block: BlockId, generation_stamp: GenerationStamp, previous: Option<Block> },
+        /// Allocates a block on `pipeline`, and commits `previous` with its final length.
+        4 => AddBlock {
+            inode: InodeId,
+            block: BlockId,
+            generation_stamp: GenerationStamp,
+            previous: Option<Block>,
+            pipeline: Vec<PipelineMember>,
+        },
         /// The last block dropped.
         5 => AbandonBlock { inode: InodeId, block: BlockId },
         /// Closed; the last block has its final length.
@@ -59,8 +77,8 @@ wire_enum! {
         7 => UpdateLength { inode: InodeId, block: Block },
         /// A generation stamp handed out (pipeline or block recovery); the counter is now this.
         8 => AllocateStamp { generation_stamp: GenerationStamp },
-        /// The last block of an open file has a new stamp and length.
-        9 => UpdatePipeline { inode: InodeId, block: Block },
+        /// The last block of an open file has a new stamp, length and pipeline.
+        9 => UpdatePipeline { inode: InodeId, block: Block, pipeline: Vec<PipelineMember> },
         /// Moved. `replaced` is deleted by the same edit.
         10 => Rename { inode: InodeId, to_parent: InodeId, to_name: String, replaced: Option<InodeId> },
         /// Removed with all below it.
@@ -75,8 +93,9 @@ wire_enum! {
         15 => SetReplication { inode: InodeId, replication: u16 },
         /// The lease has another holder (take-over, or the NameNode itself for recovery).
         16 => ReassignLease { inode: InodeId, holder: ClientId },
-        /// A closed file open again; `block` is its last block when that is reopened (stamp and length unchanged).
-        17 => Append { inode: InodeId, holder: ClientId, block: Option<Block> },
+        /// A closed file open again; `block` is its last block when that is reopened (stamp and length unchanged),
+        /// and `pipeline` has the replicas of that block.
+        17 => Append { inode: InodeId, holder: ClientId, block: Option<Block>, pipeline: Vec<PipelineMember> },
         /// Cut to `length`; the blocks after it are dropped. `recovering` is set when the cut is inside a block: it has that
         /// block's new length, and the generation stamp that this edit hands out for its recovery. The file is open, and its
         /// lease held by the NameNode, until the recovery ends. In the tree the block has the new length and the old stamp.

@@ -35,7 +35,7 @@ pub struct PlacementRequest<'a> {
 }
 
 /// Why a block recovery was not started or its result not taken.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecoveryError {
     /// There is no such block.
     #[error("{0} is not known to this NameNode")]
@@ -43,22 +43,29 @@ pub enum RecoveryError {
     /// It is COMPLETE.
     #[error("{0} is COMPLETE and needs no recovery")]
     Complete(BlockId),
-    /// No DataNode is known that may have a replica: none was chosen for it and none reported one.
+    /// The pipeline is unknown, and no DataNode has reported a replica.
     #[error("no DataNode is known to hold a replica of {0}; try again when one reports it")]
     NoReplica(BlockId),
-    /// Those that may have a replica are dead, or their storage failed. What was flushed may exist only there, so nothing
-    /// is decided before one of them is back.
+    /// Every DataNode that may hold a replica is down, or its storage has failed. Flushed bytes may
+    /// exist only there, so recovery waits until one of them is back.
     #[error(
-        "no live DataNode holds a replica of {0}: those that may are away; try again when one of them is back"
+        "no live DataNode holds a replica of {block}, but these may: {names}. Start one of them, or add those that are gone for good to the exclude list"
     )]
-    Away(BlockId),
-    /// All known replicas are RWR: their DataNodes restarted and may have lost flushed bytes. There are also fewer of them
-    /// than the pipeline had (or, if the pipeline is unknown, than the file's replication). A DataNode with a better replica
-    /// may not have registered yet, because this NameNode has been active for less than the dead interval.
+    Away {
+        /// The block to recover.
+        block: BlockId,
+        /// The node ids of the first few of them.
+        names: String,
+    },
+    /// The operator has given up every DataNode that may hold a replica.
+    #[error("all DataNodes that may hold a replica of {0} are gone for good")]
+    GivenUp(BlockId),
+    /// A member of the pipeline may still register, and the others may have lost flushed bytes:
+    /// they have restarted, or have reported no replica.
     #[error(
-        "only DataNodes that were restarted are known to hold replicas of {0}, and fewer than there should be; try again later: others may come until this NameNode is active for the dead interval"
+        "a DataNode that may hold more of {0} than the others has not registered yet; try again later"
     )]
-    OnlyRestarted(BlockId),
+    AwaitsOthers(BlockId),
     /// Another recovery of it runs and has not timed out.
     #[error("recovery {running} of {block} is under way; try again later")]
     Running {

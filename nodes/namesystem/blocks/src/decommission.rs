@@ -253,8 +253,8 @@ impl Partition {
             _ => {
                 let mut nodes: BTreeSet<u32> = BTreeSet::new();
                 let open = self.open.get(&key);
-                let expected = open.into_iter().flat_map(|open| open.expected.iter());
-                for storage in expected.copied().chain(self.table.replicas(key)) {
+                let expected = open.into_iter().flat_map(|open| open.expected(view.nodes));
+                for storage in expected.chain(self.table.replicas(key)) {
                     if view.nodes.is_usable(storage) && !view.nodes.owner(storage).is_leaving() {
                         nodes.insert(view.nodes.node_of(storage));
                     }
@@ -423,7 +423,7 @@ impl BlockManager {
         let mut known = open
             .flat_map(|open| {
                 let reported = open.reported.iter().map(|replica| replica.storage);
-                open.expected.iter().copied().chain(reported)
+                open.expected(&self.nodes).chain(reported)
             })
             .chain(partition.table.replicas(key));
         known.any(|storage| {
@@ -476,7 +476,7 @@ impl BlockManager {
             return None;
         }
         let (looked, next, held) = self.with_partition(partition_at(from), |partition, view, _| {
-            let (keys, next) = partition.next_or_open_on(&storages, from, budget);
+            let (keys, next) = partition.next_or_open_on(view.nodes, &storages, from, budget);
             let lacking = keys.iter().filter_map(|key| {
                 let (staying, needed) = partition.lacks(*key, until.is_some(), view)?;
                 Some((id_of(*key), staying, needed))

@@ -7,8 +7,6 @@ use core::net::IpAddr;
 use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget};
 use hadal_types::{BlockId, DatanodeUuid, StorageUuid, mix};
 
-/// Most nodes of a pipeline that are remembered. Clients name them.
-const PIPELINE_MAX: usize = 512;
 /// Random tries before all nodes of a scope are checked in turn.
 const TRIES: usize = 8;
 
@@ -279,11 +277,13 @@ impl BlockManager {
         if storages.is_empty()
             && let Some(open) = partition.open.get(&key)
         {
-            let expected = usable(open.expected.to_vec());
-            storages = if expected.is_empty() {
-                usable(open.candidates(entry.stamp()).to_vec())
-            } else {
+            let expected = usable(open.expected(&self.nodes).collect());
+            storages = if expected.len() == open.pipeline.len() && !expected.is_empty() {
                 expected
+            } else {
+                // A reader takes the block for empty if none of its locations has a replica. With
+                // part of the pipeline away that could be wrong, so name only known replicas.
+                usable(open.holders(entry.stamp()).collect())
             };
         }
         let corrupt_replicas = u16::try_from(corrupt.len()).unwrap_or(u16::MAX);
@@ -336,25 +336,6 @@ impl BlockManager {
             corrupt_replicas: 0,
             token: BlockToken::default(),
         })
-    }
-
-    /// Sets the pipeline of an open block, after AddBlock, UpdatePipeline or a block recovery. It is not journaled: other
-    /// NameNodes learn from reports who has the block. Unknown storages are left out.
-    pub fn set_pipeline(&mut self, block: BlockId, targets: &[ReplicaTarget]) {
-        let mut storages = smallvec::SmallVec::<[u32; 3]>::new();
-        for target in targets {
-            if storages.len() < PIPELINE_MAX
-                && let Some(storage) = self.nodes.storage_of(target.datanode, target.storage)
-                && !storages.contains(&storage)
-            {
-                storages.push(storage);
-            }
-        }
-        self.with(block, |partition, _, _| {
-            if let Some(open) = partition.open.get_mut(&mix(block)) {
-                open.expected = storages;
-            }
-        });
     }
 
     /// Storages as targets with their current addresses; unknown ones are left out.

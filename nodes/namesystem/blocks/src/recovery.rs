@@ -1,19 +1,27 @@
 //! Block recovery as the NameNode sees it: it picks a primary DataNode, and accepts the result of the newest attempt only.
 
-use crate::under_construction::Recovery;
+use crate::under_construction::{OpenReported, Recovery};
 use crate::{BlockManager, RecoveryError};
+use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::datanode::{Action, RecoveryWork};
+use hadal_proto::edit::PipelineMember;
 use hadal_types::{
     Block, BlockId, BlockState, GenerationStamp, ReplicaState, Tick, TxId, mix, partition_of,
 };
 use smallvec::SmallVec;
+
+/// Most DataNodes that an error message names.
+const NAMED_MAX: usize = 8;
 
 /// What a recovery begins with.
 struct Plan {
     known: Block,
     /// Storages that may have a replica.
     candidates: Vec<u32>,
+    /// See [`RecoveryWork::awaits_others`].
+    awaits_others: bool,
     /// DataNodes that were primary before.
     tried: SmallVec<[u32; 3]>,
 }
@@ -49,47 +57,92 @@ impl BlockManager {
                 running: recovery.id,
             });
         }
-        let mut candidates: Vec<u32> = open
-            .into_iter()
-            .flat_map(|open| open.candidates(known.generation_stamp.0))
-            .collect();
-        candidates.extend(partition.live_replicas(key));
+        let pipeline = open.map_or(&[][..], |open| &open.pipeline);
+        let reported = || {
+            let open = open.into_iter();
+            open.flat_map(|open| open.replicas(known.generation_stamp.0))
+        };
+        let finalized = partition.live_replicas(key);
+        let mut candidates: Vec<u32> = reported().map(|replica| replica.storage).collect();
+        candidates.extend(&finalized);
+        // A DataNode picks the volume itself. Asking it twice would preempt the recovery.
+        for storage in open.into_iter().flat_map(|open| open.expected(&self.nodes)) {
+            let is_same_node = |it: &u32| self.nodes.node_of(*it) == self.nodes.node_of(storage);
+            let mut usable = candidates.iter().filter(|it| self.nodes.is_usable(**it));
+            if !usable.any(is_same_node) {
+                candidates.push(storage);
+            }
+        }
         candidates.sort_unstable();
         candidates.dedup();
-        let had = !candidates.is_empty();
-        candidates.retain(|storage| self.nodes.is_usable(*storage));
+        let (candidates, away): (Vec<u32>, Vec<u32>) = candidates
+            .into_iter()
+            .partition(|storage| self.nodes.is_usable(*storage));
         if candidates.is_empty() {
-            return Err(if had {
-                RecoveryError::Away(block)
-            } else {
-                RecoveryError::NoReplica(block)
-            });
+            return Err(self.why_no_candidate(block, pipeline, &away));
         }
-        // After a failover the pipeline is not known, and a DataNode that still has all flushed bytes may not have
-        // registered yet. Recovering from restarted replicas alone could lose acknowledged bytes, so this waits. HDFS does
-        // not.
-        let wanted = match open.map(|open| open.expected.len()) {
-            None | Some(0) => usize::from(entry.replication),
-            Some(pipeline) => pipeline,
+        let lacks_member = if pipeline.is_empty() {
+            candidates.len() < usize::from(entry.replication)
+        } else {
+            let mut members = pipeline.iter();
+            members.any(|it| !self.nodes.is_member_alive(it) && !self.is_given_up(it))
         };
-        let restarted = |storage: &u32| {
-            let reported = open.and_then(|open| open.find(*storage));
-            reported.is_some_and(|replica| {
-                let is_all = entry.is_final() && replica.block == known;
-                replica.state == ReplicaState::Rwr && !is_all
-            })
-        };
-        if candidates.len() < wanted
-            && self.now.ms_since(self.active_since) < self.config.dead_interval_ms
-            && candidates.iter().all(restarted)
+        // A replica whose DataNode has kept running has every flushed byte, and so does one with
+        // the committed length. Without either, recovery could lose acknowledged bytes that a
+        // missing member still has. HDFS does not wait for that member.
+        let has_all = |replica: &OpenReported| entry.is_final() && replica.block == known;
+        let usable = || reported().filter(|replica| self.nodes.is_usable(replica.storage));
+        let awaits_others = lacks_member && self.expects_datanodes() && !usable().any(has_all);
+        if awaits_others
+            && usable().all(|replica| replica.state == ReplicaState::Rwr)
+            && !finalized.iter().any(|it| self.nodes.is_usable(*it))
         {
-            return Err(RecoveryError::OnlyRestarted(block));
+            return Err(RecoveryError::AwaitsOthers(block));
         }
         Ok(Plan {
             known,
             candidates,
+            awaits_others,
             tried: running.map_or_else(SmallVec::new, |recovery| recovery.tried.clone()),
         })
+    }
+
+    /// Whether a DataNode that is missing may only be late. After a promotion it gets the dead
+    /// interval to register. It gets that again when another one returns, because what kept that
+    /// one away, such as a partition, may have kept others too.
+    fn expects_datanodes(&self) -> bool {
+        let since = self.active_since.max(self.nodes.entered_at);
+        self.now.ms_since(since) < self.config.dead_interval_ms
+    }
+
+    /// Explains why no DataNode can be asked for a block. `away` are the storages that may hold it.
+    fn why_no_candidate(
+        &self,
+        block: BlockId,
+        pipeline: &[PipelineMember],
+        away: &[u32],
+    ) -> RecoveryError {
+        if pipeline.is_empty() && away.is_empty() {
+            return RecoveryError::NoReplica(block);
+        }
+        let away = away.iter().map(|storage| self.nodes.member(*storage));
+        let members = pipeline.iter().cloned().chain(away);
+        let awaited: BTreeSet<String> = members
+            .filter(|member| !self.is_given_up(member))
+            .map(|member| member.name)
+            .collect();
+        if awaited.is_empty() {
+            // A DataNode that started without its disks looks like a replacement, and may be
+            // restarted with them in a moment.
+            return if self.expects_datanodes() {
+                RecoveryError::AwaitsOthers(block)
+            } else {
+                RecoveryError::GivenUp(block)
+            };
+        }
+        let names: Vec<String> = awaited.into_iter().take(NAMED_MAX).collect();
+        let names = names.join(", ");
+        RecoveryError::Away { block, names }
     }
 
     /// Starts block recovery. `recovery_id` is the generation stamp that edit `txid` handed out for it. Once `txid` is
@@ -112,6 +165,7 @@ impl BlockManager {
         let Plan {
             known,
             candidates,
+            awaits_others,
             mut tried,
         } = self.plan_recovery(block)?;
         let primary = candidates
@@ -136,6 +190,7 @@ impl BlockManager {
             block: known,
             recovery_id,
             locations: self.nodes.targets(&candidates),
+            awaits_others,
             truncate_to,
             upgrade: self
                 .upgrade

@@ -179,41 +179,6 @@ impl BlockManager {
         self.nodes.alive.len() as u64
     }
 
-    /// Whether a block that nobody reported exists nowhere, so that it may be given up. All of this must hold:
-    ///
-    /// * There is a live DataNode, and no other one is awaited ([`Self::awaited_datanodes`]).
-    /// * None that was unknown or dead has registered within the dead interval. If one could register only now, for example
-    ///   after a partition, others may still be on their way.
-    /// * All storages have reported since this NameNode became active. What they reported before may lack the newest
-    ///   replicas.
-    #[must_use]
-    pub fn all_datanodes_have_reported(&self) -> bool {
-        !self.nodes.alive.is_empty()
-            && self.unreported() == 0
-            && self.content_stale() == 0
-            && self.now.ms_since(self.nodes.entered_at) >= self.config.dead_interval_ms
-            && self.awaited_datanodes().next().is_none()
-    }
-
-    /// Dead DataNodes that may come back with replicas that nobody knows. An operator gives one up by decommissioning it or
-    /// taking it off the include list.
-    pub fn awaited_datanodes(&self) -> impl Iterator<Item = &str> {
-        let known = (0..).zip(&self.nodes.nodes);
-        let known = known.filter(|(index, _)| self.nodes.is_known(*index));
-        let awaited = known.filter(|(_, node)| {
-            !node.alive
-                && node.admin_state != AdminState::Decommissioned
-                && self.hosts.admits(&node.name, node.address)
-        });
-        awaited.map(|(_, node)| node.name.as_str())
-    }
-
-    /// How long a DataNode may be silent before it counts as dead, in milliseconds.
-    #[must_use]
-    pub fn dead_interval_ms(&self) -> u64 {
-        self.config.dead_interval_ms
-    }
-
     fn dead_nodes(&self) -> Vec<&str> {
         let known = |at: &usize| {
             !self.nodes.nodes[*at].alive && self.nodes.is_known(u32::try_from(*at).unwrap_or(0))

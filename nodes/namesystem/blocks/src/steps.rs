@@ -3,6 +3,7 @@
 use crate::BlockManager;
 use crate::entry::{Entry, INLINE};
 use crate::partition::Partition;
+use crate::registry::Registry;
 use crate::table::BlockTable;
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -84,6 +85,7 @@ impl Partition {
     /// As [`Self::next_on`], with the open blocks that these storages have or should have.
     pub(crate) fn next_or_open_on(
         &self,
+        nodes: &Registry,
         storages: &[u32],
         from: u64,
         budget: &mut Budget,
@@ -93,7 +95,7 @@ impl Partition {
         let open = self.open.range((Bound::Included(from), to));
         keys.extend(open.filter_map(|(key, open)| {
             let reported = open.reported.iter().map(|replica| replica.storage);
-            let mut on = open.expected.iter().copied().chain(reported);
+            let mut on = open.expected(nodes).chain(reported);
             on.any(|storage| storages.contains(&storage))
                 .then_some(*key)
         }));

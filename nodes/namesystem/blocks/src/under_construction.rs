@@ -1,7 +1,9 @@
 //! Blocks that are not COMPLETE: their pipeline, the replicas reported so far, and their recovery.
 
 use crate::partition::{CorruptReason, Partition, QueuedReport};
+use crate::pipeline::Pipeline;
 use crate::redundancy::Pending;
+use crate::registry::Registry;
 use crate::view::{Effect, View};
 use hadal_types::{Block, BlockState, GenerationStamp, ReplicaState, Tick};
 use smallvec::SmallVec;
@@ -29,8 +31,7 @@ pub(crate) struct Recovery {
 /// What is kept beside the table of a block that is not COMPLETE.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Open {
-    /// Storages of the pipeline, in its order; not journaled, so empty after a failover.
-    pub(crate) expected: SmallVec<[u32; 3]>,
+    pub(crate) pipeline: Pipeline,
     pub(crate) reported: SmallVec<[OpenReported; 3]>,
     /// Replicas that were reported from storages that are gone now. Such a storage may come back with the bytes.
     pub(crate) away: SmallVec<[OpenReported; 1]>,
@@ -95,16 +96,24 @@ impl Open {
         self.reported.iter().find(|it| it.storage == storage)
     }
 
-    /// Storages that may have a replica of at least this stamp: the pipeline first, then others that reported one, then
-    /// those of them that are away.
-    pub(crate) fn candidates(&self, stamp: u64) -> SmallVec<[u32; 4]> {
-        let mut all: SmallVec<[u32; 4]> = self.expected.iter().copied().collect();
-        for replica in self.reported.iter().chain(&self.away) {
-            if replica.block.generation_stamp.0 >= stamp && !all.contains(&replica.storage) {
-                all.push(replica.storage);
-            }
-        }
-        all
+    /// The storages of the pipeline that have registered, in order.
+    pub(crate) fn expected(&self, nodes: &Registry) -> impl Iterator<Item = u32> {
+        let members = self.pipeline.iter();
+        members.filter_map(|member| nodes.storage_of_member(member))
+    }
+
+    /// The replicas that were reported with at least this stamp, including those that are away.
+    /// A storage that is back has its newest report.
+    pub(crate) fn replicas(&self, stamp: u64) -> impl Iterator<Item = &OpenReported> {
+        let away = self.away.iter();
+        let away = away.filter(|it| self.find(it.storage).is_none());
+        let all = self.reported.iter().chain(away);
+        all.filter(move |it| it.block.generation_stamp.0 >= stamp)
+    }
+
+    /// The storages that are known to hold a replica that a reader may use.
+    pub(crate) fn holders(&self, stamp: u64) -> impl Iterator<Item = u32> {
+        self.replicas(stamp).map(|it| it.storage)
     }
 }
 
@@ -226,8 +235,8 @@ impl Partition {
         let replicas = self.table.replicas(key);
         let has_replica = |node: u32| replicas.iter().any(|it| view.nodes.node_of(*it) == node);
         let in_pipeline = |node: u32| {
-            let mut pipeline = open.expected.iter();
-            pipeline.any(|it| view.nodes.node_of(*it) == node)
+            let mut pipeline = open.expected(view.nodes);
+            pipeline.any(|it| view.nodes.node_of(it) == node)
         };
         let corrupt = self.corrupt.get(&key);
         let is_useless = |it: &OpenReported| {
@@ -245,8 +254,7 @@ impl Partition {
         let others = open.reported.iter().chain(&open.outdated).copied();
         let useless = others.filter(is_useless).collect();
         let targets: SmallVec<[u32; 3]> = open
-            .expected
-            .into_iter()
+            .expected(view.nodes)
             .filter(|storage| {
                 !has_replica(view.nodes.node_of(*storage))
                     && view.nodes.is_usable(*storage)
@@ -328,7 +336,7 @@ impl Partition {
         self.leave_level(key);
         self.drop_pending(key, out);
         let mut open = Open {
-            expected: live.iter().copied().collect(),
+            pipeline: live.iter().map(|it| view.nodes.member(*it)).collect(),
             ..Open::default()
         };
         for storage in live {

@@ -16,8 +16,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_blocks::Staged;
 use hadal_types::{
-    BlockId, ClientId, DatanodeUuid, FormatRange, FormatVersion, GenerationStamp, InodeId,
-    StorageUuid, TxId,
+    BlockId, DatanodeUuid, FormatRange, FormatVersion, GenerationStamp, InodeId, StorageUuid, TxId,
 };
 
 /// Approximate bytes of locations in one piece of work.
@@ -235,7 +234,7 @@ impl ImageLoader {
             }
             Section::OpenFiles => {
                 let inode = InodeId(input.number()?);
-                let holder = ClientId(input.wide()?);
+                let lease = input.lease()?;
                 let file = self
                     .tree
                     .get(inode)
@@ -243,7 +242,8 @@ impl ImageLoader {
                 if file != Some(true) || self.leases.holder(inode).is_some() {
                     return Err(input.malformed("open file"));
                 }
-                self.leases.add(inode, holder);
+                self.leases.add(inode, lease.holder);
+                self.leases.set_pipeline(inode, lease.pipeline);
                 self.open += 1;
             }
             Section::RetryCache => {

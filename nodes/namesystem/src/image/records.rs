@@ -4,15 +4,20 @@ use super::{ImageError, Section, kind_of};
 use crate::history::History;
 use crate::inode::{BlockList, Body, FileBody, Inode, PERMISSION_MASK, REPLICATION_MAX};
 use crate::inode_page::InodeRef;
+use crate::lease::Lease;
 use crate::retry::{CreatedFile, Outcome, RetryEntry};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
-use hadal_blocks::GivenUpMetadata;
+use hadal_blocks::{GivenUpMetadata, PIPELINE_MAX};
 use hadal_proto::client::NAME_LEN_MAX;
 use hadal_proto::datanode::Newest;
+use hadal_proto::edit::PipelineMember;
 use hadal_proto::upgrade::OpenUpgrade;
-use hadal_types::{Block, BlockId, CallId, ClientId, Epoch, GenerationStamp, InodeId, TxId, U48};
+use hadal_types::{
+    Block, BlockId, CallId, ClientId, DatanodeUuid, Epoch, GenerationStamp, InodeId, StorageUuid,
+    TxId, U48,
+};
 
 /// Longest text in a record. User and group names are no longer than file names.
 const TEXT_MAX: usize = NAME_LEN_MAX;
@@ -58,6 +63,17 @@ pub(crate) fn put_inode(out: &mut Vec<u8>, step: u64, inode: InodeRef<'_>, name:
             put(out, block.generation_stamp.0);
             put(out, block.length);
         }
+    }
+}
+
+/// Appends the lease of an open file.
+pub(crate) fn put_lease(out: &mut Vec<u8>, lease: &Lease) {
+    out.extend_from_slice(&lease.holder.0.to_le_bytes());
+    put(out, lease.pipeline.len() as u64);
+    for member in lease.pipeline.iter() {
+        out.extend_from_slice(&member.datanode.0.to_le_bytes());
+        out.extend_from_slice(&member.storage.0.to_le_bytes());
+        put_text(out, &member.name);
     }
 }
 
@@ -349,6 +365,24 @@ impl<'a> Reader<'a> {
             })),
             _ => Err(self.malformed("upgrade")),
         }
+    }
+
+    /// The lease of an open file. Its inode id was read before.
+    pub(crate) fn lease(&mut self) -> Result<Lease, ImageError> {
+        let holder = ClientId(self.wide()?);
+        let count = self.number()?;
+        if count > PIPELINE_MAX as u64 {
+            return Err(self.malformed("pipeline length"));
+        }
+        let members = (0..count).map(|_| {
+            Ok(PipelineMember {
+                datanode: DatanodeUuid(self.wide()?),
+                storage: StorageUuid(self.wide()?),
+                name: String::from(self.text()?),
+            })
+        });
+        let pipeline = members.collect::<Result<_, _>>()?;
+        Ok(Lease { holder, pipeline })
     }
 
     /// A retry cache entry.

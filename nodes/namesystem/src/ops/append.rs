@@ -33,12 +33,15 @@ impl Namesystem {
         let is_open_ended =
             |last: &Block| last.length < block_size && !self.blocks.is_needed_for_rollback(last.id);
         let reopened = last.filter(|last| !new_block && is_open_ended(last));
+        let located = reopened.and_then(|block| self.blocks.locate(block.id, writer_host));
+        let replicas = located.map(|block| block.locations).unwrap_or_default();
         self.edit(
             context,
             EditOp::Append {
                 inode,
                 holder: context.client(),
                 block: reopened,
+                pipeline: self.blocks.pipeline_members(&replicas),
             },
         );
         let reopened = reopened.map_or(BlockId(0), |block| block.id);

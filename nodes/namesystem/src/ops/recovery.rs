@@ -30,8 +30,6 @@ const FILES_PER_TURN: usize = 10_000;
 const LEASES_PER_TURN: usize = 1_000;
 /// Pause between two turns while more is due, in ms. Other callers have their turn.
 const BUSY_PAUSE_MS: u64 = 2;
-/// Dead DataNodes named in a message.
-const NAMED_MAX: usize = 8;
 
 /// The attempts to recover one file.
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +58,11 @@ impl Attempts {
             attempts.back_off(now);
         }
         attempts
+    }
+
+    /// Makes the next attempt due now.
+    pub(crate) fn wake(&mut self) {
+        self.next = Tick::default();
     }
 
     fn back_off(&mut self, now: Tick) {
@@ -322,21 +325,15 @@ impl Namesystem {
         match self.blocks.check_start(now, last.id) {
             Ok(()) => {}
             // Neither counts as a failed attempt.
-            Err(RecoveryError::Running { .. } | RecoveryError::OnlyRestarted(_)) => {
+            Err(RecoveryError::Running { .. } | RecoveryError::AwaitsOthers(_)) => {
                 self.take_over(wall_ms, inode, holder);
                 let attempts = self.recoveries.entry(inode);
                 attempts.or_insert(Attempts::new(now)).next = now.after_ms(RETRY_MS);
                 return Ok(false);
             }
-            Err(RecoveryError::NoReplica(_)) if last.length == 0 && self.all_have_reported(now) => {
-                // No DataNode has a replica, and none that might have one is missing: its writer never wrote a byte.
-                self.drop_last(wall_ms, inode, holder, last.id);
+            Err(RecoveryError::GivenUp(_)) => {
+                self.close_without_replicas(wall_ms, inode, holder, last);
                 return Ok(true);
-            }
-            Err(RecoveryError::NoReplica(_)) if last.length == 0 => {
-                self.take_over(wall_ms, inode, holder);
-                self.retry_later(now, inode);
-                return Err(in_progress(self.why_not_dropped(last.id)));
             }
             Err(error) => {
                 self.take_over(wall_ms, inode, holder);
@@ -367,28 +364,6 @@ impl Namesystem {
         Ok(false)
     }
 
-    /// Whether every DataNode has reported. One that was down when this NameNode started has never registered, so
-    /// nobody knows that it is missing. So wait as long as it takes to declare a silent DataNode dead.
-    fn all_have_reported(&self, now: Tick) -> bool {
-        self.blocks.all_datanodes_have_reported()
-            && now.ms_since(self.started) >= self.blocks.dead_interval_ms()
-    }
-
-    /// What the recovery of a file waits for whose last block nobody has.
-    fn why_not_dropped(&self, block: BlockId) -> String {
-        let dead: Vec<&str> = self.blocks.awaited_datanodes().take(NAMED_MAX).collect();
-        if dead.is_empty() {
-            format!(
-                "no DataNode is known to hold a replica of {block}, but some have not reported yet; try again later"
-            )
-        } else {
-            format!(
-                "no live DataNode holds a replica of {block}, but dead ones may: start them again, or decommission those that are gone for good ({})",
-                dead.join(", ")
-            )
-        }
-    }
-
     fn take_over(&mut self, wall_ms: u64, inode: InodeId, holder: ClientId) {
         if !is_namenode(holder) {
             self.own_edit(
@@ -401,14 +376,25 @@ impl Namesystem {
         }
     }
 
-    /// Drops an empty last block and closes the file.
-    pub(super) fn drop_last(
+    /// Closes a file whose last block exists on no DataNode.
+    pub(super) fn close_without_replicas(
         &mut self,
         wall_ms: u64,
         inode: InodeId,
         holder: ClientId,
-        block: BlockId,
+        last: Block,
     ) {
+        if last.length == 0 {
+            self.drop_last(wall_ms, inode, holder, last.id);
+        } else {
+            // These bytes existed once: a flush recorded the length, or a truncate left it. A
+            // shorter file that looks whole would hide the loss, so the block shows as missing.
+            self.close(wall_ms, inode, holder, Some(last));
+        }
+    }
+
+    /// Drops an empty last block and closes the file.
+    fn drop_last(&mut self, wall_ms: u64, inode: InodeId, holder: ClientId, block: BlockId) {
         self.own_edit(wall_ms, EditOp::AbandonBlock { inode, block });
         self.close(wall_ms, inode, holder, None);
     }

@@ -68,14 +68,7 @@ impl Namesystem {
         }
         let holder = self.state.leases.holder(inode).expect("the file is open");
         if delete {
-            if known.length > 0 {
-                // These bytes existed once: an hsync recorded the length, or a truncate left it. A shorter file that
-                // looks whole would hide the loss. So close the file with the recorded length, and the block shows as
-                // missing.
-                self.close(wall_ms, inode, holder, Some(known));
-            } else {
-                self.drop_last(wall_ms, inode, holder, block);
-            }
+            self.close_without_replicas(wall_ms, inode, holder, known);
             return Ok(());
         }
         if holder == TRUNCATE_HOLDER && length != known.length {
@@ -93,7 +86,8 @@ impl Namesystem {
             length,
         };
         // Stamp, length, closed file and released lease are one edit, so that no standby ever sees half of it.
-        self.blocks.set_pipeline(block, nodes);
+        let pipeline = self.blocks.pipeline_members(nodes);
+        self.blocks.set_pipeline(block, pipeline.into());
         self.close(wall_ms, inode, holder, Some(recovered));
         Ok(())
     }

@@ -9,7 +9,7 @@ use crate::permission::Intent;
 use alloc::format;
 use alloc::vec::Vec;
 use core::net::IpAddr;
-use hadal_blocks::PlacementRequest;
+use hadal_blocks::{PIPELINE_MAX, PlacementRequest};
 use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget, Request, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, JavaException};
@@ -166,7 +166,7 @@ impl Namesystem {
                 && last.length == 0
                 && same(previous, open.penultimate)
             {
-                let block = self.locate_last(open, last, exclude, writer_host)?;
+                let block = self.locate_last(context, open, last, exclude, writer_host)?;
                 return Ok(Response::LocatedBlock { block: Some(block) });
             }
             return Err(refused(format!(
@@ -217,9 +217,9 @@ impl Namesystem {
                 block: block.id,
                 generation_stamp: block.generation_stamp,
                 previous,
+                pipeline: self.blocks.pipeline_members(&targets),
             },
         );
-        self.blocks.set_pipeline(block.id, &targets);
         let before = open.last.map_or(0, |last| last.length);
         let added = previous.map_or(0, |previous| previous.length);
         Ok(located(block, open.length - before + added, targets))
@@ -267,7 +267,7 @@ impl Namesystem {
         let only = open
             .last
             .filter(|last| open.blocks == 1 && last.length == 0)?;
-        let placed = self.locate_last(open, only, &[], *writer_host);
+        let placed = self.locate_last(context, open, only, &[], *writer_host);
         Some(placed.unwrap_or_else(|_| located(only, open.length - only.length, Vec::new())))
     }
 
@@ -296,25 +296,36 @@ impl Namesystem {
             .map_err(|error| Fault::new(FaultClass::NoDatanodes, format!("File {path} {error}")))
     }
 
-    /// The last, still empty block of a file with its pipeline. After a failover nobody knows the pipeline. A new one
-    /// is as good, because nothing was written.
+    /// The last block of a file with its pipeline, for a writer that asks for it again. If no
+    /// member of the pipeline is usable, the block gets other DataNodes.
     fn locate_last(
         &mut self,
+        context: Context<'_>,
         open: OpenFile,
         last: Block,
         exclude: &[DatanodeUuid],
         writer_host: Option<IpAddr>,
     ) -> Result<LocatedBlock, Fault> {
-        let known = self.blocks.locate(last.id, writer_host);
-        let targets = match known {
-            Some(known) if !known.locations.is_empty() => known.locations,
-            _ => {
-                let path = self.state.tree.path_of(open.inode);
-                let targets = self.choose_pipeline(&path, &open, exclude, writer_host)?;
-                self.blocks.set_pipeline(last.id, &targets);
-                targets
+        let mut targets = self.blocks.usable_pipeline(last.id);
+        if targets.is_empty() {
+            // A repeated call is answered even in safe mode, but must not make an edit then.
+            let path = self.state.tree.path_of(open.inode);
+            if self.blocks.in_safe_mode() {
+                return Err(self.safe_mode_fault(&format!("Cannot add block to {path}")));
             }
-        };
+            targets = self.choose_pipeline(&path, &open, exclude, writer_host)?;
+            // The old members stay. This call may be a late duplicate of one whose answer the
+            // writer has long used.
+            let mut pipeline = self.blocks.pipeline_members(&targets);
+            pipeline.extend_from_slice(&self.state.leases.pipeline(open.inode));
+            pipeline.truncate(PIPELINE_MAX);
+            let op = EditOp::UpdatePipeline {
+                inode: open.inode,
+                block: last,
+                pipeline,
+            };
+            self.own_edit(context.wall_ms, op);
+        }
         Ok(located(last, open.length - last.length, targets))
     }
 
@@ -344,7 +355,7 @@ impl Namesystem {
                 ),
             ));
         };
-        let block = self.locate_last(open, last, exclude, *writer_host)?;
+        let block = self.locate_last(context, open, last, exclude, *writer_host)?;
         Ok(Response::LocatedBlock { block: Some(block) })
     }
 
@@ -553,9 +564,9 @@ impl Namesystem {
             EditOp::UpdatePipeline {
                 inode: open.inode,
                 block: new,
+                pipeline: self.blocks.pipeline_members(nodes),
             },
         );
-        self.blocks.set_pipeline(new.id, nodes);
         Ok(Response::Done)
     }
 

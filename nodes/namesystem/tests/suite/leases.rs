@@ -1,7 +1,9 @@
 //! Leases and their recovery.
 
-use crate::datanode::{NO, Node, YES, add, added, cluster, complete, locate, recoveries};
-use crate::support::{World, create, overwrite, renew, root};
+use crate::datanode::{
+    NO, Node, YES, add, added, cluster, complete, locate, open_wide, recoveries,
+};
+use crate::support::{World, create, overwrite, reload, renew, root};
 use hadal_blocks::HostLists;
 use hadal_namesystem::{Event, NAMENODE_HOLDER};
 use hadal_proto::FaultClass::{
@@ -10,7 +12,7 @@ use hadal_proto::FaultClass::{
 use hadal_proto::admin;
 use hadal_proto::client::{LocatedBlock, Request, Response};
 use hadal_proto::datanode::{Action, ChangeKind, Command, Request as FromNode, Response as ToNode};
-use hadal_types::{BlockState, GenerationStamp, InodeId};
+use hadal_types::{Block, BlockState, GenerationStamp, InodeId};
 
 /// Begins to write `/f`. Returns its inode, its first block, and the index of the DataNode that has it.
 fn being_written(world: &mut World, nodes: &mut [Node]) -> (InodeId, LocatedBlock, usize) {
@@ -192,100 +194,118 @@ fn what_a_dead_datanode_had_reported_is_remembered_over_a_failover() {
     assert_eq!(state, BlockState::UnderRecovery);
 }
 
-/// After a failover, a block that nobody ever had is dropped once every DataNode has reported, none is dead, and those
-/// that this NameNode has never seen had time to register.
-#[test]
-fn a_block_nobody_ever_had_is_dropped_once_all_have_reported() {
+/// Allocates a block of `/f` on three DataNodes, and restarts the NameNode from its journal or
+/// from an image. No DataNode has registered with the result.
+fn restarted_after_add_block(from_image: bool) -> (World, Block) {
     let (mut world, _nodes) = cluster();
-    let inode = world.open("/f");
-    added(world.ok(add("/f", inode, None)));
-    let mut next = World::standby(world.replayed());
-    next.now = world.now;
+    let inode = open_wide(&mut world, "/f");
+    let block = added(world.ok(add("/f", inode, None))).block;
+    let mut next = World::standby(if from_image {
+        reload(&world.ns)
+    } else {
+        world.replayed()
+    });
+    assert_eq!(next.ns.view().digest(), world.ns.view().digest());
     next.activate(2);
-    let recover = || Request::RecoverLease { path: "/f".into() };
-    assert_eq!(
-        next.call_as(&root(), 2, recover()).unwrap(),
-        NO,
-        "no DataNode is there"
-    );
-    Node::register(4, &mut next);
-    assert_eq!(
-        next.call_as(&root(), 2, recover()).unwrap(),
-        NO,
-        "others may come yet"
-    );
-    next.pass(3_700_000);
-    assert_eq!(
-        next.call_as(&root(), 2, recover()).unwrap(),
-        NO,
-        "one is dead"
-    );
-    let node = Node::register(4, &mut next);
-    assert_eq!(
-        next.call_as(&root(), 2, recover()).unwrap(),
-        NO,
-        "what kept this one away may keep others"
-    );
-    for _ in 0..11 {
-        next.pass(60_000);
-        node.beat(&mut next);
-    }
-    assert_eq!(next.call_as(&root(), 2, recover()).unwrap(), YES);
-    assert_eq!(next.stat("/f").unwrap().length, 0);
+    (next, block)
 }
 
-/// A dead DataNode may have bytes that nobody else knows of, so the file waits for it. Once the operator has given that
-/// DataNode up, the lease monitor closes the file.
+fn recover_lease(world: &mut World) -> Response {
+    let request = Request::RecoverLease { path: "/f".into() };
+    world.call_as(&root(), 2, request).unwrap()
+}
+
+/// Lets time pass while these DataNodes send heartbeats.
+fn wait(world: &mut World, nodes: &[Node], minutes: u64) {
+    for _ in 0..minutes {
+        world.pass(60_000);
+        nodes.iter().for_each(|node| drop(node.beat(world)));
+    }
+}
+
+/// The NameNode knows the pipeline, so it asks those DataNodes and waits for no others.
 #[test]
-fn an_unwritten_file_closes_once_its_dead_datanode_is_given_up() {
-    let (mut world, _nodes) = cluster();
-    let inode = world.open("/f");
-    added(world.ok(add("/f", inode, None)));
-    let mut next = World::standby(world.replayed());
-    next.now = world.now;
-    next.activate(2);
-    let stays = Node::register(1, &mut next);
-    Node::register(2, &mut next);
-    let wait = |next: &mut World, minutes: usize| {
-        for _ in 0..minutes {
-            next.pass(60_000);
-            stays.beat(next);
-        }
-    };
-    wait(&mut next, 70);
-    assert!(next.stat("/f").unwrap().under_construction);
-    let fault = next.call_as(&root(), 3, create("/f")).unwrap_err();
+fn an_unwritten_block_is_dropped_right_after_a_restart() {
+    for from_image in [false, true] {
+        let (mut world, block) = restarted_after_add_block(from_image);
+        let nodes = [1, 2, 3].map(|id| Node::register(id, &mut world));
+        assert_eq!(recover_lease(&mut world), NO);
+        let (primary, work) = recoveries(&mut world, &nodes).remove(0);
+        assert_eq!((work.locations.len(), work.awaits_others), (3, false));
+        let result = FromNode::CommitBlockSynchronization {
+            block: block.id,
+            recovery_id: work.recovery_id,
+            length: 0,
+            nodes: Vec::new(),
+            delete: true,
+        };
+        assert_eq!(nodes[primary].ask(&mut world, result), Ok(ToNode::Done));
+        assert_eq!(recover_lease(&mut world), YES);
+    }
+}
+
+/// The members that are there may have lost what the missing one still has.
+#[test]
+fn recovery_waits_for_a_member_that_has_not_registered_yet() {
+    let (mut world, _) = restarted_after_add_block(false);
+    let mut nodes = Vec::from([1, 2, 4].map(|id| Node::register(id, &mut world)));
+    assert_eq!(recover_lease(&mut world), NO);
+    world.pass(25_000);
+    assert!(recoveries(&mut world, &nodes).is_empty());
+    nodes.push(Node::register(3, &mut world));
+    world.pass(2_000);
+    let (_, work) = recoveries(&mut world, &nodes).remove(0);
+    assert_eq!((work.locations.len(), work.awaits_others), (3, false));
+}
+
+/// A replica that is still being written has every flushed byte.
+#[test]
+fn recovery_does_not_wait_for_other_members_if_one_has_kept_running() {
+    let (mut world, block) = restarted_after_add_block(false);
+    let mut node = Node::register(1, &mut world);
+    node.says(&mut world, ChangeKind::Receiving, block);
+    assert_eq!(recover_lease(&mut world), NO);
+    let (_, work) = recoveries(&mut world, &[node]).remove(0);
+    assert!(work.awaits_others, "it may have restarted since its report");
+}
+
+/// The only DataNodes that can have synced bytes were down when the NameNode started. The file
+/// waits for them until the operator gives them up.
+#[test]
+fn a_block_is_not_dropped_while_its_whole_pipeline_is_away() {
+    let (mut world, _) = restarted_after_add_block(true);
+    let others = [Node::register(4, &mut world)];
+    wait(&mut world, &others, 70);
+    assert_eq!(recover_lease(&mut world), NO);
+    let fault = world.call_as(&root(), 3, create("/f")).unwrap_err();
     assert_eq!(fault.class, RecoveryInProgress);
-    assert!(fault.message.contains("dn2"), "{}", fault.message);
+    assert!(fault.message.contains("dn1, dn2, dn3"), "{}", fault.message);
+    // One has registered and died again, and the others were never seen.
+    Node::register(1, &mut world);
+    wait(&mut world, &others, 12);
+    assert!(world.stat("/f").unwrap().under_construction);
     let lists = HostLists {
-        exclude: ["dn2".to_owned()].into(),
+        exclude: ["dn1", "dn2", "dn3"].map(String::from).into(),
         ..HostLists::default()
     };
-    next.ns.set_hosts(next.now, lists);
-    wait(&mut next, 10);
-    let status = next.stat("/f").unwrap();
+    world.ns.set_hosts(world.now, lists);
+    wait(&mut world, &others, 6);
+    let status = world.stat("/f").unwrap();
     assert_eq!((status.length, status.under_construction), (0, false));
 }
 
-/// Reports to the standby do not count: a replica made in the last moment may not be in them. Otherwise a block with
-/// synced bytes would be dropped.
+/// A reader takes a block for empty if none of its locations has a replica.
 #[test]
-fn a_block_is_not_dropped_before_all_have_reported_to_the_active() {
-    let (mut world, _nodes) = cluster();
-    let inode = world.open("/f");
-    added(world.ok(add("/f", inode, None)));
-    let mut next = World::standby(world.replayed());
-    next.now = world.now;
-    let node = Node::register(4, &mut next);
-    for _ in 0..12 {
-        next.pass(60_000);
-        node.beat(&mut next);
-    }
-    next.activate(2);
-    let recover = || Request::RecoverLease { path: "/f".into() };
-    assert_eq!(next.call_as(&root(), 2, recover()).unwrap(), NO);
-    node.report_empty_as(2, &mut next);
-    assert_eq!(next.call_as(&root(), 2, recover()).unwrap(), YES);
+fn readers_are_not_sent_to_part_of_a_pipeline_that_has_reported_nothing() {
+    let (mut world, block) = restarted_after_add_block(false);
+    let count = |world: &mut World| locate(world, "/f", 0, 1).blocks[0].locations.len();
+    let mut first = Node::register(1, &mut world);
+    Node::register(2, &mut world);
+    assert_eq!(count(&mut world), 0);
+    first.says(&mut world, ChangeKind::Receiving, block);
+    assert_eq!(count(&mut world), 1);
+    Node::register(3, &mut world);
+    assert_eq!(count(&mut world), 3);
 }
 
 /// RecoverLease on a file with a block in flight starts block recovery under a new stamp. Its result closes the file,

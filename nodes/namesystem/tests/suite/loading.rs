@@ -127,6 +127,7 @@ fn large_namespace() -> (Namesystem, Known) {
                 block: new.id,
                 generation_stamp: new.generation_stamp,
                 previous: blocks.last().map(|(block, _)| *block),
+                pipeline: Vec::new(),
             });
             let count = match next {
                 n if n % 97 == 0 => 5,

@@ -50,6 +50,7 @@ fn recover(
 ) {
     let locations: Vec<usize> = (0..scene.nodes.len()).collect();
     let work = RecoveryWork {
+        awaits_others: false,
         block: block(ID, 1, 0),
         recovery_id: GenerationStamp(recovery_id),
         locations: scene.targets(&locations),
@@ -155,6 +156,7 @@ fn a_pre_empted_recovery_commits_nothing() {
     let _writer = scene.begin(block(ID, 1, 0), &[0, 1], &data, FrameKind::Flush);
     // The second node leads a recovery of its own, of which the first one does not hear.
     let work = RecoveryWork {
+        awaits_others: false,
         block: block(ID, 1, 0),
         recovery_id: GenerationStamp(20),
         locations: scene.targets(&[1]),

@@ -330,27 +330,6 @@ fn a_wiped_datanode_of_the_same_name_replaces_the_old_identity() {
     assert_eq!(w.live(b.id), 1);
 }
 
-/// Blocks that nobody reported are given up only once no other DataNode can be expected. One that restarts, or whose old
-/// identity is gone, delays that no further.
-#[test]
-fn restarted_and_wiped_datanodes_are_not_waited_for() {
-    let mut w = World::active(config(), &[RACK, RACK]);
-    w.dns[0].uuid = DatanodeUuid(999);
-    w.dns[0].storages = vec![StorageUuid(9999)];
-    w.register(0);
-    w.heartbeat(0);
-    w.report(0, &[]);
-    assert!(!w.m.all_datanodes_have_reported(), "others may come");
-    for _ in 0..5 {
-        w.advance(130_000);
-        w.register(1);
-        (0..2).for_each(|dn| drop(w.heartbeat(dn)));
-        w.report(1, &[]);
-        w.run_due();
-    }
-    assert!(w.m.all_datanodes_have_reported());
-}
-
 #[test]
 fn a_copied_identity_is_refused_while_the_original_lives() {
     let mut w = World::active(config(), &[RACK, RACK]);

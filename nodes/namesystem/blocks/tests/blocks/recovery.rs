@@ -143,7 +143,7 @@ fn dead_datanodes_are_not_asked_to_recover() {
     assert_eq!(found[0].1.locations.len(), 1);
 }
 
-/// The new active does not know the pipeline. While a DataNode with all flushed bytes may still register, restarted replicas,
+/// The pipeline is unknown, as for a truncate after a restart. While a DataNode with all flushed bytes may still register, restarted replicas,
 /// which may have lost some, are not recovered alone.
 #[test]
 fn after_a_failover_restarted_replicas_wait_for_better_ones() {
@@ -158,7 +158,7 @@ fn after_a_failover_restarted_replicas_wait_for_better_ones() {
         (w, open)
     };
     let (mut w, open) = restarted();
-    let refused = Err(RecoveryError::OnlyRestarted(open.id));
+    let refused = Err(RecoveryError::AwaitsOthers(open.id));
     assert_eq!(start(&mut w, open.id), refused);
     w.report_with(1, &[], vec![replica(open, ReplicaState::Rbw, 9)]);
     start(&mut w, open.id).unwrap();
@@ -251,7 +251,7 @@ fn a_committed_block_that_is_recovered_keeps_no_replica_of_the_old_stamp() {
     let recovered = block(open.id.0, id.0, 8);
     let nodes: Vec<_> = w.dns.iter().map(|dn| (dn.uuid, dn.storages[0])).collect();
     let targets = w.m.targets_of(&nodes);
-    w.m.set_pipeline(open.id, &targets);
+    w.m.set_pipeline(open.id, w.m.pipeline_members(&targets).into());
     let txid = w.next_txid();
     w.m.completed(txid, recovered);
     assert_eq!((w.live(open.id), w.m.stats().corrupt), (0, 0));

@@ -161,7 +161,7 @@ fn closing_a_file_copies_nothing_while_its_pipeline_still_reports() {
         .map(|dn| (dn.uuid, dn.storages[0]))
         .collect();
     let targets = w.m.targets_of(&nodes);
-    w.m.set_pipeline(open.id, &targets);
+    w.m.set_pipeline(open.id, w.m.pipeline_members(&targets).into());
     let done = block(open.id.0, open.generation_stamp.0, 9);
     w.received(0, done);
     let txid = w.next_txid();
@@ -190,7 +190,7 @@ fn a_replica_on_another_volume_than_expected_is_not_awaited() {
     let open = w.allocate(3);
     let targets = w.m.targets_of(&expected);
     assert_eq!(targets.len(), 2);
-    w.m.set_pipeline(open.id, &targets);
+    w.m.set_pipeline(open.id, w.m.pipeline_members(&targets).into());
     let done = block(open.id.0, open.generation_stamp.0, 9);
     w.received(0, done);
     w.received(1, done);

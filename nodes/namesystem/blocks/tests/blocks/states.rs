@@ -154,7 +154,7 @@ fn a_replica_that_missed_the_new_stamp_is_deleted_and_replaced() {
         w.m.updated(txid, done);
         let pipeline = [0, 1].map(|dn: usize| (w.dns[dn].uuid, w.dns[dn].storages[0]));
         let targets = w.m.targets_of(&pipeline);
-        w.m.set_pipeline(open.id, &targets);
+        w.m.set_pipeline(open.id, w.m.pipeline_members(&targets).into());
         w.received(0, done);
         let txid = w.next_txid();
         w.m.completed(txid, done);
