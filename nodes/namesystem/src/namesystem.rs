@@ -20,6 +20,7 @@ use crate::standby_reads::StandbyReads;
 use crate::state::{Counters, Format, State, View};
 use crate::tree::Tree;
 use crate::walks::Walks;
+use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -207,6 +208,7 @@ impl Namesystem {
             "edits are replayed without gaps"
         );
         self.state.leases.set_now(now);
+        let edit = &*planted_replay(edit);
         self.state.apply(edit, &mut self.effects);
         self.apply_planted_faults(edit);
         forward(&mut self.effects, txid, &mut self.blocks);
@@ -261,6 +263,22 @@ impl Namesystem {
     /// Notes that an image of `txid` is published on this NameNode's disk.
     pub fn set_last_checkpoint(&mut self, txid: TxId) {
         self.last_checkpoint = self.last_checkpoint.max(txid);
+    }
+}
+
+/// The edit as it is replayed: unchanged, unless the simulator planted a fault.
+fn planted_replay(edit: &Edit) -> Cow<'_, Edit> {
+    match edit.op {
+        EditOp::SetPermission { .. }
+        | EditOp::SetOwner { .. }
+        | EditOp::SetTimes { .. }
+        | EditOp::SetReplication { .. }
+            if Planted::ForgetAttributesOnReplay.is_on() =>
+        {
+            let op = EditOp::Outcome;
+            Cow::Owned(Edit { op, ..*edit })
+        }
+        _ => Cow::Borrowed(edit),
     }
 }
 

@@ -173,6 +173,10 @@ impl<R: Runtime> Namenodes<R> {
                 Some(Either::Left(Ok(reply))) => {
                     self.current.store(asked, Ordering::Relaxed);
                     self.record_active_txid(call.seen, reply.txid);
+                    if mutation {
+                        // The simulator checks with these counts that it exercises every mutation.
+                        self.runtime.count_event(call.request.name());
+                    }
                     return Ok(reply);
                 }
                 Some(Either::Left(Err(Attempt::Fault(fault)))) => {

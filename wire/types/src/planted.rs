@@ -82,6 +82,8 @@ faults! {
     ForgetRetriesOnReplay,
     /// A replayed file creation adds no lease.
     ForgetLeasesOnReplay,
+    /// Replay skips edits that set permissions, owners, times and replication.
+    ForgetAttributesOnReplay,
     /// A standby answers reads at once, even if the client has seen newer edits or no replica is known here.
     StaleStandbyReads,
     /// The simulated NameNodes check no permissions.

@@ -2,7 +2,7 @@
 
 use super::durability::FinalFault;
 use super::journals::audit_journals;
-use super::model::{File, Found, content};
+use super::model::{Expected, File, Listings, content};
 use super::nodes::{BLOCK_BYTES, Cluster, Dfs, namenode_address, namenode_name, wait_ms};
 use super::workload::{RACE_EVERY, SHARED, VAULT, check_bytes};
 use super::{Ctx, START_LIMIT};
@@ -334,25 +334,28 @@ async fn compare_digests(world: &Handle, dfs: &Dfs, up: &[usize], env: &SimEnv) 
     );
 }
 
-async fn walk(dfs: &Dfs, root: &str) -> Result<BTreeMap<String, Found>, ClientError> {
-    let mut found = BTreeMap::new();
+async fn walk(dfs: &Dfs, root: &str) -> Result<Listings, ClientError> {
+    let mut listings = Listings::new();
     let mut dirs = vec![root.to_owned()];
     while let Some(dir) = dirs.pop() {
-        for status in dfs.list(&dir).await? {
-            let path = format!("{dir}/{}", status.name);
-            let kind = if status.is_dir {
-                dirs.push(path.clone());
-                Found::Dir
-            } else {
-                Found::File {
-                    length: status.length,
-                    open: status.under_construction,
-                }
-            };
-            found.insert(path, kind);
-        }
+        let listing = dfs.list(&dir).await?;
+        let below = listing.iter().filter(|status| status.is_dir);
+        dirs.extend(below.map(|status| format!("{dir}/{}", status.name)));
+        listings.insert(dir, listing);
     }
-    Ok(found)
+    Ok(listings)
+}
+
+/// Checks that each block of a closed file has at least `wanted` replicas.
+async fn count_replicas(world: &Handle, dfs: &Dfs, path: &str, wanted: usize) {
+    let detail = match dfs.locations(path, 0, u64::MAX).await {
+        Ok(file) => match file.blocks.iter().find(|it| it.locations.len() < wanted) {
+            Some(block) => format!("{path} should have {wanted} replicas of {block:?}"),
+            None => return,
+        },
+        Err(error) => format!("locations of {path} after healing: {error}"),
+    };
+    world.violate(Promise::P7, detail);
 }
 
 async fn verify(
@@ -391,11 +394,16 @@ async fn verify(
                 let last = ctx.last_operations(index);
                 return world.violate(Promise::P2, format!("{words}; last operations: {last}"));
             }
-            Ok(files) => {
-                for (path, file) in files {
-                    read_back(&world, &dfs, &env, &fault, &path, &file).await;
+            Ok(entries) => {
+                for (path, id) in entries {
+                    let entry = tree.entry(id);
+                    let Some(file) = &entry.file else { continue };
+                    read_back(&world, &dfs, &env, &fault, &path, file).await;
                     if !file.closed {
-                        open.push((path, file));
+                        open.push((path, file.clone()));
+                    } else if let Expected::Is(replication) = entry.attributes.replication {
+                        let wanted = usize::from(replication) - usize::from(fault.struck());
+                        count_replicas(&world, &dfs, &path, wanted).await;
                     }
                 }
             }
@@ -539,6 +547,10 @@ async fn read_recovered(
     let mut reason = String::new();
     for _ in 0..5 {
         match read_whole(world, dfs, path, file).await {
+            Ok(read) if !file.may_have(read, false) => {
+                let detail = format!("{path} was closed with {read} bytes, expected {file:?}");
+                return world.violate(Promise::P1, detail);
+            }
             Ok(read) if read >= owed => {
                 let what = ["flushed bytes excused", "flushed files kept"];
                 return world.count(what[usize::from(owed >= file.flushed)], 1);

@@ -7,7 +7,9 @@
 use super::durability::{FinalFault, Witness};
 use crate::rng::scramble;
 use crate::world::Handle;
+use hadal_proto::client::FileStatus;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 
 /// The content of a file. Each eight bytes follow from the file's number and their position.
 pub(super) fn content(file: u64, from: u64, length: u64) -> Vec<u8> {
@@ -24,10 +26,30 @@ pub(super) fn content(file: u64, from: u64, length: u64) -> Vec<u8> {
     bytes
 }
 
+/// A range of [`content`].
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    number: u64,
+    from: u64,
+    length: u64,
+}
+
+/// A truncate or concat that has not finished, as far as the client knows.
+#[derive(Clone, Copy, Debug)]
+struct Resize {
+    /// The length after a truncate, or before a concat. The other one is [`File::written`].
+    shorter: u64,
+    /// The truncate was acknowledged, and only its block recovery is outstanding.
+    is_acknowledged: bool,
+}
+
 /// A file, as its writer knows it.
 #[derive(Clone, Debug)]
 pub(super) struct File {
-    /// Determines the content.
+    /// The content that truncates and concats have left.
+    runs: Vec<Run>,
+    resize: Option<Resize>,
+    /// Determines the content after `runs`.
     pub(super) number: u64,
     /// Bytes given to the stream.
     pub(super) written: u64,
@@ -35,6 +57,8 @@ pub(super) struct File {
     pub(super) flushed: u64,
     /// Bytes acknowledged by hsync.
     pub(super) synced: u64,
+    /// Bytes that an hsync recorded at the NameNode.
+    pub(super) recorded: u64,
     /// Bytes that a reader saw after the writer had stopped, if more than the flushed ones.
     pub(super) seen: u64,
     /// The nodes that had the bytes of the last hflush or hsync.
@@ -47,13 +71,88 @@ impl File {
     /// A file without any bytes.
     pub(super) fn new(number: u64) -> Self {
         Self {
+            runs: Vec::new(),
+            resize: None,
             number,
             written: 0,
             flushed: 0,
             synced: 0,
+            recorded: 0,
             seen: 0,
             witness: Witness::default(),
             closed: false,
+        }
+    }
+
+    /// The runs that make up the first `length` bytes.
+    fn runs_up_to(&self, mut length: u64) -> Vec<Run> {
+        let rest = Run {
+            number: self.number,
+            from: self.runs.iter().map(|run| run.length).sum(),
+            length,
+        };
+        let mut runs = Vec::new();
+        for mut run in self.runs.iter().copied().chain([rest]) {
+            run.length = run.length.min(length);
+            length -= run.length;
+            runs.extend((run.length > 0).then_some(run));
+        }
+        runs
+    }
+
+    /// Everything that was written.
+    pub(super) fn bytes(&self) -> Vec<u8> {
+        let runs = self.runs_up_to(self.written).into_iter();
+        let parts = runs.map(|run| content(run.number, run.from, run.length));
+        parts.collect::<Vec<_>>().concat()
+    }
+
+    /// Adds the content of another file at the end.
+    pub(super) fn extend_with(&mut self, other: &Self) {
+        self.runs = self.runs_up_to(self.written);
+        self.runs.extend(other.runs_up_to(other.written));
+        self.written += other.written;
+    }
+
+    /// From now on the closed file has either its written length or the `shorter` one.
+    pub(super) fn begin_resize(&mut self, shorter: u64) {
+        self.resize = Some(Resize {
+            shorter,
+            is_acknowledged: false,
+        });
+        self.closed = false;
+        self.witness = Witness::default();
+        (self.flushed, self.synced, self.recorded, self.seen) = (shorter, shorter, 0, 0);
+    }
+
+    /// The file will have the shorter length. Until it is closed, readers may still see more.
+    pub(super) fn acknowledge_truncate(&mut self) {
+        let resize = self.resize.as_mut().expect("a truncate has begun");
+        resize.is_acknowledged = true;
+    }
+
+    /// The file is closed with `length` bytes. Later bytes follow from the new `number`, so that
+    /// they differ from those that a truncate has removed.
+    pub(super) fn finish_resize(&mut self, length: u64, number: u64) {
+        *self = Self {
+            runs: self.runs_up_to(length),
+            written: length,
+            flushed: length,
+            synced: length,
+            closed: true,
+            ..Self::new(number)
+        };
+    }
+
+    /// Whether the NameNode may report this length.
+    pub(super) fn may_have(&self, length: u64, is_open: bool) -> bool {
+        match self.resize {
+            Some(resize) => {
+                length == resize.shorter || (length == self.written && !resize.is_acknowledged)
+            }
+            None if self.closed => length == self.written && !is_open,
+            // Lease recovery may end below the recorded length if disks were lost.
+            None => length <= self.written && (length >= self.recorded || !is_open),
         }
     }
 
@@ -79,6 +178,69 @@ impl File {
     }
 }
 
+/// What a client knows about an attribute.
+#[derive(Clone, Debug, Default)]
+pub(super) enum Expected<T> {
+    /// The NameNode has chosen the value.
+    #[default]
+    Any,
+    Is(T),
+    /// A change has an unknown outcome and may still take effect. `None` stands for any value.
+    Either(Option<T>, T),
+}
+
+impl<T: Clone> Expected<T> {
+    /// Records that a change to `new` is about to be sent. Returns `false` if it must not be,
+    /// because an earlier change could still overwrite it.
+    pub(super) fn begin(&mut self, new: T) -> bool {
+        *self = match self {
+            Self::Any => Self::Either(None, new),
+            Self::Is(old) => Self::Either(Some(old.clone()), new),
+            Self::Either(..) => return false,
+        };
+        true
+    }
+}
+
+impl<T: PartialEq + Debug> Expected<T> {
+    fn check(&self, name: &str, found: &T) -> Result<(), String> {
+        match self {
+            Self::Any | Self::Either(None, _) => Ok(()),
+            Self::Is(value) if value == found => Ok(()),
+            Self::Either(Some(old), new) if old == found || new == found => Ok(()),
+            _ => Err(format!("has {name} {found:?}, expected {self:?}")),
+        }
+    }
+}
+
+/// The attributes that clients set.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Attributes {
+    pub(super) permission: Expected<u16>,
+    pub(super) group: Expected<String>,
+    pub(super) modified_ms: Expected<u64>,
+    pub(super) accessed_ms: Expected<u64>,
+    pub(super) replication: Expected<u16>,
+}
+
+impl Attributes {
+    /// The content is about to change, and the NameNode will set the modification time.
+    pub(super) fn touch(&mut self) {
+        self.modified_ms = match self.modified_ms {
+            Expected::Either(_, pending) => Expected::Either(None, pending),
+            Expected::Any | Expected::Is(_) => Expected::Any,
+        };
+    }
+
+    fn check(&self, status: &FileStatus) -> Result<(), String> {
+        self.permission.check("permission", &status.permission)?;
+        self.group.check("group", &status.group)?;
+        self.modified_ms.check("mtime", &status.modified_ms)?;
+        self.accessed_ms.check("atime", &status.accessed_ms)?;
+        self.replication.check("replication", &status.replication)
+    }
+}
+
 /// A file or directory.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
@@ -91,6 +253,40 @@ pub(super) struct Entry {
     pub(super) maybe_absent: bool,
     /// Its deletion was acknowledged.
     pub(super) gone: bool,
+    pub(super) attributes: Attributes,
+}
+
+impl Entry {
+    fn new(parent: Option<usize>, name: &str, file: Option<File>) -> Self {
+        Self {
+            parent,
+            names: vec![name.to_owned()],
+            file,
+            maybe_absent: false,
+            gone: false,
+            attributes: Attributes::default(),
+        }
+    }
+
+    pub(super) fn is_closed_file(&self) -> bool {
+        self.file.as_ref().is_some_and(|file| file.closed)
+    }
+
+    /// Compares the status that a NameNode reports for this entry.
+    ///
+    /// # Errors
+    /// What does not match, in words.
+    pub(super) fn check(&self, path: &str, status: &FileStatus) -> Result<(), String> {
+        let fits = match &self.file {
+            None => status.is_dir,
+            Some(file) => !status.is_dir && file.may_have(status.length, status.under_construction),
+        };
+        if !fits {
+            return Err(format!("{path} is {status:?}, expected {self:?}"));
+        }
+        let checked = self.attributes.check(status);
+        checked.map_err(|words| format!("{path} {words}"))
+    }
 }
 
 /// A client's directory.
@@ -99,32 +295,11 @@ pub(super) struct Tree {
     entries: Vec<Entry>,
 }
 
-/// What a listing of the real tree shows at a path.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Found {
-    /// A directory.
-    Dir,
-    /// A file.
-    File {
-        /// Its length in bytes.
-        length: u64,
-        /// It is open for write.
-        open: bool,
-    },
-}
-
 impl Tree {
     /// The tree at `/name`, which exists.
     pub(super) fn new(name: &str) -> Self {
-        let root = Entry {
-            parent: None,
-            names: vec![name.to_owned()],
-            file: None,
-            maybe_absent: false,
-            gone: false,
-        };
         Self {
-            entries: vec![root],
+            entries: vec![Entry::new(None, name, None)],
         }
     }
 
@@ -137,13 +312,7 @@ impl Tree {
     }
 
     pub(super) fn add(&mut self, parent: usize, name: &str, file: Option<File>) -> usize {
-        self.entries.push(Entry {
-            parent: Some(parent),
-            names: vec![name.to_owned()],
-            file,
-            maybe_absent: false,
-            gone: false,
-        });
+        self.entries.push(Entry::new(Some(parent), name, file));
         self.entries.len() - 1
     }
 
@@ -187,6 +356,12 @@ impl Tree {
         self.select(|_, entry| entry.parent == Some(id))
     }
 
+    /// The other entries of the directory that `id` is in.
+    pub(super) fn siblings(&self, id: usize) -> Vec<usize> {
+        let parent = self.entries[id].parent;
+        self.select(|other, entry| other != id && entry.parent == parent)
+    }
+
     /// Whether `id` is below `above` or the same.
     pub(super) fn is_within(&self, id: usize, above: usize) -> bool {
         id == above
@@ -195,101 +370,74 @@ impl Tree {
                 .is_some_and(|parent| self.is_within(parent, above))
     }
 
-    /// Compares a listing of a directory with the names that it may have.
+    /// Compares a listing of `dir`, which is at `path`. Returns the entries that it shows, with
+    /// their paths.
     ///
     /// # Errors
     /// What does not match, in words.
-    pub(super) fn check_listing(&self, dir: usize, names: &[String]) -> Result<(), String> {
-        let mut unexplained: Vec<&String> = names.iter().collect();
+    pub(super) fn check_listing(
+        &self,
+        dir: usize,
+        path: &str,
+        listing: &[FileStatus],
+    ) -> Result<Vec<(String, usize)>, String> {
+        let mut unexplained: Vec<&FileStatus> = listing.iter().collect();
+        let mut found = Vec::new();
         for child in self.children(dir) {
             let entry = &self.entries[child];
-            let present: Vec<&String> = entry
-                .names
-                .iter()
-                .filter(|name| names.contains(name))
-                .collect();
+            let is_it = |status: &mut &FileStatus| entry.names.contains(&status.name);
+            let present: Vec<&FileStatus> = unexplained.extract_if(.., is_it).collect();
             let least = usize::from(!entry.gone && !entry.maybe_absent);
             let most = usize::from(!entry.gone);
-            if present.len() < least || present.len() > most {
+            if !(least..=most).contains(&present.len()) {
                 return Err(format!(
-                    "{}: of the names {:?} of one entry {present:?} are there, expected {least} to {most}",
-                    self.path(dir),
+                    "{path} has {} of the names {:?} of one entry, expected {least} to {most}",
+                    present.len(),
                     entry.names
                 ));
             }
-            unexplained.retain(|name| !entry.names.contains(name));
+            for status in present {
+                let path = format!("{path}/{}", status.name);
+                entry.check(&path, status)?;
+                found.push((path, child));
+            }
         }
         match unexplained.first() {
-            None => Ok(()),
-            Some(name) => Err(format!(
-                "{}/{name} is there, nobody made it",
-                self.path(dir)
+            None => Ok(found),
+            Some(status) => Err(format!(
+                "{path}/{} exists, but nobody created it",
+                status.name
             )),
         }
     }
 
-    /// Compares the whole tree. Returns the files that exist, with their paths.
+    /// Compares the whole tree. Returns the entries that exist, with their paths.
     ///
     /// # Errors
     /// What does not match, in words.
-    pub(super) fn check(
-        &self,
-        found: &BTreeMap<String, Found>,
-    ) -> Result<Vec<(String, File)>, String> {
-        let mut files = Vec::new();
-        self.check_below(0, &self.path(0), found, &mut files)?;
-        Ok(files)
-    }
-
-    fn check_below(
-        &self,
-        dir: usize,
-        path: &str,
-        found: &BTreeMap<String, Found>,
-        files: &mut Vec<(String, File)>,
-    ) -> Result<(), String> {
-        let prefix = format!("{path}/");
-        let names: Vec<String> = found
-            .range(prefix.clone()..)
-            .map_while(|(path, _)| path.strip_prefix(&prefix))
-            .filter(|rest| !rest.contains('/'))
-            .map(str::to_owned)
-            .collect();
-        self.check_listing(dir, &names)?;
-        for child in self.children(dir) {
-            let entry = &self.entries[child];
-            let Some(name) = entry.names.iter().find(|name| names.contains(name)) else {
-                continue;
-            };
-            let path = format!("{prefix}{name}");
-            match (&entry.file, found[&path]) {
-                (None, Found::Dir) => self.check_below(child, &path, found, files)?,
-                (Some(file), Found::File { length, open }) => {
-                    if file.closed && (open || length != file.written) {
-                        return Err(format!(
-                            "{path} was closed with {} bytes, has {length} (open: {open})",
-                            file.written
-                        ));
-                    }
-                    if length > file.written {
-                        return Err(format!(
-                            "{path} has {length} bytes, {} were written",
-                            file.written
-                        ));
-                    }
-                    files.push((path, file.clone()));
+    pub(super) fn check(&self, listings: &Listings) -> Result<Vec<(String, usize)>, String> {
+        let mut found = Vec::new();
+        let mut dirs = vec![(self.path(0), 0)];
+        while let Some((path, dir)) = dirs.pop() {
+            let listing = listings.get(&path).map_or(&[][..], Vec::as_slice);
+            for (path, id) in self.check_listing(dir, &path, listing)? {
+                if self.entries[id].file.is_none() {
+                    dirs.push((path.clone(), id));
                 }
-                (_, found) => return Err(format!("{path} is of another kind: {found:?}")),
+                found.push((path, id));
             }
         }
-        Ok(())
+        Ok(found)
     }
 }
 
+/// The listings of all directories of a real tree, by path.
+pub(super) type Listings = BTreeMap<String, Vec<FileStatus>>;
+
 #[cfg(test)]
 mod tests {
-    use super::{File, Found, Tree, content};
-    use std::collections::BTreeMap;
+    use super::{Expected, File, FileStatus, Listings, Tree, content};
+    use hadal_types::InodeId;
 
     fn file() -> File {
         File {
@@ -299,17 +447,65 @@ mod tests {
         }
     }
 
-    fn found(paths: &[(&str, Found)]) -> BTreeMap<String, Found> {
-        paths
-            .iter()
-            .map(|(path, found)| ((*path).to_owned(), *found))
-            .collect()
+    /// The length of a closed file, or `None` for a directory.
+    type Found = Option<u64>;
+    const FILE: Found = Some(10);
+    const DIR: Found = None;
+
+    fn found(paths: &[(&str, Found)]) -> Listings {
+        let mut listings = Listings::new();
+        for (path, length) in paths {
+            let (dir, name) = path.rsplit_once('/').expect("an absolute path");
+            listings.entry(dir.into()).or_default().push(FileStatus {
+                name: name.into(),
+                inode: InodeId(0),
+                is_dir: length.is_none(),
+                length: length.unwrap_or(0),
+                replication: 3,
+                block_size: 0,
+                modified_ms: 0,
+                accessed_ms: 0,
+                permission: 0o644,
+                owner: String::new(),
+                group: String::new(),
+                children: 0,
+                under_construction: false,
+            });
+        }
+        listings
     }
 
-    const FILE: Found = Found::File {
-        length: 10,
-        open: false,
-    };
+    #[test]
+    fn an_attribute_has_the_old_or_the_new_value_until_its_change_is_acknowledged() {
+        let is_accepted = |permission| {
+            let mut tree = Tree::new("u");
+            let id = tree.add(0, "a", Some(file()));
+            tree.entry_mut(id).attributes.permission = permission;
+            tree.check(&found(&[("/u/a", FILE)])).is_ok()
+        };
+        assert!(is_accepted(Expected::Is(0o644)));
+        assert!(!is_accepted(Expected::Is(0o700)));
+        assert!(is_accepted(Expected::Either(Some(0o644), 0o700)));
+        assert!(is_accepted(Expected::Either(Some(0o700), 0o644)));
+        assert!(!is_accepted(Expected::Either(Some(0o700), 0o711)));
+    }
+
+    #[test]
+    fn truncate_and_concat_leave_one_of_two_lengths() {
+        let mut joined = file();
+        joined.begin_resize(4);
+        let lengths = |file: &File| Vec::from_iter((0..30).filter(|n| file.may_have(*n, false)));
+        assert_eq!(lengths(&joined), [4, 10]);
+        joined.acknowledge_truncate();
+        assert_eq!(lengths(&joined), [4]);
+        joined.finish_resize(4, 2);
+        joined.written += 3;
+        joined.extend_with(&file());
+        joined.begin_resize(7);
+        assert_eq!(lengths(&joined), [7, 17]);
+        let parts = [content(1, 0, 4), content(2, 4, 3), content(1, 0, 10)];
+        assert_eq!(joined.bytes(), parts.concat());
+    }
 
     #[test]
     fn content_does_not_depend_on_how_it_is_cut() {
@@ -327,29 +523,22 @@ mod tests {
         let dir = tree.add(0, "d", None);
         tree.add(dir, "f", Some(file()));
         assert_eq!(
-            tree.check(&found(&[("/u/d", Found::Dir), ("/u/d/f", FILE)]))
-                .map(|files| files.len()),
-            Ok(1)
+            tree.check(&found(&[("/u/d", DIR), ("/u/d/f", FILE)]))
+                .map(|entries| entries.len()),
+            Ok(2)
         );
-        assert!(tree.check(&found(&[("/u/d", Found::Dir)])).is_err());
+        assert!(tree.check(&found(&[("/u/d", DIR)])).is_err());
         assert!(
-            tree.check(&found(&[
-                ("/u/d", Found::Dir),
-                ("/u/d/f", FILE),
-                ("/u/g", FILE)
-            ]))
-            .is_err()
-        );
-        assert!(
-            tree.check(&found(&[("/u/d", Found::Dir), ("/u/d/f", Found::Dir)]))
+            tree.check(&found(&[("/u/d", DIR), ("/u/d/f", FILE), ("/u/g", FILE)]))
                 .is_err()
         );
-        let short = Found::File {
-            length: 9,
-            open: false,
-        };
         assert!(
-            tree.check(&found(&[("/u/d", Found::Dir), ("/u/d/f", short)]))
+            tree.check(&found(&[("/u/d", DIR), ("/u/d/f", DIR)]))
+                .is_err()
+        );
+        let short = Some(9);
+        assert!(
+            tree.check(&found(&[("/u/d", DIR), ("/u/d/f", short)]))
                 .is_err()
         );
     }

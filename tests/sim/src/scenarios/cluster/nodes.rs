@@ -27,6 +27,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// The block size: small, so that files have several blocks.
 pub(super) const BLOCK_BYTES: u64 = 64 << 10;
+/// The groups that every user belongs to.
+pub(super) const GROUPS: [&str; 3] = ["dev", "ops", "staff"];
 /// Most shards of a DataNode.
 const DATANODE_SHARDS: u16 = 3;
 /// The exit code of a daemon that could not start or continue.
@@ -93,6 +95,7 @@ fn namenode_config(index: usize, namenodes: usize, settings: &Settings) -> Namen
         report_slot_ms: 10_000,
         ..tempo.blocks(config.blocks)
     };
+    config.groups = Arc::new(|_| GROUPS.map(String::from).into());
     config.ha = tempo.ha(config.ha);
     config.token_life_ms = Some(tempo.token_life_ms());
     config.namesystem.lease_hard_limit_ms = tempo.lease_hard_limit_ms();

@@ -9,7 +9,7 @@ pub(super) fn needs_two(name: &str) -> bool {
 }
 
 /// The faults that this scenario must find, each within 300 seeds.
-pub(super) const NAMES: [&str; 26] = [
+pub(super) const NAMES: [&str; 27] = [
     "forget-promise",
     "ack-before-persist",
     "commit-on-one",
@@ -18,6 +18,7 @@ pub(super) const NAMES: [&str; 26] = [
     "forget-retries",
     "forget-retries-on-replay",
     "forget-leases-on-replay",
+    "forget-attributes-on-replay",
     "order-before-commit",
     "accept-stale-replicas",
     "skip-replication",

@@ -1,15 +1,17 @@
 //! What a client does: random operations in its own directory, and races in one that all clients share.
 
 mod abandoned;
+mod attributes;
+mod resize;
 
 use super::durability::Witness;
-use super::model::{File, Tree, content};
+use super::model::{Expected, File, Tree, content};
 use super::nodes::{BLOCK_BYTES, Dfs, wait_ms};
 use super::{Ctx, Operation};
 use crate::env::SimEnv;
 use crate::report::Promise;
 use crate::rng::Rng;
-use hadal_client::{ClientError, CreateOptions, FaultClass};
+use hadal_client::{ClientError, CreateOptions, FaultClass, SyncOptions};
 use std::cell::{Ref, RefMut};
 use std::time::Duration;
 
@@ -141,6 +143,12 @@ impl Client {
         format!("{prefix}{}", self.next)
     }
 
+    /// A number for [`content`] that no other file has.
+    fn fresh_number(&mut self) -> u64 {
+        self.next += 1;
+        (self.index as u64) << 32 | self.next
+    }
+
     /// Does nothing until clients may go on.
     async fn rest(&self) {
         let ended = &self.ctx.ended;
@@ -159,14 +167,17 @@ impl Client {
                 continue;
             }
             match self.rng.below(100) {
-                0..14 => self.mkdir().await,
-                14..44 => self.write_file().await,
-                44..55 => self.rename().await,
-                55..65 => self.delete().await,
-                65..75 => self.stat().await,
-                75..83 => self.list().await,
-                83..92 => self.read_back().await,
-                92 => self.enter_forbidden_directory().await,
+                0..9 => self.mkdir().await,
+                9..39 => self.write_file().await,
+                39..47 => self.rename().await,
+                47..54 => self.delete().await,
+                54..66 => self.set_attribute().await,
+                66..71 => self.truncate().await,
+                71..75 => self.concat().await,
+                75..82 => self.stat().await,
+                82..88 => self.list().await,
+                88..94 => self.read_back().await,
+                94 => self.enter_forbidden_directory().await,
                 _ => self.race().await,
             }
             let wait = self.pace.wait_ms(self.ctx.handle.now());
@@ -228,6 +239,23 @@ impl Client {
         result
     }
 
+    /// Runs an operation that the NameNode has no reason to refuse. Returns `None` if its outcome
+    /// is unknown.
+    async fn expect_success<T>(
+        &self,
+        what: String,
+        work: impl Future<Output = Result<T, ClientError>>,
+    ) -> Option<T> {
+        let result = self.operation(what.clone(), work).await;
+        if let Err(Failed::Refused(class, words)) = &result {
+            self.violate(
+                Promise::P1,
+                &format!("{what} refused with {class:?}: {words}"),
+            );
+        }
+        result.ok()
+    }
+
     /// Checks for errors that no fault can excuse.
     fn check_error(&self, error: &ClientError) {
         match error.class() {
@@ -265,21 +293,25 @@ impl Client {
         self.rng.pick(&certain).copied()
     }
 
+    /// Any file that exists and is closed for certain.
+    fn some_closed_file(&mut self) -> Option<usize> {
+        let mut files = self.tree().select(|_, entry| entry.is_closed_file());
+        files.retain(|id| self.tree().is_certain(*id));
+        self.rng.pick(&files).copied()
+    }
+
     async fn mkdir(&mut self) {
         let (parent, name) = (self.some_dir(), self.fresh("d"));
         let id = self.tree_mut().add(parent, &name, None);
         self.tree_mut().entry_mut(id).maybe_absent = true;
         let path = self.tree().path(id);
         let work = self.dfs.mkdirs(&path, 0o755, false);
-        match self.operation(format!("mkdir {path}"), work).await {
-            Ok(_) => self.tree_mut().entry_mut(id).maybe_absent = false,
-            Err(Failed::Unknown) => {}
-            Err(Failed::Refused(class, words)) => {
-                self.violate(
-                    Promise::P1,
-                    &format!("mkdir {path} refused with {class:?}: {words}"),
-                );
-            }
+        if self
+            .expect_success(format!("mkdir {path}"), work)
+            .await
+            .is_some()
+        {
+            self.tree_mut().entry_mut(id).maybe_absent = false;
         }
     }
 
@@ -290,23 +322,18 @@ impl Client {
         let id = self.tree_mut().add(parent, &name, Some(file));
         self.tree_mut().entry_mut(id).maybe_absent = true;
         let path = self.tree().path(id);
+        let replication = self.rng.range(1, 3).max(2) as u16;
+        self.tree_mut().entry_mut(id).attributes.replication = Expected::Is(replication);
         let options = CreateOptions {
             create_parent: false,
             block_size: Some(BLOCK_BYTES),
-            replication: Some(self.rng.range(1, 3).max(2) as u16),
+            replication: Some(replication),
             first_block: self.next.is_multiple_of(2),
             ..CreateOptions::default()
         };
         let work = self.dfs.create(&path, &options);
-        let mut stream = match self.operation(format!("create {path}"), work).await {
-            Ok(stream) => stream,
-            Err(Failed::Unknown) => return,
-            Err(Failed::Refused(class, words)) => {
-                return self.violate(
-                    Promise::P1,
-                    &format!("create {path} refused with {class:?}: {words}"),
-                );
-            }
+        let Some(mut stream) = self.expect_success(format!("create {path}"), work).await else {
+            return;
         };
         self.tree_mut().entry_mut(id).maybe_absent = false;
         let length = match self.rng.below(4) {
@@ -327,9 +354,13 @@ impl Client {
                 return;
             }
             let witness = Witness::before(&self.ctx.handle, &self.ctx.datanodes.borrow());
+            let sync = SyncOptions {
+                update_length: self.rng.chance(1, 2),
+                end_block: false,
+            };
             let (synced, flushed) = match self.rng.below(6) {
                 0 => (false, stream.hflush().await),
-                1 => (true, stream.hsync().await),
+                1 => (true, stream.hsync_with(sync).await),
                 _ => continue,
             };
             if self.gave_up(&path, "flush", flushed) {
@@ -343,6 +374,9 @@ impl Client {
                 // A full block is finalised, and therefore durable.
                 if synced || pipeline.is_empty() {
                     file.synced = written;
+                }
+                if synced && sync.update_length {
+                    file.recorded = written;
                 }
                 file.witness = witness;
             });
@@ -360,6 +394,11 @@ impl Client {
             Ok(()) => {
                 self.ctx.handle.count("files closed", 1);
                 self.file(id, |file| file.closed = true);
+                if self.rng.chance(1, 16) {
+                    let (dfs, file) = (&self.dfs, stream.written_file());
+                    self.remove(id, format!("discard {path}"), dfs.discard(&file))
+                        .await;
+                }
             }
             Err(failed) => {
                 self.ctx.handle.count("files not closed", 1);
@@ -420,15 +459,12 @@ impl Client {
         let to = format!("{parent}/{name}");
         self.tree_mut().entry_mut(id).names.push(name.clone());
         let work = self.dfs.rename(&from, &to, false);
-        match self.operation(format!("rename {from} {to}"), work).await {
-            Ok(()) => self.tree_mut().entry_mut(id).names = vec![name],
-            Err(Failed::Unknown) => {}
-            Err(Failed::Refused(class, words)) => {
-                self.violate(
-                    Promise::P1,
-                    &format!("rename {from} {to} refused with {class:?}: {words}"),
-                );
-            }
+        if self
+            .expect_success(format!("rename {from} {to}"), work)
+            .await
+            .is_some()
+        {
+            self.tree_mut().entry_mut(id).names = vec![name];
         }
     }
 
@@ -443,21 +479,25 @@ impl Client {
         if size > 3 {
             return;
         }
-        self.tree_mut().entry_mut(id).maybe_absent = true;
         let work = self.dfs.delete(&path, true);
-        match self.operation(format!("delete {path}"), work).await {
-            Ok(true) => self.tree_mut().entry_mut(id).gone = true,
-            Ok(false) => self.violate(
-                Promise::P1,
-                &format!("delete {path}: nothing there, or deleted twice"),
-            ),
-            Err(Failed::Unknown) => {}
-            Err(Failed::Refused(class, words)) => {
-                self.violate(
-                    Promise::P1,
-                    &format!("delete {path} refused with {class:?}: {words}"),
-                );
+        self.remove(id, format!("delete {path}"), work).await;
+    }
+
+    /// Runs `work`, which removes an entry and returns whether it was there.
+    async fn remove(
+        &self,
+        id: usize,
+        what: String,
+        work: impl Future<Output = Result<bool, ClientError>>,
+    ) {
+        self.tree_mut().entry_mut(id).maybe_absent = true;
+        match self.expect_success(what.clone(), work).await {
+            Some(true) => self.tree_mut().entry_mut(id).gone = true,
+            Some(false) => {
+                let words = format!("{what}: nothing was there, or the call ran twice");
+                self.violate(Promise::P1, &words);
             }
+            None => {}
         }
     }
 
@@ -482,18 +522,8 @@ impl Client {
             }
             Ok(None) => self.violate(Promise::P2, &format!("{path} was made and is not there")),
             Ok(Some(status)) => {
-                let fits = match &entry.file {
-                    None => status.is_dir,
-                    Some(file) if file.closed => {
-                        status.length == file.written && !status.under_construction
-                    }
-                    Some(file) => !status.is_dir && status.length <= file.written,
-                };
-                if !fits {
-                    self.violate(
-                        Promise::P1,
-                        &format!("{path} is {status:?}, expected {entry:?}"),
-                    );
+                if let Err(words) = entry.check(&path, &status) {
+                    self.violate(Promise::P1, &words);
                 }
             }
         }
@@ -505,8 +535,7 @@ impl Client {
         let work = self.dfs.list(&path);
         match self.operation(format!("list {path}"), work).await {
             Ok(entries) => {
-                let names: Vec<String> = entries.into_iter().map(|entry| entry.name).collect();
-                let checked = self.tree().check_listing(dir, &names);
+                let checked = self.tree().check_listing(dir, &path, &entries);
                 if let Err(words) = checked {
                     self.violate(Promise::P1, &words);
                 }
@@ -517,16 +546,13 @@ impl Client {
     }
 
     async fn read_back(&mut self) {
-        let files = self
-            .tree()
-            .select(|_, entry| entry.file.as_ref().is_some_and(|file| file.closed));
-        let files: Vec<usize> = files
-            .into_iter()
-            .filter(|id| self.tree().is_certain(*id))
-            .collect();
-        let Some(id) = self.rng.pick(&files).copied() else {
-            return;
-        };
+        if let Some(id) = self.some_closed_file() {
+            self.read_file(id).await;
+        }
+    }
+
+    /// Reads a closed file and compares its bytes.
+    async fn read_file(&self, id: usize) {
         let (path, file) = (self.tree().path(id), self.tree().entry(id).file.clone());
         let Some(file) = file else { return };
         let dfs = &self.dfs;
@@ -596,7 +622,7 @@ impl Client {
 /// # Errors
 /// What is wrong, in words.
 pub(super) fn check_bytes(path: &str, file: &File, bytes: &[u8]) -> Result<(), String> {
-    let wanted = content(file.number, 0, file.written);
+    let wanted = file.bytes();
     if file.closed && bytes.len() != wanted.len() {
         return Err(format!(
             "{path} reads {} bytes, {} were closed",

@@ -7,6 +7,7 @@ use super::{Client, Stream, check_bytes};
 use crate::node::NodeId;
 use crate::report::Promise;
 use futures_util::future::select;
+use hadal_proto::client::{Request, Response};
 use std::pin::pin;
 
 /// Time for a flush to reach the first node of the pipeline.
@@ -32,13 +33,20 @@ impl Client {
         };
         let more = self.rng.range(1, room);
         let is_cut = cut.is_some();
+        // The former holder of a lease has a call of its own for this.
+        let request = if self.rng.chance(1, 2) {
+            let inode = stream.written_file().inode;
+            Request::ReleaseLease { inode }
+        } else {
+            Request::RecoverLease { path: path.into() }
+        };
         self.write_and_see(id, path, stream, (written, more, room), is_cut)
             .await;
         if let Some((first, second)) = cut {
             // This also loses the data in flight between the two nodes.
             self.ctx.handle.reset_connections(first, second);
             self.ctx.handle.heal_between(first, second);
-            self.recover(id, path).await;
+            self.recover(id, path, &request).await;
         }
     }
 
@@ -88,12 +96,12 @@ impl Client {
     }
 
     /// Closes the file without its writer, if the current faults allow it, and checks what is left.
-    async fn recover(&self, id: usize, path: &str) {
+    async fn recover(&self, id: usize, path: &str, request: &Request) {
         for _ in 0..RECOVER_ATTEMPTS {
             if self.ctx.is_quiet() {
                 return;
             }
-            if let Ok(true) = self.dfs.recover_lease(path).await {
+            if let Ok(Response::Flag { value: true }) = self.dfs.call(request.clone()).await {
                 break;
             }
             wait_ms(&self.env, RECOVER_PAUSE_MS).await;

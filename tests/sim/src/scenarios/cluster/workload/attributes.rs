@@ -1,0 +1,106 @@
+//! setPermission, setOwner, setTimes and setReplication.
+
+use super::super::model::{Attributes, Expected};
+use super::super::nodes::GROUPS;
+use super::{Client, Failed};
+use crate::report::Promise;
+use hadal_client::{ClientError, FaultClass};
+
+/// Times are set to the year 2200 or later, where no simulated clock gets.
+const FUTURE_MS: u64 = 7_300_000_000_000;
+
+impl Client {
+    /// Changes one attribute of a random entry.
+    pub(super) async fn set_attribute(&mut self) {
+        let Some(id) = self.some_entry() else { return };
+        let path = self.tree().path(id);
+        match self.rng.below(4) {
+            0 => self.set_permission(id, &path).await,
+            1 => self.set_owner(id, &path).await,
+            2 => self.set_times(id, &path).await,
+            _ => self.set_replication().await,
+        }
+    }
+
+    /// Runs `work`, which sets an attribute to `value`, and updates the model.
+    async fn set<T: Clone>(
+        &self,
+        what: String,
+        id: usize,
+        attribute: impl Fn(&mut Attributes) -> &mut Expected<T>,
+        value: T,
+        work: impl Future<Output = Result<(), ClientError>>,
+    ) {
+        if !attribute(&mut self.tree_mut().entry_mut(id).attributes).begin(value.clone()) {
+            return;
+        }
+        if self.expect_success(what, work).await.is_some() {
+            *attribute(&mut self.tree_mut().entry_mut(id).attributes) = Expected::Is(value);
+            self.ctx.handle.count("attributes set", 1);
+        }
+    }
+
+    async fn set_permission(&mut self, id: usize, path: &str) {
+        // The owner keeps all rights, so that no other operation is refused.
+        let mode = 0o700 | self.rng.below(0o2000) as u16;
+        let work = self.dfs.set_permission(path, mode);
+        let what = format!("chmod {mode:o} {path}");
+        self.set(what, id, |it| &mut it.permission, mode, work)
+            .await;
+    }
+
+    async fn set_owner(&mut self, id: usize, path: &str) {
+        if self.rng.chance(1, 8) {
+            return self.give_away(path).await;
+        }
+        let group = GROUPS[self.rng.below(GROUPS.len() as u64) as usize];
+        let work = self.dfs.set_owner(path, None, Some(group));
+        let what = format!("chgrp {group} {path}");
+        self.set(what, id, |it| &mut it.group, group.to_owned(), work)
+            .await;
+    }
+
+    /// Only the superuser may change the owner.
+    async fn give_away(&self, path: &str) {
+        let work = self.dfs.set_owner(path, Some("mallory"), None);
+        match self.operation(format!("chown {path}"), work).await {
+            Err(Failed::Unknown | Failed::Refused(FaultClass::AccessDenied, _)) => {}
+            outcome => self.violate(Promise::P8, &format!("chown {path}: {outcome:?}")),
+        }
+    }
+
+    async fn set_times(&mut self, id: usize, path: &str) {
+        let time = FUTURE_MS + self.rng.below(1 << 32);
+        // The model does not follow the modification times of directories and open files.
+        let is_closed = self.tree().entry(id).is_closed_file();
+        if is_closed && self.rng.chance(1, 2) {
+            let work = self.dfs.set_times(path, Some(time), None);
+            let what = format!("set mtime {time} {path}");
+            self.set(what, id, |it| &mut it.modified_ms, time, work)
+                .await;
+        } else {
+            let work = self.dfs.set_times(path, None, Some(time));
+            let what = format!("set atime {time} {path}");
+            self.set(what, id, |it| &mut it.accessed_ms, time, work)
+                .await;
+        }
+    }
+
+    async fn set_replication(&mut self) {
+        let Some(id) = self.some_closed_file() else {
+            return;
+        };
+        let path = self.tree().path(id);
+        // A run may end with the loss of a DataNode, and may have only three.
+        let replication = self.rng.range(2, 3) as u16;
+        let what = format!("setrep {replication} {path}");
+        let work = async {
+            if !self.dfs.set_replication(&path, replication).await? {
+                self.violate(Promise::P1, &format!("setrep {path} returned false"));
+            }
+            Ok(())
+        };
+        self.set(what, id, |it| &mut it.replication, replication, work)
+            .await;
+    }
+}
