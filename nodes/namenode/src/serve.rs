@@ -12,6 +12,7 @@ use crate::mailbox::{Batches, Mailbox};
 use crate::metasave;
 use crate::node::Node;
 use crate::{upgrade, upload};
+use futures_util::future::select;
 use hadal_env::{Conn, Env, Net};
 use hadal_failover::Command;
 use hadal_proto::admin::{AdminProtocol, Request, Response};
@@ -21,9 +22,11 @@ use hadal_proto::image::{self, ImageProtocol};
 use hadal_proto::{FaultClass, Protocol, ProtocolId};
 use hadal_quic::{
     AppendReceiver, CallRequests, CallStream, Incoming, ReadResponder, Requests, Responder, accept,
+    code,
 };
 use hadal_types::{HaState, Planted, Principal};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -110,37 +113,54 @@ pub async fn receive<E: Env>(
     let (mailbox, batches, carrying) = Mailbox::new();
     env.spawn("namenode mailbox", carrying);
     let (mailbox, by) = (Rc::new(mailbox), Arc::clone(&shard));
-    let hand_over = move |what| {
-        let (arrivals, by) = (arrivals.clone(), Arc::clone(&by));
-        async move { arrivals.send(Arrival { by, what }).await.is_ok() }
+    let mailbox_arrival = Arrival {
+        by: Arc::clone(&by),
+        what: Arrived::Mailbox(batches),
     };
-    if !hand_over(Arrived::Mailbox(batches)).await {
+    if arrivals.send(mailbox_arrival).await.is_err() {
         return shard.outbox.end();
     }
     while let Some(conn) = env.net().accept().await {
-        let (on, mailbox, hand_over) = (env.clone(), Rc::clone(&mailbox), hand_over.clone());
+        let (on, mailbox) = (env.clone(), Rc::clone(&mailbox));
+        let (arrivals, by) = (arrivals.clone(), Arc::clone(&by));
         env.spawn("namenode connection", async move {
-            while let Some(accepted) = next_stream(&on, &conn, ReadBy::NetworkShard).await {
-                let other = match accepted {
-                    Accepted::Client(stream) => {
-                        on.spawn(
-                            "namenode requests",
-                            stream.post(on.clone(), mailbox.poster()),
-                        );
-                        continue;
-                    }
-                    Accepted::Other(other) => other,
-                };
-                if Planted::LoseArrivals.is_on() && matches!(other.stream, Stream::Datanode(_)) {
-                    continue;
-                }
-                if !hand_over(Arrived::Stream(other)).await {
-                    return;
-                }
+            let relaying = pin!(relay_streams(&on, &conn, &mailbox, &by, &arrivals));
+            // If the namespace ends before it takes the mailbox, the mailbox stays open inside the
+            // channel, and calls posted to it would never be answered.
+            select(relaying, pin!(arrivals.closed())).await;
+            if arrivals.is_closed() {
+                conn.close(code::CLOSED, "the NameNode has stopped");
             }
         });
     }
     shard.outbox.end();
+}
+
+/// Passes the streams of a connection from a network shard to the namespace.
+async fn relay_streams<E: Env>(
+    env: &E,
+    conn: &NetConn<E>,
+    mailbox: &Mailbox<Opened>,
+    shard: &Arc<NetworkShard>,
+    arrivals: &async_channel::Sender<Arrival<NetConn<E>>>,
+) {
+    while let Some(accepted) = next_stream(env, conn, ReadBy::NetworkShard).await {
+        let other = match accepted {
+            Accepted::Client(stream) => {
+                let posting = stream.post(env.clone(), mailbox.poster());
+                env.spawn("namenode requests", posting);
+                continue;
+            }
+            Accepted::Other(other) => other,
+        };
+        if Planted::LoseArrivals.is_on() && matches!(other.stream, Stream::Datanode(_)) {
+            continue;
+        }
+        let (by, what) = (Arc::clone(shard), Arrived::Stream(other));
+        if arrivals.send(Arrival { by, what }).await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Sends the answers that come from the shard of the namespace.

@@ -1,6 +1,7 @@
 //! The real client between several scripted NameNodes: which one it calls, when it changes over, and what it reports
 //! when none answers.
 
+use futures_util::future::select;
 use hadal_client::{ClientError, ClientOptions, DistributedFileSystem, FaultClass};
 use hadal_env::{Clock, Net, Runtime};
 use hadal_proto::Fault;
@@ -10,6 +11,7 @@ use hadal_types::{CallId, HaState, Role, TxId};
 use sim::{Crash, NodeId, SimEnv, World};
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -192,6 +194,39 @@ fn the_hint_of_a_standby_is_followed_and_remembered() {
         scene.fakes[1].calls.borrow()[0],
         "the same call id on retry"
     );
+}
+
+#[test]
+fn a_connection_on_which_a_call_timed_out_is_not_used_again() {
+    let scene = scene(&[Behaviour::Mute]);
+    assert!(scene.mkdirs().0.is_err());
+    scene.world.run_for(Duration::from_secs(1));
+    assert_eq!(scene.fakes[0].connections.get(), 0);
+    scene.fakes[0].set(Behaviour::Active);
+    scene.succeeds_within(20);
+}
+
+/// A client connects to a real network shard while the NameNode is still starting. The start fails,
+/// for example because nothing is formatted yet, and the next one succeeds.
+#[test]
+fn a_call_that_reached_a_namenode_whose_start_failed_is_retried() {
+    let world = World::new(7);
+    let address = SocketAddr::from(([10, 0, 1, 1], 8020));
+    world.add_node("nn1", Role::Namenode, address, |env: SimEnv| {
+        Box::pin(async move {
+            let (sender, arrivals) = async_channel::bounded(16);
+            let shard = Box::pin(hadal_namenode::receive(env.clone(), 1, sender));
+            select(shard, pin!(env.sleep_until(env.now().after_ms(100)))).await;
+            drop(arrivals);
+            Fake::new(Behaviour::Active).serve(env).await;
+        })
+    });
+    let client = world.add_client("alice");
+    let options = ClientOptions::new([("nn1", address)]);
+    let (dfs, background) = Dfs::new(world.env_of(client), options);
+    world.spawn_on(client, "background", background.run());
+    let made = world.block_on(client, async move { dfs.mkdirs("/a", 0o755, true).await });
+    assert!(made.expect("the second start answers"));
 }
 
 #[test]

@@ -197,7 +197,12 @@ impl<R: Runtime> Namenodes<R> {
                     began = self.runtime.now();
                     continue;
                 }
-                None => Verdict::GiveUp,
+                None => {
+                    if connected.get().is_some() {
+                        self.drop_connection(asked);
+                    }
+                    Verdict::GiveUp
+                }
             };
             match verdict {
                 Verdict::GiveUp => return Err(self.to_error(&failover, self.runtime.now())),
@@ -226,6 +231,14 @@ impl<R: Runtime> Namenodes<R> {
             Either::Left((answer, _)) => Some(Either::Left(answer)),
             Either::Right((active, _)) => active.map(Either::Right),
         }
+    }
+
+    /// Closes the connection to a NameNode that has stopped answering. The transport may still
+    /// consider it healthy, and every later call would then time out on it too.
+    fn drop_connection(&self, index: usize) {
+        self.streams[index].forget();
+        let address = self.options.namenodes[index].address;
+        self.pool.close(address, CLOSED, "a call timed out");
     }
 
     /// Closes the open connections. One that is being made is left alone.

@@ -229,6 +229,14 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
             .collect()
     }
 
+    /// Closes the connection to `address`, if there is one.
+    pub fn close(&self, address: SocketAddr, code: u64, reason: &str) {
+        let conn = self.peers().get_mut(&address).and_then(|it| it.conn.take());
+        if let Some(conn) = conn {
+            conn.close(code, reason);
+        }
+    }
+
     /// Closes all connections. One that is being dialled is left alone.
     pub fn close_all(&self, code: u64, reason: &str) {
         let peers = std::mem::take(&mut *self.peers());
