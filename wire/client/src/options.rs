@@ -102,9 +102,8 @@ pub struct CreateOptions {
     /// Bytes per block.
     pub block_size: Option<u64>,
     /// Allocates the first block together with the file, which saves a call. For writers whose data follow at once:
-    /// until then a reader cannot tell the file's length ([`crate::ClientError::LengthUnknown`]), and if the writer
-    /// dies, lease recovery has to look for the block. Closing the file without writing costs one more call, to give
-    /// the block back.
+    /// if the writer dies, lease recovery has to look for the block, and closing the file without writing costs one
+    /// more call, to give the block back.
     pub first_block: bool,
 }
 

@@ -342,10 +342,22 @@ wire_struct! {
         pub corrupt: bool,
         /// Last block of an open file: its length is a lower bound.
         pub under_construction: bool,
+        /// The block is open, and `locations` may lack a member of its pipeline. If none of the
+        /// locations has a replica, the block's length is therefore unknown, not zero.
+        pub lacks_members: bool,
         /// Corrupt replicas known of it.
         pub corrupt_replicas: u16,
         /// Right to access it.
         pub token: BlockToken,
+    }
+}
+
+impl LocatedBlock {
+    /// Whether an open block is certainly empty if none of its locations has a replica. That is
+    /// the case between its allocation and the setup of its pipeline.
+    #[must_use]
+    pub fn may_be_unwritten(&self) -> bool {
+        self.block.length == 0 && !self.locations.is_empty() && !self.lacks_members && !self.corrupt
     }
 }
 

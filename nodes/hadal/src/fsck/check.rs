@@ -240,6 +240,7 @@ pub(super) mod tests {
                 .collect(),
             corrupt,
             under_construction: false,
+            lacks_members: false,
             corrupt_replicas: 0,
             token: BlockToken::default(),
         };

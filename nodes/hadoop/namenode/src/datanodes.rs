@@ -52,7 +52,7 @@ impl Datanodes {
         file.file_length = last.offset + last.block.length;
     }
 
-    async fn visible_length(&self, pool: &BlockPoolId, last: &LocatedBlock) -> Option<u64> {
+    async fn visible_length(&self, pool: &BlockPoolId, last: &mut LocatedBlock) -> Option<u64> {
         let mut without = 0;
         for target in &last.locations {
             let asked = self.ask(pool, last, target);
@@ -62,8 +62,16 @@ impl Datanodes {
                 Ok(None) | Err(_) => {}
             }
         }
-        // No DataNode has a replica: the writer has not started yet.
-        (without == last.locations.len()).then_some(0)
+        if without < last.locations.len() {
+            return None;
+        }
+        if last.may_be_unwritten() {
+            return Some(0);
+        }
+        // The bytes are on a DataNode that is away, or lost. A Java client that asked these
+        // locations itself would take the block for empty.
+        last.locations.clear();
+        None
     }
 
     async fn ask(

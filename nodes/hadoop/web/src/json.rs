@@ -344,6 +344,7 @@ mod tests {
             locations: vec![target],
             corrupt: false,
             under_construction: false,
+            lacks_members: false,
             corrupt_replicas: 0,
             token: hadal_proto::client::BlockToken::default(),
         };

@@ -274,17 +274,15 @@ impl BlockManager {
         } else {
             Vec::new()
         };
+        let mut lacks_members = !entry.is_final();
         if storages.is_empty()
             && let Some(open) = partition.open.get(&key)
         {
-            let expected = usable(open.expected(&self.nodes).collect());
-            storages = if expected.len() == open.pipeline.len() && !expected.is_empty() {
-                expected
-            } else {
-                // A reader takes the block for empty if none of its locations has a replica. With
-                // part of the pipeline away that could be wrong, so name only known replicas.
-                usable(open.holders(entry.stamp()).collect())
-            };
+            storages = usable(open.expected(&self.nodes).collect());
+            lacks_members = storages.is_empty() || storages.len() < open.pipeline.len();
+            if storages.is_empty() {
+                storages = usable(open.replicas(entry.stamp()).map(|it| it.storage).collect());
+            }
         }
         let corrupt_replicas = u16::try_from(corrupt.len()).unwrap_or(u16::MAX);
         let all_corrupt = storages.is_empty() && !corrupt.is_empty();
@@ -310,6 +308,7 @@ impl BlockManager {
             locations: self.nodes.targets(&storages),
             corrupt: all_corrupt,
             under_construction: !entry.is_final(),
+            lacks_members,
             corrupt_replicas,
             token: BlockToken::default(),
         })
@@ -333,6 +332,7 @@ impl BlockManager {
             locations: self.nodes.targets(&storages),
             corrupt: false,
             under_construction: false,
+            lacks_members: false,
             corrupt_replicas: 0,
             token: BlockToken::default(),
         })

@@ -110,11 +110,6 @@ impl Open {
         let all = self.reported.iter().chain(away);
         all.filter(move |it| it.block.generation_stamp.0 >= stamp)
     }
-
-    /// The storages that are known to hold a replica that a reader may use.
-    pub(crate) fn holders(&self, stamp: u64) -> impl Iterator<Item = u32> {
-        self.replicas(stamp).map(|it| it.storage)
-    }
 }
 
 impl Partition {

@@ -96,6 +96,7 @@ pub(super) fn unlocated(block: Block) -> LocatedBlock {
         locations: Vec::new(),
         corrupt: false,
         under_construction: false,
+        lacks_members: false,
         corrupt_replicas: 0,
         token: BlockToken::default(),
     }

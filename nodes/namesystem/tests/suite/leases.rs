@@ -294,18 +294,15 @@ fn a_block_is_not_dropped_while_its_whole_pipeline_is_away() {
     assert_eq!((status.length, status.under_construction), (0, false));
 }
 
-/// A reader takes a block for empty if none of its locations has a replica.
+/// A reader may take a block for empty only if it can ask the whole pipeline.
 #[test]
-fn readers_are_not_sent_to_part_of_a_pipeline_that_has_reported_nothing() {
-    let (mut world, block) = restarted_after_add_block(false);
-    let count = |world: &mut World| locate(world, "/f", 0, 1).blocks[0].locations.len();
-    let mut first = Node::register(1, &mut world);
-    Node::register(2, &mut world);
-    assert_eq!(count(&mut world), 0);
-    first.says(&mut world, ChangeKind::Receiving, block);
-    assert_eq!(count(&mut world), 1);
-    Node::register(3, &mut world);
-    assert_eq!(count(&mut world), 3);
+fn readers_learn_whether_part_of_a_pipeline_is_away() {
+    let (mut world, _) = restarted_after_add_block(false);
+    for id in 1..=3 {
+        assert!(!locate(&mut world, "/f", 0, 1).blocks[0].may_be_unwritten());
+        Node::register(id, &mut world);
+    }
+    assert!(locate(&mut world, "/f", 0, 1).blocks[0].may_be_unwritten());
 }
 
 /// RecoverLease on a file with a block in flight starts block recovery under a new stamp. Its result closes the file,

@@ -31,8 +31,24 @@ fn a_file_closed_without_a_byte_has_no_block() {
     });
 }
 
-/// A flush before the first byte gives the block back: no DataNode has it yet, so a reader could not find out its
-/// length.
+/// No DataNode has the block yet. That proves it empty only while all of them can be asked.
+#[test]
+fn a_block_that_was_never_written_reads_as_empty() {
+    let cluster = Cluster::start(88, 3);
+    cluster.run(|scene| async move {
+        let _file = create(&scene, "/f").await;
+        assert!(scene.read("/f").await.is_empty());
+        scene.kill(scene.pipeline_node("/f", 0).await).await;
+        for _ in 0..2 {
+            let opened = scene.dfs.open("/f").await;
+            assert!(matches!(opened, Err(ClientError::LengthUnknown { .. })));
+            // The NameNode declares the DataNode dead, and no longer names it.
+            scene.env.world().sleep(Duration::from_secs(10)).await;
+        }
+    });
+}
+
+/// A flush before the first byte gives the block back.
 #[test]
 fn a_file_that_was_flushed_empty_can_be_read() {
     let cluster = Cluster::start(86, 3);

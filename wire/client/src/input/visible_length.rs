@@ -4,7 +4,7 @@ use super::DfsInputStream;
 use crate::error::{Attempt, ClientError};
 use hadal_env::{Expect, Runtime, until};
 use hadal_proto::client::LocatedBlock;
-use hadal_proto::transfer;
+use hadal_proto::{FaultClass, transfer};
 use hadal_types::Role;
 
 /// Longest wait for one DataNode to report the visible length of an open block.
@@ -51,12 +51,12 @@ impl<R: Runtime> DfsInputStream<R> {
         }
     }
 
-    /// Asks the replicas of an open block for its visible length; the first answer counts. If no known DataNode has
-    /// the block, its length is unknown, not 0 as in HDFS: a NameNode that has just become active may not know all
-    /// replicas yet. And a pipeline that is being set up appears a moment later.
+    /// Asks the replicas of an open block for its visible length. The first answer counts. Unlike
+    /// in HDFS, a block without replicas is empty only if its whole pipeline says so.
     async fn visible_length(&self, block: &LocatedBlock) -> Result<u64, String> {
         let shared = &self.dfs.shared;
         let mut reason = "no DataNode is known to have it".to_owned();
+        let mut without_replica = 0;
         for node in &block.locations {
             let Some(address) = node.address_for(block.block.id) else {
                 continue;
@@ -76,10 +76,17 @@ impl<R: Runtime> DfsInputStream<R> {
             let why = match until(&shared.runtime, deadline, asked).await {
                 Some(Ok(transfer::Response::VisibleLength { length })) => return Ok(length),
                 Some(Ok(other)) => format!("answered with {}", other.name()),
+                Some(Err(Attempt::Fault(fault))) if fault.class == FaultClass::NotFound => {
+                    without_replica += 1;
+                    fault.to_string()
+                }
                 Some(Err(attempt)) => attempt.to_string(),
                 None => "no answer".into(),
             };
             reason = format!("{}: {why}", node.name);
+        }
+        if without_replica == block.locations.len() && block.may_be_unwritten() {
+            return Ok(0);
         }
         Err(reason)
     }

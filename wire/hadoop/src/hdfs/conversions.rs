@@ -199,11 +199,19 @@ impl LocatedBlocksProto {
         let last = file.last_block();
         let open = last.filter(|last| last.under_construction);
         let convert = |block| LocatedBlockProto::new(&file.pool, block);
+        let mut last_block = last.map(convert);
+        if let Some(last) = &mut last_block
+            && open.is_some_and(|open| open.locations.is_empty())
+        {
+            // The length is unknown. `DFSInputStream` retries and then throws, unless the recorded
+            // length is zero: then it takes the block for empty, though not every writer records one.
+            last.b.num_bytes = last.b.num_bytes.max(Some(1));
+        }
         Self {
             file_length: file.file_length - open.map_or(0, |open| open.block.length),
             blocks: file.blocks.iter().map(convert).collect(),
             under_construction: file.under_construction,
-            last_block: last.map(convert),
+            last_block,
             is_last_block_complete: last.is_some() && open.is_none(),
         }
     }
