@@ -12,7 +12,7 @@ use crate::history::History;
 use crate::holders::Holders;
 use crate::image::Loaded;
 use crate::lease::Leases;
-use crate::ops::Attempts;
+use crate::ops::{Attempts, HeldRecoveries};
 use crate::output::{Event, Output};
 use crate::path::Resolved;
 use crate::retry::RetryCache;
@@ -43,6 +43,7 @@ pub struct Namesystem {
     pub(crate) epoch: Epoch,
     /// Files that the NameNode itself recovers, and the state of each recovery.
     pub(crate) recoveries: BTreeMap<InodeId, Attempts>,
+    pub(crate) held_recoveries: HeldRecoveries,
     /// Where the lease monitor goes on in `recoveries`.
     pub(crate) next_recovery: InodeId,
     /// Used while standby or observer.
@@ -133,6 +134,7 @@ impl Namesystem {
             ha: HaState::Initializing,
             epoch: Epoch(0),
             recoveries: BTreeMap::new(),
+            held_recoveries: HeldRecoveries::new(),
             next_recovery: InodeId(0),
             standby_reads: StandbyReads::default(),
             effects: Vec::new(),

@@ -11,6 +11,7 @@ mod default_state;
 mod discard;
 mod listing;
 mod locations;
+mod held_recoveries;
 mod namespace;
 mod read;
 mod recovery;
@@ -19,6 +20,7 @@ mod synchronization;
 mod truncate;
 mod write;
 
+pub(crate) use held_recoveries::HeldRecoveries;
 pub(crate) use recovery::Attempts;
 
 use crate::caller::Caller;

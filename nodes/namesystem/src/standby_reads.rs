@@ -177,8 +177,7 @@ impl Namesystem {
             && let Some(id) = unlocated_block(response)
             && !Planted::StaleStandbyReads.is_on()
         {
-            // The DataNodes' reports may not have arrived here yet, and only the active NameNode knows the pipelines of
-            // open blocks (HDFS-13924).
+            // The DataNodes' reports may not have arrived here yet (HDFS-13924).
             outcome = Err(self.ask_active(format!("no good replica of {id} is known here")));
         }
         let txid = self.applied();

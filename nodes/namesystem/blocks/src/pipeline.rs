@@ -12,7 +12,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hadal_proto::client::{NAME_LEN_MAX, ReplicaTarget};
 use hadal_proto::edit::PipelineMember;
-use hadal_types::{BlockId, mix, partition_of};
+use hadal_types::{BlockId, BlockState, mix, partition_of};
 
 /// Most members of a pipeline (`dfs.replication.max`).
 pub const PIPELINE_MAX: usize = 512;
@@ -83,6 +83,15 @@ impl BlockManager {
             .filter(|storage| self.nodes.is_usable(*storage))
             .map(|storage| self.nodes.target(storage))
             .collect()
+    }
+
+    /// Whether a block is under construction, with no recorded length and no reported replica.
+    #[must_use]
+    pub fn looks_unwritten(&self, block: BlockId) -> bool {
+        let open = self.partitions[partition_of(block)].open.get(&mix(block));
+        let stored = self.stored(block);
+        stored.is_some_and(|it| it.state == BlockState::UnderConstruction && it.block.length == 0)
+            && open.is_none_or(|open| open.replicas(0).next().is_none())
     }
 
     /// Whether a member will never come back: the operator has removed it from the cluster, or

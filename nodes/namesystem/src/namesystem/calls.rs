@@ -70,6 +70,7 @@ impl Namesystem {
             || (Planted::SkipReadBarrier.is_on() && !call.request.is_mutation());
         let rounds = checked.as_ref().map_or(0, |checked| checked.rounds);
         let opens = matches!(call.request, Request::GetBlockLocations { opens: true, .. });
+        let unwritten = self.unwritten_block(&call.request);
         let outcome = self.client_call(context, call.request, checked);
         if known.is_none()
             && let Some(holder) = holder.get()
@@ -77,6 +78,9 @@ impl Namesystem {
             self.holders.keep(&caller.user, call.client, *holder);
         }
         let outcome = match outcome {
+            Ok(_) if unwritten.is_some_and(|block| self.hold_for_recovery(now, ticket, block)) => {
+                return;
+            }
             Ok(reply) => Ok(reply),
             Err(Unanswered::Fault(fault)) => Err(fault),
             Err(Unanswered::Unfinished(unfinished)) => {

@@ -66,6 +66,7 @@ impl Namesystem {
         }
         let message = format!("{} lost the active role; try again", self.config.name);
         let lost = Fault::new(FaultClass::Retry, message);
+        self.fail_held_recoveries(&lost);
         for (ticket, answer) in self.walks.abandon(&lost) {
             count += 1;
             self.barrier.send(ticket, answer);

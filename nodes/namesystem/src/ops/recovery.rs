@@ -214,6 +214,7 @@ impl Namesystem {
     /// The lease monitor's turn: recovers files past the hard limit, and goes on with those under recovery. Returns how
     /// long to wait for the next turn, in ms.
     pub(crate) fn check_leases(&mut self, now: Tick, wall_ms: u64) -> u64 {
+        self.expire_held_recoveries(now);
         // In safe mode DataNodes have not reported yet, so nobody knows which replicas there are.
         if self.blocks.in_safe_mode() {
             return self.config.lease_check_ms;
@@ -419,6 +420,7 @@ impl Namesystem {
             });
         }
         self.event(Event::LeaseRecovered { inode });
+        self.release_held_recovery(inode, true);
     }
 }
 

@@ -175,7 +175,7 @@ fn a_retried_create_is_answered_with_the_same_block() {
         let (status, again) = created(reply.response);
         let again = again.expect("the file's only block");
         assert_eq!(again.block, block);
-        assert_eq!(again.locations.len(), 1, "a pipeline chosen anew");
+        assert_eq!(again.locations.len(), 1, "the journaled pipeline");
         // Written through the failover.
         let last = of_length(block, 10);
         received(&mut next, &mut nodes, last);
@@ -204,8 +204,7 @@ fn a_retried_create_gives_no_block_of_a_file_that_was_taken_over() {
     let block = ask(&mut world).expect("asked for").block;
     world.pass(2_000);
     nodes.iter().for_each(|node| drop(node.beat(&mut world)));
-    // Block recovery begins or is refused for now. Either way the NameNode holds the lease.
-    let _ = world.call(Request::RecoverLease { path: "/f".into() });
+    world.send(&root(), 8, 1, Request::RecoverLease { path: "/f".into() });
     assert_eq!(ask(&mut world), None);
     let stored = world.ns.blocks().stored(block.id).expect("still there");
     assert_ne!(stored.state, BlockState::Complete);

@@ -229,7 +229,8 @@ fn an_unwritten_block_is_dropped_right_after_a_restart() {
     for from_image in [false, true] {
         let (mut world, block) = restarted_after_add_block(from_image);
         let nodes = [1, 2, 3].map(|id| Node::register(id, &mut world));
-        assert_eq!(recover_lease(&mut world), NO);
+        let ticket = world.send(&root(), 9, 1, Request::RecoverLease { path: "/f".into() });
+        assert!(world.answer(ticket).is_none(), "it waits for the DataNodes");
         let (primary, work) = recoveries(&mut world, &nodes).remove(0);
         assert_eq!((work.locations.len(), work.awaits_others), (3, false));
         let result = FromNode::CommitBlockSynchronization {
@@ -240,7 +241,24 @@ fn an_unwritten_block_is_dropped_right_after_a_restart() {
             delete: true,
         };
         assert_eq!(nodes[primary].ask(&mut world, result), Ok(ToNode::Done));
-        assert_eq!(recover_lease(&mut world), YES);
+        assert_eq!(world.answer(ticket).unwrap().unwrap().response, YES);
+    }
+}
+
+#[test]
+fn a_call_that_waits_for_a_recovery_is_answered_even_if_the_recovery_never_ends() {
+    for loses_role in [false, true] {
+        let (mut world, _) = restarted_after_add_block(false);
+        let _nodes = [1, 2, 3].map(|id| Node::register(id, &mut world));
+        let ticket = world.send(&root(), 9, 1, Request::RecoverLease { path: "/f".into() });
+        if loses_role {
+            assert!(!world.ns.become_standby(world.now));
+            world.pump();
+            assert!(world.answer(ticket).unwrap().unwrap_err().is_retriable());
+        } else {
+            world.pass(10_000);
+            assert_eq!(world.answer(ticket).unwrap().unwrap().response, NO);
+        }
     }
 }
 

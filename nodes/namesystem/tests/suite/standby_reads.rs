@@ -251,7 +251,7 @@ fn blocks_without_a_known_replica_are_located_by_the_active() {
     let block = added(world.ok(add("/f", inode, None))).block;
     let mut pair = Pair::new(world, config());
     pair.tail_all();
-    // The file is open: only the active NameNode knows the pipeline.
+    // The DataNode of the open block has not registered here.
     redirected(pair.read(TxId(0), locations("/f")).expect("at once"));
     let block = of_length(block, 10);
     node.says(&mut pair.active, ChangeKind::Received, block);

@@ -6,6 +6,7 @@ mod doors;
 mod first_block;
 mod identity;
 mod pipelines;
+mod production_timers;
 mod reads;
 mod restarts;
 mod syncs;
@@ -54,13 +55,22 @@ impl Cluster {
 
     /// `add` adds the DataNode with that index.
     fn start_with(seed: u64, datanodes: usize, add: impl Fn(&World, usize) -> NodeId) -> Self {
+        let namenode = |env: SimEnv| -> Task { Box::pin(only_namenode(env, BLOCK)) };
+        Self::start_with_namenode(seed, datanodes, namenode, add)
+    }
+
+    fn start_with_namenode(
+        seed: u64,
+        datanodes: usize,
+        namenode: fn(SimEnv) -> Task,
+        add: impl Fn(&World, usize) -> NodeId,
+    ) -> Self {
         let world = World::new(seed);
         let start = |env: SimEnv| -> Task { Box::pin(only_journalnode(env)) };
         let (name, address) = (journalnode_name(0), journalnode_address(0));
         world.add_node(&name, Role::Journalnode, address, start);
-        let start = |env: SimEnv| -> Task { Box::pin(only_namenode(env, BLOCK)) };
         let (name, address) = (namenode_name(0), namenode_address(0));
-        world.add_node(&name, Role::Namenode, address, start);
+        world.add_node(&name, Role::Namenode, address, namenode);
         let datanodes = (0..datanodes).map(|index| add(&world, index)).collect();
         let address = SocketAddr::from(([10, 0, 3, 1], 40_000));
         let idle = |_: SimEnv| -> Task { Box::pin(std::future::pending()) };

@@ -1,0 +1,70 @@
+//! `recoverLease` on a file whose last block no DataNode has reported.
+//!
+//! After a restart HDFS drops such a block unasked and answers `true`, which loses flushed bytes if
+//! a report is merely late. Hadal asks the pipeline first. That takes one heartbeat, and the call
+//! waits for it, so that its caller still sees the file close at once.
+
+use crate::namesystem::Namesystem;
+use crate::output::Answer;
+use crate::path::Resolved;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use hadal_proto::Fault;
+use hadal_proto::client::{Reply, Request, Response};
+use hadal_types::{BlockId, BlockState, InodeId, Tick};
+
+/// A call is answered `false` at the lease monitor's first turn after this time, in ms.
+const HOLD_MS: u64 = 5_000;
+
+/// The ticket and deadline of the call that started the recovery of each file.
+pub(crate) type HeldRecoveries = BTreeMap<InodeId, (u64, Tick)>;
+
+impl Namesystem {
+    /// The last block of the file, if `request` recovers a lease and that block looks unwritten.
+    pub(crate) fn unwritten_block(&self, request: &Request) -> Option<BlockId> {
+        let Request::RecoverLease { path } = request else {
+            return None;
+        };
+        let entry = Resolved::new(&self.state.tree, path).ok()?.target()?;
+        let last = entry.inode.file()?.blocks.last()?;
+        self.blocks.looks_unwritten(last.id).then_some(last.id)
+    }
+
+    /// Holds the answer to a call if it has started the recovery of `block`. Returns whether it has.
+    pub(crate) fn hold_for_recovery(&mut self, now: Tick, ticket: u64, block: BlockId) -> bool {
+        let stored = self.blocks.stored(block);
+        let Some(stored) = stored.filter(|it| it.state == BlockState::UnderRecovery) else {
+            return false;
+        };
+        let call = (ticket, now.after_ms(HOLD_MS));
+        let earlier = self.held_recoveries.insert(stored.inode, call);
+        debug_assert!(earlier.is_none(), "a block enters recovery once");
+        true
+    }
+
+    /// Answers the call that waits for this file, if there is one.
+    pub(super) fn release_held_recovery(&mut self, inode: InodeId, is_closed: bool) {
+        if let Some((ticket, _)) = self.held_recoveries.remove(&inode) {
+            let txid = self.applied();
+            let response = Response::Flag { value: is_closed };
+            let answer = Answer::Client(Ok(Reply { txid, response }));
+            self.barrier.answer(txid, ticket, answer);
+        }
+    }
+
+    pub(super) fn expire_held_recoveries(&mut self, now: Tick) {
+        let held = self.held_recoveries.iter();
+        let expired = held.filter(|(_, (_, deadline))| *deadline <= now);
+        for inode in expired.map(|(inode, _)| *inode).collect::<Vec<_>>() {
+            self.release_held_recovery(inode, false);
+        }
+    }
+
+    /// Fails all held calls, because this NameNode is no longer active.
+    pub(crate) fn fail_held_recoveries(&mut self, fault: &Fault) {
+        for (ticket, _) in core::mem::take(&mut self.held_recoveries).into_values() {
+            let answer = Answer::Client(Err(fault.clone()));
+            self.barrier.send(ticket, answer);
+        }
+    }
+}

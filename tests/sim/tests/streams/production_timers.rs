@@ -1,0 +1,72 @@
+//! Lease recovery with the default heartbeat and dead intervals, which other tests shorten.
+
+use super::*;
+use hadal_blockpool::ActorConfig;
+use hadal_blocks::BlockConfig;
+use sim::daemons::{datanode_config, namenode_config, only_namenode_with};
+
+/// Long enough for DataNodes to notice a restart, and far below the dead interval.
+const SETTLE_MS: u64 = 30_000;
+
+async fn namenode(env: SimEnv) {
+    let mut config = namenode_config(0, 1, 1);
+    config.blocks = BlockConfig::default();
+    only_namenode_with(env, config).await;
+}
+
+async fn datanode(env: SimEnv, index: usize) {
+    let mut config = datanode_config(index, 1);
+    config.actor = ActorConfig::default();
+    let ended = hadal_datanode::run(env, config).await;
+    panic!("the DataNode ended: {ended:?}");
+}
+
+fn start(seed: u64, datanodes: usize) -> Cluster {
+    let add = |world: &World, index| {
+        let start = move |env: SimEnv| -> Task { Box::pin(datanode(env, index)) };
+        let name = datanode_name(index);
+        world.add_node(&name, Role::Datanode, datanode_address(index), start)
+    };
+    Cluster::start_with_namenode(seed, datanodes, |env| Box::pin(namenode(env)), add)
+}
+
+/// Restarts the NameNode and these DataNodes, and waits until safe mode has ended.
+async fn restart(scene: &Scene, datanodes: &[NodeId]) {
+    let world = scene.env.world();
+    let namenode = world.node(&namenode_name(0)).expect("it exists");
+    for node in datanodes.iter().chain([&namenode]) {
+        world.crash(*node, Crash::Process);
+        world.restart(*node);
+    }
+    while scene.dfs.mkdirs("/after", 0o755, false).await.is_err() {}
+}
+
+#[test]
+fn one_call_closes_a_file_whose_block_was_never_written() {
+    start(90, 3).run(|scene| async move {
+        let options = CreateOptions {
+            first_block: true,
+            ..CreateOptions::default()
+        };
+        let _file = scene.dfs.create("/f", &options).await.expect("created");
+        restart(&scene, &[]).await;
+        assert!(scene.read("/f").await.is_empty());
+        assert!(scene.dfs.recover_lease("/f").await.expect("answered"));
+    });
+}
+
+/// The file wants three replicas, but its pipeline had one node. There is nobody to wait for.
+#[test]
+fn a_short_pipeline_is_recovered_soon_after_the_whole_cluster_restarts() {
+    start(91, 1).run(|scene| async move {
+        let bytes = content(10_000, 91);
+        let mut file = scene.create("/f", Some(3)).await;
+        file.write_all(&bytes).await.expect("written");
+        file.hsync().await.expect("synced");
+        drop(file);
+        restart(&scene, &scene.datanodes).await;
+        let closed = scene.dfs.recover_lease_and_wait("/f", SETTLE_MS).await;
+        assert!(closed.expect("answered"));
+        assert!(scene.read("/f").await == bytes);
+    });
+}
