@@ -9,9 +9,9 @@ mod concat;
 mod create;
 mod default_state;
 mod discard;
+mod held_recoveries;
 mod listing;
 mod locations;
-mod held_recoveries;
 mod namespace;
 mod read;
 mod recovery;
@@ -183,11 +183,11 @@ impl Namesystem {
                 offset,
                 length,
                 limit,
-                opens: _,
+                opens,
                 reader_host,
             } => {
                 let range = offset..offset.saturating_add(length);
-                self.get_block_locations(caller, &path, range, limit, reader_host)
+                self.get_block_locations(caller, &path, range, limit, opens, reader_host)
             }
             Request::Move { from, to } => self.move_path(context, &from, &to),
             Request::SetPermission { path, permission } => {

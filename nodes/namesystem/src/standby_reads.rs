@@ -201,6 +201,6 @@ fn unlocated_block(response: &Response) -> Option<BlockId> {
         let open = file.tail.iter().filter(|tail| tail.under_construction);
         file.blocks.iter().chain(open)
     });
-    let block = blocks.find(|block| block.locations.is_empty() || block.corrupt)?;
+    let block = blocks.find(|it| it.locations.is_empty() || it.corrupt || it.lacks_members)?;
     Some(block.block.id)
 }

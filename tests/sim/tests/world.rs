@@ -2,6 +2,7 @@
 //! failed.
 
 use hadal_env::{Clock, Env, Net, Random, Runtime};
+use hadal_proto::client::{Kind, Request};
 use hadal_types::{Role, Tick};
 use sim::runner::{is_full, short, sweep};
 use sim::scenario::{DISK_BUGS, Run, find, omissions, run_caught};
@@ -207,6 +208,13 @@ fn the_whole_cluster_keeps_its_promises() {
     assert!(summary.failures.is_empty());
     for name in cluster.floors() {
         assert!(summary.counters.get(name) > 0, "{name} is zero");
+    }
+    for (call, kind) in Request::KINDS {
+        let is_mutation = matches!(kind, Kind::Mutation { .. });
+        assert!(
+            !is_mutation || summary.counters.get(call) > 0,
+            "no client sent {call}: add it to the workload and the model of `cluster`"
+        );
     }
     // A deposed writer that still writes is rare while leases hold, so the duels test that.
     let exercised = cluster.exercised().iter();

@@ -124,6 +124,10 @@ impl<R: Runtime> Namenodes<R> {
     /// so that the call is executed at most once.
     pub(crate) async fn ask_active(&self, request: Request) -> Result<Reply, ClientError> {
         let mutation = request.is_mutation();
+        if mutation {
+            // The simulator checks with these counts that it exercises every mutation.
+            self.runtime.count_event(request.name());
+        }
         let call = self.numbered(request);
         let mut began = self.runtime.now();
         let mut failover = Failover::new(
@@ -173,10 +177,6 @@ impl<R: Runtime> Namenodes<R> {
                 Some(Either::Left(Ok(reply))) => {
                     self.current.store(asked, Ordering::Relaxed);
                     self.record_active_txid(call.seen, reply.txid);
-                    if mutation {
-                        // The simulator checks with these counts that it exercises every mutation.
-                        self.runtime.count_event(call.request.name());
-                    }
                     return Ok(reply);
                 }
                 Some(Either::Left(Err(Attempt::Fault(fault)))) => {

@@ -40,13 +40,13 @@ impl Datanodes {
     /// Adds the readable length of the last block of an open file to the file's length. If no DataNode answers, the
     /// last block stays marked as open, and the reader must ask for its length.
     pub(crate) async fn measure(&self, file: &mut LocatedBlocks) {
-        let Some(last) = file.last_block().filter(|last| last.under_construction) else {
+        let pool = file.pool.clone();
+        let Some(last) = file.last_block_mut().filter(|last| last.under_construction) else {
             return;
         };
-        let Some(length) = self.visible_length(&file.pool, last).await else {
+        let Some(length) = self.visible_length(&pool, last).await else {
             return;
         };
-        let last = file.last_block_mut().expect("there was one just now");
         last.block.length = length.max(last.block.length);
         last.under_construction = false;
         file.file_length = last.offset + last.block.length;

@@ -70,7 +70,7 @@ impl Namesystem {
             || (Planted::SkipReadBarrier.is_on() && !call.request.is_mutation());
         let rounds = checked.as_ref().map_or(0, |checked| checked.rounds);
         let opens = matches!(call.request, Request::GetBlockLocations { opens: true, .. });
-        let unwritten = self.unwritten_block(&call.request);
+        let unwritten = self.unwritten_block(caller, &call.request);
         let outcome = self.client_call(context, call.request, checked);
         if known.is_none()
             && let Some(holder) = holder.get()

@@ -4,9 +4,10 @@
 //! a report is merely late. Hadal asks the pipeline first. That takes one heartbeat, and the call
 //! waits for it, so that its caller still sees the file close at once.
 
+use crate::caller::Caller;
 use crate::namesystem::Namesystem;
 use crate::output::Answer;
-use crate::path::Resolved;
+use crate::permission::Intent;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use hadal_proto::Fault;
@@ -21,11 +22,12 @@ pub(crate) type HeldRecoveries = BTreeMap<InodeId, (u64, Tick)>;
 
 impl Namesystem {
     /// The last block of the file, if `request` recovers a lease and that block looks unwritten.
-    pub(crate) fn unwritten_block(&self, request: &Request) -> Option<BlockId> {
+    pub(crate) fn unwritten_block(&self, caller: &Caller, request: &Request) -> Option<BlockId> {
         let Request::RecoverLease { path } = request else {
             return None;
         };
-        let entry = Resolved::new(&self.state.tree, path).ok()?.target()?;
+        let resolved = self.checker(caller).resolve(path, Intent::Read).ok()?;
+        let entry = resolved.target()?;
         let last = entry.inode.file()?.blocks.last()?;
         self.blocks.looks_unwritten(last.id).then_some(last.id)
     }

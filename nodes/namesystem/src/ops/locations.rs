@@ -4,12 +4,13 @@ use crate::caller::Caller;
 use crate::inode::FileRef;
 use crate::namesystem::Namesystem;
 use crate::permission::{Access, Intent, READ};
+use alloc::format;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::ops::Range;
 use hadal_proto::Fault;
 use hadal_proto::client::{BlockToken, LocatedBlock, LocatedBlocks, Response};
-use hadal_types::{Block, InodeId};
+use hadal_types::{Block, HaState, InodeId};
 
 impl Namesystem {
     pub(super) fn get_block_locations(
@@ -18,6 +19,7 @@ impl Namesystem {
         path: &str,
         range: Range<u64>,
         limit: u32,
+        opens: bool,
         reader_host: Option<IpAddr>,
     ) -> Result<Response, Fault> {
         let checker = self.checker(caller);
@@ -28,6 +30,16 @@ impl Namesystem {
         checker.check(&resolved, Access::target(READ))?;
         let file = entry.inode.file().expect("required just now");
         let mut locations = self.locate_range(entry.id, file, range, limit as usize, reader_host);
+        // In safe mode a block without locations may only be unreported. A standby sends the
+        // reader to the active NameNode instead.
+        let is_unlocated = |block: &LocatedBlock| block.locations.is_empty();
+        if opens
+            && self.ha == HaState::Active
+            && self.blocks.in_safe_mode()
+            && locations.blocks.iter().any(is_unlocated)
+        {
+            return Err(self.safe_mode_fault(&format!("Zero blocklocations for {path}")));
+        }
         locations.is_readable = true;
         Ok(Response::Locations { locations })
     }

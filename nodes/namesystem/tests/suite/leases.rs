@@ -312,6 +312,29 @@ fn a_block_is_not_dropped_while_its_whole_pipeline_is_away() {
     assert_eq!((status.length, status.under_construction), (0, false));
 }
 
+/// `fsck` still gets its answer.
+#[test]
+fn in_safe_mode_a_file_with_an_unlocated_block_cannot_be_opened() {
+    let (mut world, _) = restarted_after_add_block(false);
+    let action = admin::SafeModeAction::Enter;
+    let request = admin::Request::SafeMode { action };
+    world.ns.handle_admin(world.now, 0, 1 << 41, request);
+    let locations = |opens| Request::GetBlockLocations {
+        path: "/f".into(),
+        offset: 0,
+        length: 1,
+        limit: 1,
+        opens,
+        reader_host: None,
+    };
+    let (class, message) = world.fails(locations(true));
+    assert_eq!(class, hadal_proto::FaultClass::SafeMode);
+    assert!(message.starts_with("Zero blocklocations for /f. Name node is in safe mode"));
+    world.ok(locations(false));
+    Node::register(1, &mut world);
+    world.ok(locations(true));
+}
+
 /// A reader may take a block for empty only if it can ask the whole pipeline.
 #[test]
 fn readers_learn_whether_part_of_a_pipeline_is_away() {

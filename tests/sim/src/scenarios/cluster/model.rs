@@ -245,6 +245,8 @@ impl Attributes {
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     parent: Option<usize>,
+    /// The directory that it may have been moved to, if the outcome of a move is unknown.
+    moving_to: Option<usize>,
     /// The possible names in the parent directory.
     pub(super) names: Vec<String>,
     /// `None`: a directory.
@@ -260,6 +262,7 @@ impl Entry {
     fn new(parent: Option<usize>, name: &str, file: Option<File>) -> Self {
         Self {
             parent,
+            moving_to: None,
             names: vec![name.to_owned()],
             file,
             maybe_absent: false,
@@ -330,6 +333,7 @@ impl Tree {
     pub(super) fn is_certain(&self, id: usize) -> bool {
         let entry = &self.entries[id];
         !entry.maybe_absent
+            && entry.moving_to.is_none()
             && !entry.gone
             && entry.names.len() == 1
             && entry.parent.is_none_or(|parent| self.is_certain(parent))
@@ -353,7 +357,23 @@ impl Tree {
 
     /// The entries of a directory.
     pub(super) fn children(&self, id: usize) -> Vec<usize> {
-        self.select(|_, entry| entry.parent == Some(id))
+        self.select(|_, entry| entry.parent == Some(id) || entry.moving_to == Some(id))
+    }
+
+    /// From now on `id` is in its old directory or in `to`.
+    pub(super) fn begin_move(&mut self, id: usize, to: usize) {
+        self.entries[id].moving_to = Some(to);
+    }
+
+    pub(super) fn finish_move(&mut self, id: usize) {
+        let entry = &mut self.entries[id];
+        entry.parent = entry.moving_to.take();
+    }
+
+    /// Whether a move into this directory may still arrive. The directory must keep its name until
+    /// then, or the move would rename its source to that name.
+    pub(super) fn awaits_move(&self, dir: usize) -> bool {
+        self.entries.iter().any(|it| it.moving_to == Some(dir))
     }
 
     /// The other entries of the directory that `id` is in.
@@ -387,7 +407,8 @@ impl Tree {
             let entry = &self.entries[child];
             let is_it = |status: &mut &FileStatus| entry.names.contains(&status.name);
             let present: Vec<&FileStatus> = unexplained.extract_if(.., is_it).collect();
-            let least = usize::from(!entry.gone && !entry.maybe_absent);
+            let least =
+                usize::from(!entry.gone && !entry.maybe_absent && entry.moving_to.is_none());
             let most = usize::from(!entry.gone);
             if !(least..=most).contains(&present.len()) {
                 return Err(format!(
@@ -425,6 +446,18 @@ impl Tree {
                     dirs.push((path.clone(), id));
                 }
                 found.push((path, id));
+            }
+        }
+        let count = |id| found.iter().filter(|(_, other)| *other == id).count();
+        for (id, entry) in self.entries.iter().enumerate() {
+            let (Some(from), Some(to)) = (entry.parent, entry.moving_to) else {
+                continue;
+            };
+            // It may have been deleted along with either directory.
+            let least = usize::from([from, to].iter().all(|dir| *dir == 0 || count(*dir) == 1));
+            if !(least..=1).contains(&count(id)) {
+                let (path, count) = (self.path(id), count(id));
+                return Err(format!("{path} exists {count} times after a move"));
             }
         }
         Ok(found)
@@ -470,6 +503,7 @@ mod tests {
                 group: String::new(),
                 children: 0,
                 under_construction: false,
+                locations: None,
             });
         }
         listings

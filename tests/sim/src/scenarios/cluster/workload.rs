@@ -2,6 +2,7 @@
 
 mod abandoned;
 mod attributes;
+mod default_state;
 mod resize;
 
 use super::durability::Witness;
@@ -169,9 +170,11 @@ impl Client {
             match self.rng.below(100) {
                 0..9 => self.mkdir().await,
                 9..39 => self.write_file().await,
-                39..47 => self.rename().await,
+                39..44 => self.rename().await,
+                44..47 => self.move_into_directory().await,
                 47..54 => self.delete().await,
-                54..66 => self.set_attribute().await,
+                54..63 => self.set_attribute().await,
+                63..66 => self.request_default_state().await,
                 66..71 => self.truncate().await,
                 71..75 => self.concat().await,
                 75..82 => self.stat().await,
@@ -256,6 +259,21 @@ impl Client {
         result.ok()
     }
 
+    /// Runs an operation that the user has no permission for.
+    async fn expect_denial<T>(
+        &self,
+        what: String,
+        work: impl Future<Output = Result<T, ClientError>>,
+    ) {
+        match self.operation(what.clone(), work).await.map(drop) {
+            Err(Failed::Unknown) => {}
+            Err(Failed::Refused(FaultClass::AccessDenied, _)) => {
+                self.ctx.handle.count("trespasses refused", 1);
+            }
+            outcome => self.violate(Promise::P8, &format!("{what}: {outcome:?}, not denied")),
+        }
+    }
+
     /// Checks for errors that no fault can excuse.
     fn check_error(&self, error: &ClientError) {
         match error.class() {
@@ -288,7 +306,7 @@ impl Client {
         let all = self.tree().select(|id, _| id != 0);
         let certain: Vec<usize> = all
             .into_iter()
-            .filter(|id| self.tree().is_certain(*id))
+            .filter(|id| self.tree().is_certain(*id) && !self.tree().awaits_move(*id))
             .collect();
         self.rng.pick(&certain).copied()
     }
@@ -433,19 +451,7 @@ impl Client {
     async fn enter_forbidden_directory(&mut self) {
         let path = format!("{VAULT}/{}", self.fresh("t"));
         let work = self.dfs.mkdirs(&path, 0o755, false);
-        let outcome = self.operation(format!("mkdir {path}"), work).await;
-        match outcome {
-            Err(Failed::Unknown) => {}
-            Err(Failed::Refused(FaultClass::AccessDenied, _)) => {
-                self.ctx.handle.count("trespasses refused", 1);
-            }
-            Ok(_) | Err(Failed::Refused(..)) => {
-                self.violate(
-                    Promise::P8,
-                    &format!("mkdir {path}: {outcome:?}, not denied"),
-                );
-            }
-        }
+        self.expect_denial(format!("mkdir {path}"), work).await;
     }
 
     async fn rename(&mut self) {
@@ -465,6 +471,29 @@ impl Client {
             .is_some()
         {
             self.tree_mut().entry_mut(id).names = vec![name];
+        }
+    }
+
+    /// Hadoop's original rename, which moves into a directory and answers `false` instead of failing.
+    async fn move_into_directory(&mut self) {
+        let Some(id) = self.some_entry() else { return };
+        let dir = self.some_dir();
+        if self.tree().children(dir).contains(&id) {
+            return;
+        }
+        let (from, to) = (self.tree().path(id), self.tree().path(dir));
+        let is_possible = !self.tree().is_within(dir, id);
+        if is_possible {
+            self.tree_mut().begin_move(id, dir);
+        }
+        let what = format!("move {from} {to}");
+        let work = self.dfs.move_path(&from, &to);
+        match self.expect_success(what.clone(), work).await {
+            Some(moved) if moved != is_possible => {
+                self.violate(Promise::P1, &format!("{what} returned {moved}"));
+            }
+            Some(true) => self.tree_mut().finish_move(id),
+            Some(false) | None => {}
         }
     }
 

@@ -1,10 +1,11 @@
-//! setPermission, setOwner, setTimes and setReplication.
+//! Calls that set permissions, owners, times and replication.
 
 use super::super::model::{Attributes, Expected};
 use super::super::nodes::GROUPS;
-use super::{Client, Failed};
+use super::Client;
 use crate::report::Promise;
-use hadal_client::{ClientError, FaultClass};
+use hadal_client::ClientError;
+use hadal_proto::client::{AclEntry, AclKind, Request};
 
 /// Times are set to the year 2200 or later, where no simulated clock gets.
 const FUTURE_MS: u64 = 7_300_000_000_000;
@@ -42,9 +43,25 @@ impl Client {
 
     async fn set_permission(&mut self, id: usize, path: &str) {
         // The owner keeps all rights, so that no other operation is refused.
-        let mode = 0o700 | self.rng.below(0o2000) as u16;
-        let work = self.dfs.set_permission(path, mode);
-        let what = format!("chmod {mode:o} {path}");
+        let mode = 0o700 | self.rng.below(0o100) as u16;
+        let entries = [(AclKind::User, 6), (AclKind::Group, 3), (AclKind::Other, 0)];
+        let entries = Vec::from(entries.map(|(kind, shift)| AclEntry {
+            is_default: false,
+            kind,
+            name: String::new(),
+            access: ((mode >> shift) & 7) as u8,
+        }));
+        let path = path.to_owned();
+        let request = match self.rng.below(4) {
+            0 => Request::SetAcl { path, entries },
+            1 => Request::ModifyAclEntries { path, entries },
+            _ => Request::SetPermission {
+                path,
+                permission: mode,
+            },
+        };
+        let what = format!("{request:?}");
+        let work = async { self.dfs.call(request).await.map(drop) };
         self.set(what, id, |it| &mut it.permission, mode, work)
             .await;
     }
@@ -63,10 +80,7 @@ impl Client {
     /// Only the superuser may change the owner.
     async fn give_away(&self, path: &str) {
         let work = self.dfs.set_owner(path, Some("mallory"), None);
-        match self.operation(format!("chown {path}"), work).await {
-            Err(Failed::Unknown | Failed::Refused(FaultClass::AccessDenied, _)) => {}
-            outcome => self.violate(Promise::P8, &format!("chown {path}: {outcome:?}")),
-        }
+        self.expect_denial(format!("chown {path}"), work).await;
     }
 
     async fn set_times(&mut self, id: usize, path: &str) {

@@ -1,0 +1,50 @@
+//! Mutations that ask for the only state that Hadal has: no ACL, quota or snapshot, and the default
+//! storage and erasure coding policies. They must leave the model as it is.
+
+use super::Client;
+use hadal_proto::client::{QuotaChange, REPLICATION_POLICY, Request, STORAGE_POLICY};
+
+impl Client {
+    pub(super) async fn request_default_state(&mut self) {
+        let Some(id) = self.some_entry() else { return };
+        if self.tree().entry(id).file.is_some() {
+            return;
+        }
+        let path = self.tree().path(id);
+        let request = match self.rng.below(9) {
+            0 => Request::RemoveAclEntries {
+                path,
+                entries: Vec::new(),
+            },
+            1 => Request::RemoveDefaultAcl { path },
+            2 => Request::RemoveAcl { path },
+            3 => Request::SetStoragePolicy {
+                path,
+                policy: STORAGE_POLICY.into(),
+            },
+            4 => Request::UnsetStoragePolicy { path },
+            5 => Request::SetErasureCodingPolicy {
+                path,
+                policy: REPLICATION_POLICY.into(),
+            },
+            6 => Request::UnsetErasureCodingPolicy { path },
+            7 => Request::DisallowSnapshot { path },
+            _ => Request::SetQuota {
+                path,
+                names: QuotaChange::Clear,
+                space: QuotaChange::Clear,
+            },
+        };
+        let what = format!("{request:?}");
+        let needs_superuser = matches!(
+            request,
+            Request::DisallowSnapshot { .. } | Request::SetQuota { .. }
+        );
+        let work = self.dfs.call(request);
+        if needs_superuser {
+            self.expect_denial(what, work).await;
+        } else {
+            self.expect_success(what, work).await;
+        }
+    }
+}
