@@ -114,15 +114,22 @@ impl File {
         self.written += other.written;
     }
 
+    /// The closed file may be open from now on. Its bytes so far are durable.
+    pub(super) fn reopen(&mut self) {
+        self.closed = false;
+        self.witness = Witness::default();
+        (self.flushed, self.synced) = (self.written, self.written);
+        (self.recorded, self.seen) = (self.written, 0);
+    }
+
     /// From now on the closed file has either its written length or the `shorter` one.
     pub(super) fn begin_resize(&mut self, shorter: u64) {
         self.resize = Some(Resize {
             shorter,
             is_acknowledged: false,
         });
-        self.closed = false;
-        self.witness = Witness::default();
-        (self.flushed, self.synced, self.recorded, self.seen) = (shorter, shorter, 0, 0);
+        self.reopen();
+        (self.flushed, self.synced) = (shorter, shorter);
     }
 
     /// The file will have the shorter length. Until it is closed, readers may still see more.

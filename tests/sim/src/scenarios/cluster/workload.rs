@@ -169,7 +169,8 @@ impl Client {
             }
             match self.rng.below(100) {
                 0..9 => self.mkdir().await,
-                9..39 => self.write_file().await,
+                9..35 => self.write_file().await,
+                35..39 => self.extend().await,
                 39..44 => self.rename().await,
                 44..47 => self.move_into_directory().await,
                 47..54 => self.delete().await,
