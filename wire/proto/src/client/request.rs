@@ -177,8 +177,8 @@ calls! {
         /// Bytes per block.
         block_size: u64,
         /// Also allocates the first block, which saves an AddBlock. Only for writers whose data
-        /// follows at once: a block that was allocated but never written has no readable length and
-        /// must be recovered.
+        /// follows at once: a block that was allocated but never written must be recovered if its
+        /// writer dies.
         first_block: bool,
         /// As in AddBlock.
         writer_host: Option<IpAddr>,
