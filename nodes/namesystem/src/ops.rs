@@ -138,8 +138,16 @@ impl Namesystem {
                 inode,
                 previous,
                 exclude,
+                favored,
                 writer_host,
-            } => self.add_block(context, &path, inode, previous, &exclude, writer_host),
+            } => {
+                let preferences = write::Preferences {
+                    exclude: &exclude,
+                    favored: &favored,
+                    writer_host,
+                };
+                self.add_block(context, &path, inode, previous, preferences)
+            }
             Request::AbandonBlock { path, inode, block } => {
                 self.abandon_block(context, &path, inode, block)
             }
@@ -337,7 +345,9 @@ impl Namesystem {
 
 fn check_datanode_lists(request: &Request) -> Result<(), Fault> {
     let named = match request {
-        Request::AddBlock { exclude, .. } => exclude.len(),
+        Request::AddBlock {
+            exclude, favored, ..
+        } => exclude.len() + favored.len(),
         Request::UpdatePipeline { nodes, .. } => nodes.len(),
         Request::GetAdditionalDatanode {
             existing, exclude, ..

@@ -46,6 +46,7 @@ impl FileHandle {
                 inode: self.inode,
                 previous,
                 exclude: exclude.clone(),
+                favored: Vec::new(),
                 writer_host: dfs.shared.options.host,
             };
             match dfs.call(request).await {

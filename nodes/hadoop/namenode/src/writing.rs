@@ -21,7 +21,7 @@ use hadal_proto::client::{
 };
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockPoolId, DatanodeUuid, GenerationStamp, InodeId};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 /// The NameNode learns that a block is complete shortly after its writer does. Java's clients would retry after 400 ms
@@ -35,6 +35,24 @@ const SETTLE_PAUSE_MAX: Duration = Duration::from_millis(50);
 /// asks for a new one.
 fn keeps_stamps(client: &str) -> bool {
     client.starts_with("hdfs_native_client-")
+}
+
+/// Most favored nodes of a block that are looked up, and how long that may take for all of them.
+const FAVORED_MAX: usize = 16;
+const FAVORED_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The addresses of nodes given as `host:port`. They are only a preference, so those that cannot be
+/// resolved in time are skipped, as HDFS skips unknown ones.
+async fn favored_addresses(nodes: &[String]) -> Vec<SocketAddr> {
+    let deadline = tokio::time::Instant::now() + FAVORED_TIMEOUT;
+    let mut addresses = Vec::new();
+    for node in nodes.iter().take(FAVORED_MAX) {
+        match tokio::time::timeout_at(deadline, tokio::net::lookup_host(node)).await {
+            Ok(found) => addresses.extend(found.into_iter().flatten()),
+            Err(_) => break,
+        }
+    }
+    addresses
 }
 
 fn inode(file_id: Option<u64>) -> InodeId {
@@ -166,6 +184,7 @@ impl RpcCall<'_> {
 
     pub(crate) async fn add_block(&self) -> Answer {
         let asked: AddBlockRequestProto = self.request()?;
+        let favored = favored_addresses(&asked.favored_nodes).await;
         let previous = block(asked.previous.as_ref());
         let inode = inode(asked.file_id);
         let add = || Request::AddBlock {
@@ -173,6 +192,7 @@ impl RpcCall<'_> {
             inode,
             previous,
             exclude: uuids(&asked.exclude_nodes),
+            favored: favored.clone(),
             writer_host: self.writer_host(!asked.flags.is_empty()),
         };
         let client = &asked.client_name;

@@ -1,7 +1,7 @@
 //! Arguments, results and events of [`crate::BlockManager`].
 
 use alloc::string::String;
-use core::net::IpAddr;
+use core::net::{IpAddr, SocketAddr};
 use hadal_types::{Block, BlockId, BlockState, DatanodeUuid, GenerationStamp, InodeId};
 
 /// A block as the map knows it.
@@ -32,6 +32,9 @@ pub struct PlacementRequest<'a> {
     pub existing: &'a [DatanodeUuid],
     /// DataNodes the client does not want.
     pub exclude: &'a [DatanodeUuid],
+    /// DataNodes that the client prefers, even against the rack rule. If no DataNode has such an
+    /// address, any on that host will do. Unknown and unfit ones are skipped.
+    pub favored: &'a [SocketAddr],
 }
 
 /// Why a block recovery was not started or its result not taken.

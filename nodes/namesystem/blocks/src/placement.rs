@@ -60,13 +60,13 @@ impl BlockManager {
         };
         let (existing, excluded) = (find(request.existing), find(request.exclude));
         let writers = self.nodes.on_host(request.writer_host);
-        let storages = self.place(
-            request.count,
-            request.block_size,
-            &writers,
-            &existing,
-            &excluded,
-        );
+        let Choice {
+            nodes,
+            mut storages,
+            ..
+        } = self.favored(request, &existing, &excluded);
+        let count = request.count - storages.len();
+        storages.extend(self.place(count, request.block_size, &writers, &nodes, &excluded));
         let found = existing.len() + storages.len();
         if storages.is_empty() || found < usize::from(self.config.min_replication) {
             return Err(self.refusal(request, &storages));
@@ -75,6 +75,40 @@ impl BlockManager {
             self.nodes.note_scheduled(*storage, request.block_size);
         }
         Ok(self.nodes.targets(&storages))
+    }
+
+    /// The favored DataNodes that can take the block, in the client's order.
+    fn favored<'a>(
+        &self,
+        request: &PlacementRequest<'_>,
+        existing: &[u32],
+        excluded: &'a [u32],
+    ) -> Choice<'a> {
+        let mut choice = Choice {
+            nodes: existing.to_vec(),
+            storages: Vec::new(),
+            excluded,
+            bytes: request.block_size,
+        };
+        let strictness = Strictness {
+            healthy: true,
+            rack_max: usize::MAX,
+        };
+        for address in request.favored {
+            if choice.storages.len() == request.count {
+                break;
+            }
+            let mut nodes = self.nodes.on_host(Some(address.ip()));
+            let is_exact = |node: &u32| self.nodes.node(*node).address == *address;
+            if nodes.iter().any(is_exact) {
+                nodes.retain(is_exact);
+            }
+            if let Some((node, storage)) = self.pick(Scope::These(&nodes), strictness, &choice) {
+                choice.nodes.push(node);
+                choice.storages.push(storage);
+            }
+        }
+        choice
     }
 
     /// The placement itself: storage indices.

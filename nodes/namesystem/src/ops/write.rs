@@ -8,7 +8,7 @@ use crate::namesystem::Namesystem;
 use crate::permission::Intent;
 use alloc::format;
 use alloc::vec::Vec;
-use core::net::IpAddr;
+use core::net::{IpAddr, SocketAddr};
 use hadal_blocks::{PIPELINE_MAX, PlacementRequest};
 use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget, Request, Response};
 use hadal_proto::edit::EditOp;
@@ -25,6 +25,23 @@ struct OpenFile {
     length: u64,
     last: Option<Block>,
     penultimate: Option<Block>,
+}
+
+/// Where a writer wants its next block.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Preferences<'a> {
+    pub(super) exclude: &'a [DatanodeUuid],
+    pub(super) favored: &'a [SocketAddr],
+    pub(super) writer_host: Option<IpAddr>,
+}
+
+impl Preferences<'_> {
+    fn near(writer_host: Option<IpAddr>) -> Self {
+        Self {
+            writer_host,
+            ..Self::default()
+        }
+    }
 }
 
 impl OpenFile {
@@ -152,8 +169,7 @@ impl Namesystem {
         path: &str,
         inode: InodeId,
         previous: Option<Block>,
-        exclude: &[DatanodeUuid],
-        writer_host: Option<IpAddr>,
+        preferences: Preferences<'_>,
     ) -> Result<Response, Fault> {
         let open = self.check_lease(context, path, inode)?;
         // After an append that reopened no block, clients of HDFS do not name the previous one.
@@ -166,7 +182,7 @@ impl Namesystem {
                 && last.length == 0
                 && same(previous, open.penultimate)
             {
-                let block = self.locate_last(context, open, last, exclude, writer_host)?;
+                let block = self.locate_last(context, open, last, preferences)?;
                 return Ok(Response::LocatedBlock { block: Some(block) });
             }
             return Err(refused(format!(
@@ -184,7 +200,7 @@ impl Namesystem {
                 format!("Not replicated yet: {path}"),
             ));
         }
-        let block = self.allocate(context, path, &open, previous, exclude, writer_host)?;
+        let block = self.allocate(context, path, &open, previous, preferences)?;
         Ok(Response::LocatedBlock { block: Some(block) })
     }
 
@@ -195,8 +211,7 @@ impl Namesystem {
         path: &str,
         open: &OpenFile,
         previous: Option<Block>,
-        exclude: &[DatanodeUuid],
-        writer_host: Option<IpAddr>,
+        preferences: Preferences<'_>,
     ) -> Result<LocatedBlock, Fault> {
         if open.blocks >= self.config.max_blocks_per_file {
             return Err(refused(format!(
@@ -204,7 +219,7 @@ impl Namesystem {
                 open.blocks, self.config.max_blocks_per_file
             )));
         }
-        let targets = self.choose_pipeline(path, open, exclude, writer_host)?;
+        let targets = self.choose_pipeline(path, open, preferences)?;
         let block = Block {
             id: self.next_block(),
             generation_stamp: self.state.counters.generation_stamp.next(),
@@ -237,7 +252,8 @@ impl Namesystem {
     ) -> Option<LocatedBlock> {
         let open = self.open_file(inode)?;
         let own = context.without_call();
-        self.allocate(own, path, &open, None, &[], writer_host).ok()
+        self.allocate(own, path, &open, None, Preferences::near(writer_host))
+            .ok()
     }
 
     /// The first block for the answer to a repeated create. A client that has no answer yet has written nothing and
@@ -267,7 +283,7 @@ impl Namesystem {
         let only = open
             .last
             .filter(|last| open.blocks == 1 && last.length == 0)?;
-        let placed = self.locate_last(context, open, only, &[], *writer_host);
+        let placed = self.locate_last(context, open, only, Preferences::near(*writer_host));
         Some(placed.unwrap_or_else(|_| located(only, open.length - only.length, Vec::new())))
     }
 
@@ -282,16 +298,16 @@ impl Namesystem {
         &mut self,
         path: &str,
         open: &OpenFile,
-        exclude: &[DatanodeUuid],
-        writer_host: Option<IpAddr>,
+        preferences: Preferences<'_>,
     ) -> Result<Vec<ReplicaTarget>, Fault> {
         self.blocks
             .choose_targets(&PlacementRequest {
                 count: usize::from(open.replication),
                 block_size: open.block_size,
-                writer_host,
+                writer_host: preferences.writer_host,
                 existing: &[],
-                exclude,
+                exclude: preferences.exclude,
+                favored: preferences.favored,
             })
             .map_err(|error| Fault::new(FaultClass::NoDatanodes, format!("File {path} {error}")))
     }
@@ -303,8 +319,7 @@ impl Namesystem {
         context: Context<'_>,
         open: OpenFile,
         last: Block,
-        exclude: &[DatanodeUuid],
-        writer_host: Option<IpAddr>,
+        preferences: Preferences<'_>,
     ) -> Result<LocatedBlock, Fault> {
         let mut targets = self.blocks.usable_pipeline(last.id);
         if targets.is_empty() {
@@ -313,7 +328,7 @@ impl Namesystem {
             if self.blocks.in_safe_mode() {
                 return Err(self.safe_mode_fault(&format!("Cannot add block to {path}")));
             }
-            targets = self.choose_pipeline(&path, &open, exclude, writer_host)?;
+            targets = self.choose_pipeline(&path, &open, preferences)?;
             // The old members stay. This call may be a late duplicate of one whose answer the
             // writer has long used.
             let mut pipeline = self.blocks.pipeline_members(&targets);
@@ -340,6 +355,7 @@ impl Namesystem {
         let Request::AddBlock {
             path,
             exclude,
+            favored,
             writer_host,
             ..
         } = request
@@ -355,7 +371,12 @@ impl Namesystem {
                 ),
             ));
         };
-        let block = self.locate_last(context, open, last, exclude, *writer_host)?;
+        let preferences = Preferences {
+            exclude,
+            favored,
+            writer_host: *writer_host,
+        };
+        let block = self.locate_last(context, open, last, preferences)?;
         Ok(Response::LocatedBlock { block: Some(block) })
     }
 
@@ -595,6 +616,7 @@ impl Namesystem {
                 block_size: open.block_size,
                 writer_host: None,
                 existing: &existing_ids,
+                favored: &[],
                 exclude,
             })
             // The writer decides whether the remaining nodes are enough

@@ -193,6 +193,7 @@ pub(crate) fn add(path: &str, inode: InodeId, previous: Option<Block>) -> Reques
         inode,
         previous,
         exclude: Vec::new(),
+        favored: Vec::new(),
         writer_host: None,
     }
 }

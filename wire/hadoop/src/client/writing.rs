@@ -137,6 +137,9 @@ pub struct AddBlockRequestProto {
     /// Inode of the file; 0 when unknown.
     #[prost(uint64, optional, tag = "5")]
     pub file_id: Option<u64>,
+    /// DataNodes that the client prefers, as `host:port`.
+    #[prost(string, repeated, tag = "6")]
+    pub favored_nodes: Vec<String>,
     /// Where not to put it.
     #[prost(enumeration = "AddBlockFlag", repeated, packed = "false", tag = "7")]
     pub flags: Vec<i32>,

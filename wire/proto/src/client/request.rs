@@ -9,7 +9,7 @@ use crate::admin;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::net::IpAddr;
+use core::net::{IpAddr, SocketAddr};
 use hadal_types::{Block, DatanodeUuid, InodeId};
 
 const fn mutation(refusal: &'static str, retry: Retry) -> Kind {
@@ -205,6 +205,8 @@ calls! {
         previous: Option<Block>,
         /// DataNodes that recently failed this client.
         exclude: Vec<DatanodeUuid>,
+        /// DataNodes that get the replicas if they can take them, as HBase asks for its regions.
+        favored: Vec<SocketAddr>,
         /// Where the writer runs, if known. A DataNode on that host gets the first replica.
         writer_host: Option<IpAddr>,
     }

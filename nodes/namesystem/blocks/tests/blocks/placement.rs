@@ -183,6 +183,20 @@ fn a_refusal_says_why_each_datanode_was_left_out() {
     );
 }
 
+#[test]
+fn favored_datanodes_are_chosen_unless_they_are_unknown_or_excluded() {
+    let mut w = World::active(config(), &["/a", "/a", "/a", "/b", "/b", "/b"]);
+    let favored = [2, 99, 0, 5, 1].map(|n| (host(n).unwrap(), 1).into());
+    let request = PlacementRequest {
+        favored: &favored,
+        exclude: &[w.dns[5].uuid],
+        ..request(3, host(4))
+    };
+    let targets = w.m.choose_targets(&request).unwrap();
+    let names: Vec<&str> = targets.iter().map(|target| &*target.name).collect();
+    assert_eq!(names, ["dn2", "dn0", "dn1"]);
+}
+
 /// Two DataNodes go on writing, so "could only be written to 2 of the 1 nodes" would make no sense.
 #[test]
 fn a_pipeline_that_gets_no_replacement_is_not_called_too_short() {
