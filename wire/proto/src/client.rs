@@ -446,6 +446,12 @@ wire_struct! {
         pub corrupt_blocks: u64,
         /// Blocks without any good replica.
         pub missing_blocks: u64,
+        /// Under-replicated blocks that are down to one live replica.
+        pub endangered_blocks: u64,
+        /// Replicas that wait to be deleted.
+        pub pending_deletion: u64,
+        /// Replicas that are newer than the metadata.
+        pub future_replicas: u64,
         /// Files and directories.
         pub inodes: u64,
         /// Blocks.

@@ -78,6 +78,8 @@ impl RpcCall<'_> {
             under_replicated: stats.under_replicated,
             corrupt_blocks: stats.corrupt_blocks,
             missing_blocks: stats.missing_blocks,
+            blocks_in_future: Some(stats.future_replicas),
+            pending_deletion_blocks: Some(stats.pending_deletion),
         })
     }
 
@@ -87,7 +89,11 @@ impl RpcCall<'_> {
             low_redundancy: stats.under_replicated,
             corrupt_blocks: stats.corrupt_blocks,
             missing_blocks: stats.missing_blocks,
-            ..Default::default()
+            // Hadal does not count these apart from the other missing blocks.
+            missing_repl_one_blocks: 0,
+            blocks_in_future: stats.future_replicas,
+            pending_deletion_blocks: stats.pending_deletion,
+            highest_prio_low_redundancy_blocks: Some(stats.endangered_blocks),
         })
     }
 

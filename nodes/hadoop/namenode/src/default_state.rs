@@ -4,8 +4,9 @@ use crate::answer::{Answer, Failure, parts, response};
 use crate::rpc_call::RpcCall;
 use hadal_hadoop::client::{
     AclRequestProto, AclStatusProto, EmptyBatchProto, GetAclStatusResponseProto,
-    GetStoragePoliciesResponseProto, GetStoragePolicyResponseProto, GetXAttrsRequestProto,
-    SetPolicyRequestProto, SetQuotaRequestProto, TextProto, XAttrProto, quota_change,
+    GetFsEcBlockGroupStatsResponseProto, GetStoragePoliciesResponseProto,
+    GetStoragePolicyResponseProto, GetXAttrsRequestProto, SetPolicyRequestProto,
+    SetQuotaRequestProto, TextProto, XAttrProto, quota_change,
 };
 use hadal_hadoop::hdfs::{BlockStoragePolicyProto, FsPermissionProto};
 use hadal_proto::client::{AclEntry, Request, Response};
@@ -13,6 +14,13 @@ use hadal_proto::client::{AclEntry, Request, Response};
 pub(crate) fn storage_policies() -> Answer {
     let policies = vec![BlockStoragePolicyProto::hot()];
     response(&GetStoragePoliciesResponseProto { policies })
+}
+
+pub(crate) fn block_group_stats() -> Answer {
+    response(&GetFsEcBlockGroupStatsResponseProto {
+        highest_prio_low_redundancy_blocks: Some(0),
+        ..Default::default()
+    })
 }
 
 /// The only page of a list without entries.

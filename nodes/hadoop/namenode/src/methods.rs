@@ -1,8 +1,9 @@
 //! Every method that the server answers, by protocol.
 
 use crate::answer::{Answer, Failure, response};
+use crate::default_state;
 use crate::rpc_call::RpcCall;
-use hadal_hadoop::client::{EmptyProto, FlagProto, GetFsEcBlockGroupStatsResponseProto};
+use hadal_hadoop::client::{EmptyProto, FlagProto};
 use hadal_hadoop::meta_info::{self, Protocol};
 use hadal_proto::admin;
 use hadal_proto::client::Request;
@@ -85,18 +86,18 @@ protocols! {
             "getEnclosingRoot" => call.get_enclosing_root().await,
             "setQuota" => call.set_quota().await,
             "getStoragePolicy" => call.get_storage_policy().await,
-            "getStoragePolicies" => crate::default_state::storage_policies(),
+            "getStoragePolicies" => default_state::storage_policies(),
             "setStoragePolicy" => call.set_storage_policy().await,
             "unsetStoragePolicy" => call.on_path(|path| Request::UnsetStoragePolicy { path }).await,
             "disallowSnapshot" => call.on_path(|path| Request::DisallowSnapshot { path }).await,
-            "listCacheDirectives" | "listCachePools" => crate::default_state::empty_batch(),
+            "listCacheDirectives" | "listCachePools" => default_state::empty_batch(),
             // The absent field in these answers says that there is no key and no such directory.
             "getDataEncryptionKey" | "getSnapshottableDirListing" => response(&EmptyProto {}),
 
             "getServerDefaults" => call.get_server_defaults().await,
             "getFsStats" => call.get_fs_stats().await,
             "getFsReplicatedBlockStats" => call.get_fs_replicated_block_stats().await,
-            "getFsECBlockGroupStats" => response(&GetFsEcBlockGroupStatsResponseProto::default()),
+            "getFsECBlockGroupStats" => default_state::block_group_stats(),
             "getHAServiceState" => call.get_ha_service_state().await,
             "msync" => call.done(Request::Msync).await,
             "listCorruptFileBlocks" => call.list_corrupt_file_blocks().await,

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 /// Number of priorities.
 pub(crate) const LEVELS: usize = 5;
 /// One live replica left.
-const HIGHEST: usize = 0;
+pub(crate) const HIGHEST: usize = 0;
 /// Fewer than a third of the replicas wanted.
 const VERY_LOW: usize = 1;
 /// Fewer than wanted.

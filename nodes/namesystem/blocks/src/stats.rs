@@ -197,6 +197,13 @@ impl BlockManager {
             under_replicated: counts.under_replicated,
             corrupt_blocks: counts.corrupt,
             missing_blocks: counts.missing,
+            endangered_blocks: self
+                .partitions
+                .iter()
+                .map(|partition| partition.levels.0[crate::redundancy::HIGHEST].len() as u64)
+                .sum(),
+            pending_deletion: counts.pending_deletion,
+            future_replicas: counts.future,
             blocks: counts.blocks,
             map_bytes: self.map_bytes(),
             ..FsStats::default()

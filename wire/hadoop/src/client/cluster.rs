@@ -83,6 +83,12 @@ pub struct GetFsStatsResponseProto {
     /// Blocks without a good replica.
     #[prost(uint64, required, tag = "6")]
     pub missing_blocks: u64,
+    /// Replicas newer than the metadata.
+    #[prost(uint64, optional, tag = "8")]
+    pub blocks_in_future: Option<u64>,
+    /// Replicas to be deleted.
+    #[prost(uint64, optional, tag = "9")]
+    pub pending_deletion_blocks: Option<u64>,
 }
 
 /// From getFsReplicatedBlockStats.
@@ -106,6 +112,9 @@ pub struct GetFsReplicatedBlockStatsResponseProto {
     /// Replicas to be deleted.
     #[prost(uint64, required, tag = "6")]
     pub pending_deletion_blocks: u64,
+    /// The part of `low_redundancy` that one more failure would lose.
+    #[prost(uint64, optional, tag = "7")]
+    pub highest_prio_low_redundancy_blocks: Option<u64>,
 }
 
 /// From getFsECBlockGroupStats.
@@ -126,6 +135,9 @@ pub struct GetFsEcBlockGroupStatsResponseProto {
     /// Groups to be deleted.
     #[prost(uint64, required, tag = "5")]
     pub pending_deletion_blocks: u64,
+    /// The part of `low_redundancy` that one more failure would lose.
+    #[prost(uint64, optional, tag = "6")]
+    pub highest_prio_low_redundancy_blocks: Option<u64>,
 }
 
 /// To getDatanodeReport and getDatanodeStorageReport.
