@@ -44,6 +44,10 @@ pub(crate) fn has_reserved_prefix(path: &str) -> bool {
 
 /// Checks the length of a path that `operation` is about to create.
 pub(crate) fn check_length(operation: &str, path: &str) -> Result<(), Fault> {
+    if path.is_empty() {
+        let message = "Can not create a Path from an empty string";
+        return Err(Fault::new(FaultClass::InvalidArgument, message));
+    }
     // A path this short can be neither too long nor too deep.
     if path.len() <= 2 * PATH_DEPTH_MAX
         || (path.encode_utf16().count() <= PATH_LEN_MAX && names(path).count() <= PATH_DEPTH_MAX)
@@ -230,6 +234,12 @@ impl<'a> Resolved<'a> {
     /// Whether the path is `/.reserved`.
     pub(crate) fn is_reserved(&self) -> bool {
         self.components[..] == [RESERVED]
+    }
+
+    /// Whether the path is `/.snapshot` or below it. In HDFS the root has that directory even if it
+    /// never had a snapshot.
+    pub(crate) fn is_in_snapshots(&self) -> bool {
+        self.components.first() == Some(&SNAPSHOTS)
     }
 
     /// The target's name; empty for the root.

@@ -148,6 +148,10 @@ impl<'a> Checker<'a> {
             self.superuser()?;
         }
         self.traverse(&resolved, intent)?;
+        if intent != Intent::Read && resolved.is_in_snapshots() {
+            let fault = denied("Modification on a read-only snapshot is disallowed".into());
+            return Err(fault.thrown_as(JavaException::SnapshotAccessControl));
+        }
         Ok(resolved)
     }
 

@@ -27,7 +27,7 @@ pub(crate) fn file_status(tree: &Tree, entry: Entry<'_>) -> FileStatus {
     }
 }
 
-/// The status of a directory that exists only in name: `/.reserved`, or one of its entries.
+/// The status of a directory that exists only in name: `/.snapshot`, `/.reserved` or an entry of that.
 pub(crate) fn reserved_status(name: &str, permission: u16, group: &str) -> FileStatus {
     FileStatus {
         name: name.into(),

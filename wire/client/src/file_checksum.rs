@@ -78,9 +78,15 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// HDFS's defaults: CRC32C for each 512 bytes.
     ///
     /// # Errors
-    /// [`ClientError`]; [`FaultClass::Unsupported`] when the blocks of the file were written with different CRCs, or with none.
+    /// [`ClientError`]; [`FaultClass::AlreadyBeingCreated`] while the file is open for writing, and
+    /// [`FaultClass::Unsupported`] when the blocks of the file were written with different CRCs, or with none.
     pub async fn file_checksum(&self, path: &str) -> Result<FileChecksum, ClientError> {
         let located = self.locations(path, 0, u64::MAX).await?;
+        if located.under_construction {
+            let message = format!("Fail to get checksum, since file {path} is under construction.");
+            let fault = Fault::new(FaultClass::AlreadyBeingCreated, message);
+            return Err(fault.thrown_as(hadal_proto::JavaException::Io).into());
+        }
         let mut blocks = Vec::with_capacity(located.blocks.len());
         for block in located.blocks.iter().filter(|it| it.block.length > 0) {
             blocks.push(self.block_checksum(path, &located, block).await?);

@@ -62,6 +62,9 @@ fn name(exception: JavaException) -> &'static str {
         JavaException::Acl => "org.apache.hadoop.hdfs.protocol.AclException",
         JavaException::XAttrNotFound => "org.apache.hadoop.hdfs.protocol.XAttrNotFoundException",
         JavaException::Snapshot => "org.apache.hadoop.hdfs.protocol.SnapshotException",
+        JavaException::SnapshotAccessControl => {
+            "org.apache.hadoop.hdfs.protocol.SnapshotAccessControlException"
+        }
         JavaException::SafeMode => SAFE_MODE,
     }
 }

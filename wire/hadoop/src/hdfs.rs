@@ -4,7 +4,8 @@
 mod conversions;
 
 pub use conversions::{
-    BYTES_PER_CHECKSUM, HOT_POLICY_ID, erasure_coding_label, host_of, parse_storage,
+    BYTES_PER_CHECKSUM, HOT_POLICY_ID, bytes_per_checksum, erasure_coding_label, host_of,
+    parse_storage,
 };
 
 use bytes::Bytes;

@@ -113,6 +113,8 @@ wire_enum! {
         10 => Snapshot,
         /// `SafeModeException`, even though safe mode will end by itself.
         11 => SafeMode,
+        /// `SnapshotAccessControlException`.
+        12 => SnapshotAccessControl,
     }
 }
 

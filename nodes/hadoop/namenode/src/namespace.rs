@@ -165,6 +165,10 @@ impl RpcCall<'_> {
         });
         let mut file = parts!(answer.await?, Response::Locations { locations } => locations);
         self.shared.datanodes.measure(&mut file).await;
+        // The NameNode could not tell that the range starts after the end of an open block.
+        if offset >= file.file_length && file.file_length > 0 && file.tail.is_none() {
+            file.tail = file.blocks.pop();
+        }
         response(&GetBlockLocationsResponseProto {
             locations: Some(LocatedBlocksProto::new(&file)),
         })

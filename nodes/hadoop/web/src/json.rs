@@ -7,7 +7,7 @@ use axum::response::IntoResponse;
 use hadal_client::{
     ContentSummary, FileChecksum, FileStatus, FsStats, LocatedBlock, LocatedBlocks, ServerDefaults,
 };
-use hadal_hadoop::hdfs::{BYTES_PER_CHECKSUM, HOT_POLICY_ID, erasure_coding_label, host_of};
+use hadal_hadoop::hdfs::{HOT_POLICY_ID, bytes_per_checksum, erasure_coding_label, host_of};
 use hadal_proto::client::{ReplicaTarget, STORAGE_POLICY};
 use serde_json::{Value, json};
 
@@ -144,7 +144,7 @@ pub(crate) fn quota_usage(summary: &ContentSummary) -> Value {
 pub(crate) fn server_defaults(defaults: &ServerDefaults) -> Value {
     json!({"FsServerDefaults": {
         "blockSize": defaults.block_size,
-        "bytesPerChecksum": BYTES_PER_CHECKSUM,
+        "bytesPerChecksum": bytes_per_checksum(defaults),
         "checksumType": CRC32C,
         "defaultStoragePolicyId": HOT_POLICY_ID,
         "encryptDataTransfer": false,

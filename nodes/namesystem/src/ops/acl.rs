@@ -43,7 +43,7 @@ impl Namesystem {
         let op = {
             let checker = self.checker(context.caller);
             let resolved = checker.resolve_for(path, Intent::Write, Access::OWNER)?;
-            let target = resolved.require_or("cannot find ")?;
+            let target = resolved.require_or("Directory/File does not exist ")?;
             if let Some(why) = change.flaw(target.inode.is_dir()) {
                 let fault = invalid(format!("Invalid ACL: {why} Path: {resolved}"));
                 return Err(fault.thrown_as(JavaException::Acl));

@@ -19,7 +19,7 @@ impl Namesystem {
         let resolved = checker.resolve(path, Intent::Write)?;
         resolved.refuse_reserved()?;
         checker.check(&resolved, Access::OWNER)?;
-        Ok(resolved.require_or("cannot find ")?.id)
+        Ok(resolved.require_or("Directory/File does not exist ")?.id)
     }
 
     pub(super) fn set_permission(

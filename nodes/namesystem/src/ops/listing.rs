@@ -54,9 +54,10 @@ impl Namesystem {
         from: &ListingCursor,
         locations: bool,
     ) -> Result<Response, Fault> {
-        if paths.len() > BATCH_PATHS_MAX {
+        let most = BATCH_PATHS_MAX.min(self.config.listing_limit as usize);
+        if paths.len() > most {
             return Err(invalid(format!(
-                "Too many source paths ({} > {BATCH_PATHS_MAX})",
+                "Too many source paths ({} > {most})",
                 paths.len()
             )));
         }
@@ -129,6 +130,9 @@ impl Namesystem {
         }
         if resolved.name() == SNAPSHOTS {
             resolved.components.pop();
+            if resolved.is_root() {
+                return whole(Vec::new(), false);
+            }
             resolved.require_directory()?;
             let message = format!("Directory is not a snapshottable directory: {resolved}");
             return Err(

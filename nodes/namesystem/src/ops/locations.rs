@@ -10,7 +10,7 @@ use core::net::IpAddr;
 use core::ops::Range;
 use hadal_proto::Fault;
 use hadal_proto::client::{BlockToken, LocatedBlock, LocatedBlocks, Response};
-use hadal_types::{Block, HaState, InodeId};
+use hadal_types::{Block, BlockState, HaState, InodeId};
 
 impl Namesystem {
     pub(super) fn get_block_locations(
@@ -54,6 +54,13 @@ impl Namesystem {
         self.locate_range(inode, file, 0..u64::MAX, usize::MAX, reader_host)
     }
 
+    /// Whether the last block of an open file has its final length, as after an append that starts a
+    /// new block.
+    fn is_finished(&self, block: Block) -> bool {
+        let stored = self.blocks.stored(block.id);
+        stored.is_some_and(|stored| stored.state == BlockState::Complete && stored.block == block)
+    }
+
     /// Up to `limit` blocks that overlap `range`. As in HDFS, an empty range has the block that
     /// contains its start.
     fn locate_range(
@@ -79,7 +86,7 @@ impl Namesystem {
         let (mut blocks, mut tail, mut start) = (Vec::new(), None, 0);
         for (at, block) in file.blocks.iter().enumerate() {
             let is_last = at + 1 == file.blocks.len();
-            let is_open = is_last && file.is_open;
+            let is_open = is_last && file.is_open && !self.is_finished(block);
             let end = start + block.length;
             if start < range_end && (is_open || end > range.start) && blocks.len() < limit.max(1) {
                 blocks.push(locate(block, start, is_open));

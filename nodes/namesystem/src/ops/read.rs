@@ -17,8 +17,6 @@ use hadal_proto::client::{BadReplica, OpenFile, Response, ServerDefaults};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{BlockId, InodeId};
 
-/// Most open files per page.
-const OPEN_FILES_PAGE: usize = 1000;
 /// Bytes of paths after which a page ends, so that the answer fits a frame.
 const OPEN_FILES_BYTES: usize = 1 << 20;
 /// Most replicas that a client can call corrupt in one call. Those of files in deep directories count several times.
@@ -39,6 +37,9 @@ impl Namesystem {
         let status = self.look_up(caller, path)?.and_then(|resolved| {
             if resolved.is_reserved() {
                 return Some(reserved_status(resolved.name(), 0o1770, ""));
+            }
+            if resolved.is_in_snapshots() && resolved.components.len() == 1 {
+                return Some(reserved_status(resolved.name(), 0o755, ""));
             }
             Some(file_status(&self.state.tree, resolved.target()?))
         });
@@ -179,7 +180,8 @@ impl Namesystem {
                     holder,
                 });
             }
-            if budget == 0 || files.len() == OPEN_FILES_PAGE || bytes > OPEN_FILES_BYTES {
+            let is_full = files.len() >= self.config.listing_limit as usize;
+            if budget == 0 || is_full || bytes > OPEN_FILES_BYTES {
                 let next = Some(inode);
                 return Ok(Response::OpenFiles { files, next });
             }

@@ -411,7 +411,7 @@ impl Namesystem {
         context: Context<'_>,
         path: &str,
         inode: InodeId,
-        last: Option<Block>,
+        mut last: Option<Block>,
     ) -> Result<Response, Fault> {
         let open = match self.check_lease(context, path, inode) {
             Ok(open) => open,
@@ -428,6 +428,14 @@ impl Namesystem {
                 self.blocks.committed(txid, reported);
             }
             (None, _) => {}
+            // The writer abandoned that block, and the one before it is finished.
+            (Some(reported), known)
+                if self.blocks.stored(reported.id).is_none()
+                    && known.is_some()
+                    && self.is_complete(known) =>
+            {
+                last = None;
+            }
             (Some(reported), known) => {
                 return Err(refused(format!(
                     "Cannot complete {path}: {reported} is not its last block, which is {}",

@@ -118,6 +118,15 @@ fn the_reserved_directory_can_be_listed_but_not_changed() {
 }
 
 #[test]
+fn the_root_has_an_empty_read_only_directory_of_snapshots() {
+    let mut world = tree();
+    assert!(world.stat("/.snapshot").unwrap().is_dir);
+    assert!(world.names("/.snapshot").is_empty());
+    let fault = world.call(move_to("/g", "/.snapshot/g")).unwrap_err();
+    assert_eq!(fault.exception, Some(JavaException::SnapshotAccessControl));
+}
+
+#[test]
 fn the_original_rename_moves_into_directories_and_answers_false() {
     for (from, to, ends_at) in [
         ("/g", "/h", Some("/h")),
@@ -248,6 +257,8 @@ fn a_range_of_an_open_file_has_only_the_blocks_that_overlap_it() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[BLOCK; 3]);
     world.ok(crate::datanode::append("/f", true));
+    let finished = locate(&mut world, "/f", 0, 1).tail.unwrap();
+    assert!(!finished.under_construction, "the append reopened no block");
     let open = added(world.ok(add("/f", inode, blocks.last().copied()))).block;
     for (offset, length, expected) in [
         (0, 0, &blocks[..1]),
@@ -283,10 +294,10 @@ fn a_pipeline_without_a_replacement_keeps_its_remaining_nodes() {
 #[test]
 fn a_batched_listing_pages_through_its_paths_and_reports_each_error() {
     let mut world = World::with(NamesystemConfig {
-        listing_limit: 2,
+        listing_limit: 4,
         ..config()
     });
-    for path in ["/a/1", "/a/2", "/a/3", "/b", "/c/1", "/c/2"] {
+    for path in ["/a/1", "/a/2", "/a/3", "/a/4", "/a/5", "/b", "/c/1", "/c/2"] {
         world.mkdirs(path);
     }
     let paths = ["/a", "/missing", "/b", "/c"].map(String::from).to_vec();
@@ -317,7 +328,10 @@ fn a_batched_listing_pages_through_its_paths_and_reports_each_error() {
         next = cursor;
     }
     let missing = "1: Path /missing does not exist";
-    assert_eq!(found, ["0/1", "0/2", "0/3", missing, "3/1", "3/2"]);
+    assert_eq!(
+        found,
+        ["0/1", "0/2", "0/3", "0/4", "0/5", missing, "3/1", "3/2"]
+    );
 }
 
 #[test]

@@ -69,7 +69,7 @@ fn reserved_names_are_refused_where_they_would_be_new() {
         mkdirs("/d/.snapshot"),
         mkdirs("/d/.snapshot/s1/x"),
         mkdirs("/.reserved"),
-        create("/.snapshot"),
+        create("/d/.snapshot"),
         create("/.reserved"),
         rename("/g", "/d/.snapshot", false),
         rename("/empty", "/.reserved", false),

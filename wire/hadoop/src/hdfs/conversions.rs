@@ -288,13 +288,21 @@ impl BlockStoragePolicyProto {
     }
 }
 
+/// The default bytes per checksum for Hadoop's clients. `FileContext` refuses to create files unless
+/// this divides the default block size.
+#[must_use]
+pub fn bytes_per_checksum(defaults: &ServerDefaults) -> u32 {
+    let zeros = defaults.block_size.trailing_zeros();
+    1 << zeros.min(BYTES_PER_CHECKSUM.ilog2())
+}
+
 impl FsServerDefaultsProto {
     /// The defaults. Where Hadal has no setting, they say that there is no such feature: no trash, no encryption.
     #[must_use]
     pub fn new(defaults: &ServerDefaults) -> Self {
         Self {
             block_size: defaults.block_size,
-            bytes_per_checksum: BYTES_PER_CHECKSUM,
+            bytes_per_checksum: bytes_per_checksum(defaults),
             write_packet_size: WRITE_PACKET_SIZE,
             replication: defaults.replication.into(),
             file_buffer_size: FILE_BUFFER_SIZE,
