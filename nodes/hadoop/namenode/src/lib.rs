@@ -19,7 +19,6 @@
 mod answer;
 mod cluster;
 mod connection;
-mod datanodes;
 mod default_state;
 mod input;
 mod methods;

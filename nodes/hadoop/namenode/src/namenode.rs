@@ -122,7 +122,7 @@ impl Namenode {
 }
 
 /// Opens a call stream. It ends when the returned client is dropped.
-pub(crate) async fn open<P: Protocol>(conn: &QuicConn) -> Result<CallClient<P>, NetError> {
+async fn open<P: Protocol>(conn: &QuicConn) -> Result<CallClient<P>, NetError> {
     let (client, driver) = CallClient::open(conn).await?;
     tokio::spawn(async move {
         let ended = driver.await;

@@ -54,12 +54,7 @@ impl RpcCall<'_> {
             path: request.src.unwrap_or_default(),
             reader_host: Some(self.session.host),
         });
-        let mut status = parts!(answer.await?, Response::FileInfo { status } => status);
-        if let Some(file) = status.as_mut().and_then(|it| it.locations.as_mut())
-            && file.is_readable
-        {
-            self.shared.datanodes.measure(file).await;
-        }
+        let status = parts!(answer.await?, Response::FileInfo { status } => status);
         let fs = status.as_ref().map(HdfsFileStatusProto::unnamed);
         response(&FileResponseProto { fs })
     }
@@ -164,8 +159,8 @@ impl RpcCall<'_> {
             reader_host: Some(self.session.host),
         });
         let mut file = parts!(answer.await?, Response::Locations { locations } => locations);
-        self.shared.datanodes.measure(&mut file).await;
-        // The NameNode could not tell that the range starts after the end of an open block.
+        // For Hadoop's clients an open block ends at its recorded length. They find the rest through
+        // `lastBlock`.
         if offset >= file.file_length && file.file_length > 0 && file.tail.is_none() {
             file.tail = file.blocks.pop();
         }

@@ -1,7 +1,6 @@
 //! Accepts connections of Hadoop's clients.
 
 use crate::connection;
-use crate::datanodes::Datanodes;
 use crate::namenode::Namenode;
 use crate::options::Options;
 use hadal_client::TokioRuntime;
@@ -39,7 +38,6 @@ pub enum StartError {
 pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) namenode: Namenode,
-    pub(crate) datanodes: Datanodes,
     /// The id of the block pool, once known. It never changes.
     pub(crate) pool: OnceLock<BlockPoolId>,
     /// Permits for connections.
@@ -123,8 +121,7 @@ impl Server {
             options.access
         );
         let shared = Arc::new(Shared {
-            namenode: Namenode::new(runtime.clone(), &options),
-            datanodes: Datanodes::new(runtime),
+            namenode: Namenode::new(runtime, &options),
             pool: OnceLock::new(),
             places: Arc::new(Semaphore::new(options.connections_max)),
             log_limit: LogLimit::default(),
