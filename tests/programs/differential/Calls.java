@@ -295,8 +295,9 @@ final class Calls {
 
   private Call setOwner() {
     Target target = target(Arguments.Kind.EXISTING);
-    String owner = random.oneOf(null, null, null, user, user, random.user(), random.user(), "");
-    String group = random.oneOf(null, null, random.group(), random.group(), random.group(), "");
+    // No empty names: HDFS stores them, and Hadal deliberately does not (CHANGELOG.md).
+    String owner = random.oneOf(null, null, user, random.user());
+    String group = random.percent(35) ? null : random.group();
     return mutation("setOwner", List.of(target, "owner=" + owner, "group=" + group), command(target,
         (fs, path) -> fs.setOwner(path, owner, group),
         (namenode, path) -> namenode.setOwner(path, owner, group)));
@@ -400,7 +401,8 @@ final class Calls {
       while (listings.hasNext()) {
         PartialListing<?> listing = listings.next();
         try {
-          results.add(listing.get());
+          // Where one page ends and the next begins is up to the server.
+          results.addAll(listing.get());
         } catch (IOException e) {
           results.add(Outcome.className(e));
         }
@@ -460,7 +462,8 @@ final class Calls {
   private Call blockLocations() {
     Target target = target(random.oneOf(Arguments.Kind.FILE, Arguments.Kind.OPEN_FILE));
     long offset = random.position(target);
-    long length = random.percent(15) ? Long.MAX_VALUE : random.position(target);
+    // HDFS loses blocks if the end of the range overflows.
+    long length = random.percent(15) ? Long.MAX_VALUE - Math.max(0, offset) : random.position(target);
     return mutation("getBlockLocations", List.of(target, offset, length), query(target,
         (fs, path) -> fs.getFileBlockLocations(path, offset, length),
         (namenode, path) -> namenode.getBlockLocations(path, offset, length)));

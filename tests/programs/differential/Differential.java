@@ -122,8 +122,9 @@ public final class Differential {
       System.out.printf(
           "seed %d step %d: %s -> %s, %s%n", seed, hdfs.step, call, expected.kind(), actual.kind());
     }
-    String difference = difference(expected, actual);
-    if (difference != null && !isDeliberate(call, expected, actual)) {
+    boolean deliberate = isDeliberate(call, expected, actual);
+    String difference = deliberate ? null : difference(expected, actual);
+    if (difference != null) {
       report(call, before, difference, expected.contrast(actual), actual.contrast(expected));
     }
     // Reading the trees is slow. If a denied call changed one, the next comparison shows it.
@@ -133,8 +134,10 @@ public final class Differential {
 
     SortedSet<String> paths = refreshTrees();
     findings.countTree();
-    // Different outcomes explain different trees.
-    if (!paths.isEmpty() && (difference == null || expected.kind().equals(actual.kind()))) {
+    boolean explained = deliberate
+        ? actual.failed()
+        : difference != null && !expected.kind().equals(actual.kind());
+    if (!paths.isEmpty() && !explained) {
       String path = paths.last();
       Fields wanted = hdfs.tree.fields(path);
       Fields found = hadal.tree.fields(path);
@@ -165,9 +168,18 @@ public final class Differential {
 
   /** The differences that CHANGELOG.md lists under "Different from HDFS on purpose". */
   private static boolean isDeliberate(Call call, Outcome expected, Outcome actual) {
-    // "Deleting `/` is an error."
-    return call.method().equals("delete") && call.paths().equals(List.of("/"))
-        && expected.kind().equals("false") && actual.failed();
+    return switch (call.method()) {
+      // Hadal waits briefly for the recovery. The files must still be equal once both are closed.
+      case "recoverLease" -> expected.kind().equals("false") && actual.kind().equals("true");
+      // HDFS hands out block tokens to a user who may not read the file.
+      case "getLocatedFileInfo" ->
+          call.arguments().contains("token=true") && !expected.failed() && actual.denied();
+      // HDFS ignores the sticky bit for the files that these two calls remove.
+      case "concat", "rename2" -> !expected.denied() && actual.denied()
+          && call.paths().stream().skip(1).anyMatch(path -> actual.message().contains(
+              "sticky bit: user=" + call.user() + ", path=\"" + path + '"'));
+      default -> false;
+    };
   }
 
   private void report(Call call, Tree before, String difference, String expected, String actual) {
