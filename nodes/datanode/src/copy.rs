@@ -85,8 +85,8 @@ pub(crate) async fn copy<E: Env>(shard: Rc<Shard<E>>, work: TransferWork) {
 /// Copies the visible bytes of a replica to the targets.
 ///
 /// For `Copy` and `Replace` the replica must be FINALIZED and have exactly this stamp. For `TransferRbw`, when a node joins the
-/// pipeline of an open replica, an RBW may also have a newer stamp: an earlier recovery may have failed after it raised the stamp
-/// on some nodes.
+/// pipeline of an open replica, it may also have a newer stamp: an earlier recovery may have failed after it raised the stamp
+/// on some nodes, or the writer kept the old stamp when it appended.
 ///
 /// If the replica turns out to be corrupt, it is reported to the NameNodes, so that they choose another source.
 pub(crate) async fn copy_block<E: Env>(
@@ -108,8 +108,7 @@ pub(crate) async fn copy_block<E: Env>(
         .get(id)
         .ok_or_else(|| fault_of(&StoreError::NotFound { id }))?;
     let here = info.block.generation_stamp;
-    let raised = stage == WriteStage::TransferRbw && info.state == ReplicaState::Rbw;
-    if here < stamp || here > stamp && !raised {
+    if here < stamp || here > stamp && stage != WriteStage::TransferRbw {
         let message = format!(
             "the replica here is {}, stamp {stamp} was asked for",
             info.block

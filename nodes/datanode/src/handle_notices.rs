@@ -5,6 +5,7 @@ use crate::block_pool_service::BlockPoolService;
 use crate::info::datanode_info;
 use crate::notice::Notice;
 use hadal_env::Env;
+use hadal_proto::{Fault, FaultClass};
 use std::rc::Rc;
 
 /// Handles notices as they arrive, for ever.
@@ -35,12 +36,15 @@ fn handle<E: Env>(service: &Rc<BlockPoolService<E>>, notice: Notice) {
         Notice::ForActive { request, answer } => {
             // Whoever asked may have given up waiting for any of these answers.
             let Some(client) = service.active_client() else {
-                let reason = "no active NameNode is known and connected".to_owned();
-                return drop(answer.try_send(Err(reason)));
+                let reason = "no active NameNode is known and connected";
+                return drop(answer.try_send(Err(Fault::new(FaultClass::Retry, reason))));
             };
             service.env.spawn("datanode request", async move {
                 let outcome = client.call(&request).await;
-                let outcome = outcome.map(drop).map_err(|error| error.to_string());
+                let outcome = outcome.map_err(|error| match error.fault() {
+                    Some(fault) => fault.clone(),
+                    None => Fault::new(FaultClass::Retry, error.to_string()),
+                });
                 drop(answer.try_send(outcome));
             });
         }

@@ -35,6 +35,7 @@ mod heartbeat;
 mod incoming;
 mod info;
 mod jobs;
+mod kept_stamp;
 mod known_volumes;
 mod local;
 mod notice;

@@ -2,9 +2,9 @@
 
 use async_channel::{Receiver, Sender};
 use hadal_env::Env;
-use hadal_proto::datanode::{ChangeKind, Request};
+use hadal_proto::datanode::{ChangeKind, Request, Response};
 use hadal_proto::transfer::DatanodeInfo;
-use hadal_proto::{Fault, admin};
+use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{Block, DatanodeUuid, StorageUuid};
 
 /// Notices that may wait before senders have to wait.
@@ -31,7 +31,7 @@ pub(crate) enum Notice {
     /// A request for the NameNode that is active now. The answer is an error if there is none, or if it refuses.
     ForActive {
         request: Box<Request>,
-        answer: Sender<Result<(), String>>,
+        answer: Sender<Result<Response, Fault>>,
     },
     /// Somebody asks about this DataNode.
     Describe {
@@ -64,6 +64,17 @@ impl NoticeSender {
     pub(crate) fn send(&self, notice: Notice) {
         // This cannot fail while the process lives: a shard ends only with it.
         drop(self.0.try_send(notice));
+    }
+
+    /// Calls the NameNode that is active now. The caller limits the wait.
+    pub(crate) async fn call_active(&self, request: Request) -> Result<Response, Fault> {
+        let (tx, rx) = async_channel::bounded(1);
+        self.send(Notice::ForActive {
+            request: Box::new(request),
+            answer: tx,
+        });
+        let answer = rx.recv().await;
+        answer.unwrap_or_else(|_| Err(Fault::new(FaultClass::Retry, "the DataNode is stopping")))
     }
 
     /// Waits while too many notices are queued. Tasks that send often call it after each one, so the queue exceeds its limit by at

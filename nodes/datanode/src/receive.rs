@@ -11,6 +11,7 @@ use crate::error::fault_of;
 use crate::incoming::{
     discard_copy, earlier_attempt, is_copy, join_pipeline, keep_for_recovery, open_in_time,
 };
+use crate::kept_stamp;
 use crate::shard::{NetConn, Shard};
 use crate::timeouts::{IDLE_MS, LAST_WORD_MS};
 use crate::tokens::only_datanodes;
@@ -26,7 +27,7 @@ use hadal_proto::transfer::{WriteBlock, WriteStage, ack_timeout_ms};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{AckReceiver, AckSender, AppendReceiver, AppendSender, FrameReceiver};
 use hadal_token::Access;
-use hadal_types::{DatanodeUuid, Planted, Principal};
+use hadal_types::{Block, DatanodeUuid, Planted, Principal};
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -102,7 +103,10 @@ async fn receive_block<E: Env, C: Conn>(
     if let WriteStage::CloseRecovery { old, length } = header.stage {
         return close_recovery(shard, header, old, length, acks).await;
     }
-    let (mut writer, downstream) = set_up(shard, header, &mut frames).await?;
+    let renewed = kept_stamp::begin(shard, header).await?;
+    let kept = renewed.is_some().then_some(header.block);
+    let header = renewed.as_ref().unwrap_or(header);
+    let (mut writer, downstream) = set_up(shard, header, kept, &mut frames).await?;
     let next_node = match &downstream {
         None => Downstream::None,
         Some(next) if next.established => Downstream::Ready,
@@ -185,10 +189,12 @@ async fn admit<E: Env>(
     Ok((stream, copy))
 }
 
-/// Opens the replica, and the stream to the next node, if there is one.
+/// Opens the replica, and the stream to the next node, if there is one. `kept` is the block as the
+/// writer names it, if this node took the generation stamp in `header` on the writer's behalf.
 async fn set_up<E: Env, C: Conn>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
+    kept: Option<Block>,
     frames: &mut FrameReceiver<C>,
 ) -> Result<(ReplicaWriter<E::Disk>, Option<NextNode<E>>), PipelineError> {
     let (writer, downstream) = {
@@ -209,6 +215,13 @@ async fn set_up<E: Env, C: Conn>(
             Either::Left((writer, dial)) => (writer?, dial.await),
             Either::Right((downstream, open)) => (open.await?, downstream),
         }
+    };
+    let downstream = match (downstream, kept) {
+        (Ok(mut next), Some(kept)) => {
+            let confirmed = kept_stamp::confirm(shard, kept, header, next.as_mut()).await;
+            confirmed.map(|()| next)
+        }
+        (downstream, _) => downstream,
     };
     let downstream = match downstream {
         Ok(downstream) => downstream,

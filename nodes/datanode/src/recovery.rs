@@ -2,7 +2,6 @@
 //! which replicas take part and how long the block will be.
 
 use crate::error::fault_of;
-use crate::notice::Notice;
 use crate::shard::Shard;
 use futures_util::future::join_all;
 use hadal_blockpool::recovery::{Answer, Participant, RecoveryError, conclude, plan};
@@ -94,14 +93,9 @@ async fn commit_by_active<E: Env>(
     shard: &Rc<Shard<E>>,
     commit: datanode::Request,
 ) -> Result<(), String> {
-    let (reply, answer) = async_channel::bounded(1);
-    shard.notices.send(Notice::ForActive {
-        request: Box::new(commit),
-        answer: reply,
-    });
-    match with_timeout(shard, answer.recv()).await {
-        Some(Ok(answer)) => answer,
-        Some(Err(_)) | None => Err("the NameNode does not answer".into()),
+    match with_timeout(shard, shard.notices.call_active(commit)).await {
+        Some(answer) => answer.map(drop).map_err(|fault| fault.to_string()),
+        None => Err("the NameNode does not answer".into()),
     }
 }
 

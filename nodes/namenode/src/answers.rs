@@ -62,6 +62,7 @@ impl AnswerSender {
             Answered::Datanode(responder, mut outcome) => {
                 if let Ok(response) = &mut outcome {
                     self.tokens.add_keys(env, response);
+                    self.tokens.sign_for_datanode(env, response);
                 }
                 responder.answer_deferred(outcome)
             }

@@ -131,6 +131,25 @@ impl Tokens {
         });
     }
 
+    /// Signs the token in an answer to a DataNode. It names no user: only DataNodes present it.
+    pub(crate) fn sign_for_datanode<E: Clock + Random>(
+        &self,
+        env: &E,
+        response: &mut datanode::Response,
+    ) {
+        if let datanode::Response::NewStamp {
+            block,
+            generation_stamp,
+            token,
+        } = response
+        {
+            let access = Access::Write(*generation_stamp);
+            self.with_signer(env, |now, signer| {
+                *token = signer.sign(now, "", *block, access);
+            });
+        }
+    }
+
     /// Adds the keys to an answer, if the DataNode is registered.
     pub(crate) fn add_keys<E: Clock + Random>(&self, env: &E, response: &mut datanode::Response) {
         use datanode::Response::{Heartbeat, Registered};

@@ -63,6 +63,7 @@ impl State {
             | EditOp::AllocateStamp { .. }
             | EditOp::ReassignLease { .. }
             | EditOp::Append { .. }
+            | EditOp::BeginAppend { .. }
             | EditOp::Truncate { .. }
             | EditOp::Concat { .. } => self.apply_to_file(op, time_ms, effects),
         }
@@ -281,6 +282,15 @@ impl State {
                 if let Some(block) = block {
                     self.set_pipeline(*inode, block.id, pipeline, effects);
                 }
+            }
+            EditOp::BeginAppend {
+                inode,
+                generation_stamp,
+            } => {
+                self.take_stamp(*generation_stamp);
+                let last = self.open_file(*inode).read().blocks.last();
+                let last = last.expect("an append continues a block");
+                self.leases.keep_stamp(*inode, last.generation_stamp);
             }
             EditOp::Truncate {
                 inode,

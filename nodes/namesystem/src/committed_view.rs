@@ -43,8 +43,7 @@ impl Snapshot {
     fn state(&self) -> State {
         let mut leases = Leases::default();
         for (inode, lease) in self.open.range(0) {
-            leases.add(InodeId(inode), lease.holder);
-            leases.set_pipeline(InodeId(inode), lease.pipeline.clone());
+            leases.insert(InodeId(inode), lease.clone());
         }
         State {
             tree: self.tree.clone(),

@@ -60,8 +60,9 @@ pub enum Section {
     /// each entry (zigzag difference to the one before, the first to the directory's id). A directory may go on in the
     /// next record. Directories come in the order of their ids.
     Directories = 4,
-    /// Open files: inode id, holder (16 bytes, little-endian), and the number of pipeline members.
-    /// Each member is its storage, as in [`Self::Storages`], and its name.
+    /// Open files: inode id, holder (16 bytes, little-endian), the generation stamp that the holder
+    /// kept (0: none), and the number of pipeline members. Each member is its storage, as in
+    /// [`Self::Storages`], and its name.
     OpenFiles = 5,
     /// Retry cache, oldest first: client (16 bytes, little-endian), call, txid, time, time of the cache's clock,
     /// outcome.

@@ -4,7 +4,7 @@ use crate::radix::{Radix, Sparse};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use hadal_blocks::Pipeline;
-use hadal_types::{ClientId, InodeId, Tick};
+use hadal_types::{ClientId, GenerationStamp, InodeId, Tick};
 
 /// The holder of files that the NameNode itself recovers (HDFS's `HDFS_NameNode`).
 pub const NAMENODE_HOLDER: ClientId = ClientId(u128::MAX);
@@ -26,6 +26,9 @@ pub(crate) struct Lease {
     pub(crate) holder: ClientId,
     /// The pipeline of the last block. Empty unless a writer has that block open.
     pub(crate) pipeline: Pipeline,
+    /// The generation stamp by which the holder names the block that it reopened, if it appends
+    /// without taking a new one. See `ops/kept_stamp.rs`.
+    pub(crate) kept_stamp: Option<GenerationStamp>,
 }
 
 /// The leases of all open files, by inode id.
@@ -60,11 +63,19 @@ impl Leases {
 
     /// Opens a file for `holder`.
     pub(crate) fn add(&mut self, inode: InodeId, holder: ClientId) {
-        let pipeline = Pipeline::default();
+        let lease = Lease {
+            holder,
+            pipeline: Pipeline::default(),
+            kept_stamp: None,
+        };
+        self.insert(inode, lease);
+    }
+
+    /// Opens a file with a lease from an image or a view.
+    pub(crate) fn insert(&mut self, inode: InodeId, lease: Lease) {
+        let holder = lease.holder;
         assert!(
-            self.open
-                .insert(inode.0, Lease { holder, pipeline })
-                .is_none(),
+            self.open.insert(inode.0, lease).is_none(),
             "inode {inode} is open already"
         );
         self.count += 1;
@@ -107,8 +118,22 @@ impl Leases {
     }
 
     pub(crate) fn set_pipeline(&mut self, inode: InodeId, pipeline: Pipeline) {
-        let holder = self.holder(inode).expect("the file is open");
-        self.open.insert(inode.0, Lease { holder, pipeline });
+        self.update(inode, |lease| lease.pipeline = pipeline);
+    }
+
+    /// See [`Lease::kept_stamp`].
+    pub(crate) fn kept_stamp(&self, inode: InodeId) -> Option<GenerationStamp> {
+        self.open.get(inode.0)?.kept_stamp
+    }
+
+    pub(crate) fn keep_stamp(&mut self, inode: InodeId, stamp: GenerationStamp) {
+        self.update(inode, |lease| lease.kept_stamp = Some(stamp));
+    }
+
+    fn update(&mut self, inode: InodeId, change: impl FnOnce(&mut Lease)) {
+        let mut lease = self.open.get(inode.0).expect("the file is open").clone();
+        change(&mut lease);
+        self.open.insert(inode.0, lease);
     }
 
     /// Renews the lease of `inode`, if `holder` has it.

@@ -10,6 +10,7 @@ mod create;
 mod default_state;
 mod discard;
 mod held_recoveries;
+mod kept_stamp;
 mod listing;
 mod locations;
 mod namespace;

@@ -163,6 +163,7 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
         EditOp::StartSegment { .. }
         | EditOp::EndSegment
         | EditOp::ReassignLease { .. }
+        | EditOp::BeginAppend { .. }
         | EditOp::Reclaim { .. }
         | EditOp::SetBack { .. }
         | EditOp::KeepOlder { .. }

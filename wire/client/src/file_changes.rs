@@ -2,7 +2,7 @@
 
 use crate::dfs::{DistributedFileSystem, call, unexpected};
 use crate::error::ClientError;
-use crate::options::AppendOptions;
+use crate::options::{AppendOptions, KeepStamp};
 use crate::output::DfsOutputStream;
 use hadal_env::Runtime;
 use hadal_proto::client::{Request, Response};
@@ -25,7 +25,20 @@ impl<R: Runtime> DistributedFileSystem<R> {
         path: &str,
         options: &AppendOptions,
     ) -> Result<DfsOutputStream<R>, ClientError> {
-        DfsOutputStream::append(self.clone(), path, options).await
+        DfsOutputStream::append(self.clone(), path, options, None).await
+    }
+
+    /// As [`append`](Self::append), but leaves the new generation stamp to the DataNodes.
+    ///
+    /// # Errors
+    /// As [`append`](Self::append).
+    #[doc(hidden)]
+    pub async fn append_keeping_stamp(
+        &self,
+        path: &str,
+        keep: KeepStamp,
+    ) -> Result<DfsOutputStream<R>, ClientError> {
+        DfsOutputStream::append(self.clone(), path, &AppendOptions::default(), Some(keep)).await
     }
 
     /// Cuts a closed file to `length` bytes. Returns `false` if its last block has to be recovered to the new length

@@ -64,7 +64,9 @@ pub use hadal_proto::client::{
 pub use hadal_proto::{Fault, FaultClass, inode_path};
 pub use hadal_quic::Identity;
 pub use input::DfsInputStream;
-pub use options::{AppendOptions, ClientOptions, CreateOptions, NamenodeAddress, SyncOptions};
+pub use options::{
+    AppendOptions, ClientOptions, CreateOptions, KeepStamp, NamenodeAddress, SyncOptions,
+};
 pub use output::DfsOutputStream;
 pub use replica_file::{Chunks, ReplicaFile};
 pub use tokio_runtime::{TokioRuntime, connect, connect_on};

@@ -128,6 +128,17 @@ pub struct AppendOptions {
     pub new_block: bool,
 }
 
+/// An append that keeps the generation stamp, by what it does if its pipeline cannot be set up. With
+/// these, tests imitate other clients of HDFS.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KeepStamp {
+    /// It recovers the pipeline under a new stamp, as hdfs-native does.
+    OrRecover,
+    /// It closes the file at its old length and fails, as the Go client does.
+    OrClose,
+}
+
 /// What `hsync` does besides making bytes durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SyncOptions {

@@ -8,12 +8,14 @@ mod replace;
 use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
+use crate::options::KeepStamp;
 use append_stream::{AppendStream, Failure, OutFrame};
 use hadal_datastream::{AvoidedNodes, BlockStream, Packet};
 use hadal_env::{Expect, Runtime, until};
 use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget};
 use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::{WriteBlock, WriteStage, ack_timeout_ms};
+use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, DatanodeUuid, Role};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -96,21 +98,36 @@ impl<R: Runtime> Pipeline<R> {
     }
 
     /// Reopens the last block of a file for append: takes a new generation stamp, sets the nodes up under it, and
-    /// reports the pipeline to the NameNode.
+    /// reports the pipeline to the NameNode. With `keep`, the first DataNode does that.
     pub(crate) async fn reopen(
         dfs: DistributedFileSystem<R>,
         file: FileHandle,
         located: LocatedBlock,
+        keep: Option<KeepStamp>,
     ) -> Result<Self, ClientError> {
         let state = BlockStream::reopen(located.block, located.locations);
         let mut pipeline = Self {
             is_confirmed: true,
             ..Self::new(dfs, file, located.token, state)
         };
-        if let Some(failure) = pipeline.resume_block().await? {
-            pipeline.recover(failure).await?;
+        let failure = match keep {
+            None => pipeline.resume_block().await?,
+            Some(_) => pipeline.resume_keeping_stamp().await.err(),
+        };
+        match failure {
+            None => {}
+            Some(failure) if keep == Some(KeepStamp::OrClose) => {
+                return Err(Fault::new(FaultClass::Retry, failure.reason).into());
+            }
+            Some(failure) => pipeline.recover(failure).await?,
         }
         Ok(pipeline)
+    }
+
+    async fn resume_keeping_stamp(&mut self) -> Result<(), Failure> {
+        self.set_up(self.state.recovery_stage(), true).await?;
+        self.state.handle_recovered();
+        Ok(())
     }
 
     fn new(

@@ -1,7 +1,7 @@
 //! DatanodeProtocol: registration, heartbeats, reports, and the commands that come back.
 
 pub use crate::block_token::{BlockKey, KeySecret};
-use crate::client::{BadReplica, ReplicaTarget};
+use crate::client::{BadReplica, BlockToken, ReplicaTarget};
 use crate::codec::{DecodeError, Input, Output, Wire, get_string, put_str};
 use crate::protocol::{Protocol, ProtocolId};
 pub use crate::upgrade::RolledBack;
@@ -74,6 +74,32 @@ wire_enum! {
         },
         /// One round of a digest report of one storage.
         9 => DigestReport { report: DigestReport },
+        /// A client appends to a reopened block without taking a new generation stamp, so the first
+        /// DataNode of its pipeline asks for one. `block` is the block as it was reopened.
+        10 => BeginAppend { block: Block },
+        /// The pipeline of that append is set up under the new stamp. Once this is answered, replicas
+        /// with the old stamp are stale, and the pipeline may acknowledge bytes. Idempotent.
+        11 => ConfirmAppend {
+            /// As in BeginAppend.
+            block: Block,
+            /// What BeginAppend answered.
+            generation_stamp: GenerationStamp,
+            /// The DataNodes that have the new stamp.
+            pipeline: Vec<DatanodeUuid>,
+        },
+    }
+}
+
+impl Request {
+    /// Whether it changes the namespace. Only the active NameNode answers such a call.
+    #[must_use]
+    pub fn makes_edit(&self) -> bool {
+        matches!(
+            self,
+            Self::CommitBlockSynchronization { .. }
+                | Self::BeginAppend { .. }
+                | Self::ConfirmAppend { .. }
+        )
     }
 }
 
@@ -124,6 +150,13 @@ wire_enum! {
             claim: Claim,
             /// What to send next. The slot of this report covers that, too. `None`: the report is complete.
             ask: Option<DigestAsk>,
+        },
+        /// To BeginAppend.
+        6 => NewStamp {
+            block: BlockId,
+            generation_stamp: GenerationStamp,
+            /// For the rest of the pipeline: the client's own token allows no newer stamp.
+            token: BlockToken,
         },
     }
 }

@@ -104,6 +104,9 @@ wire_enum! {
         19 => Concat { target: InodeId, sources: Vec<InodeId> },
         /// The outcome of a call that changed nothing but must not run again.
         20 => Outcome,
+        /// A generation stamp handed out to a DataNode, for an append whose writer keeps the old one.
+        /// The lease remembers the stamp that the file's last block has now.
+        30 => BeginAppend { inode: InodeId, generation_stamp: GenerationStamp },
         /// A large directory removed from the tree, with all below it. [`Self::Reclaim`] edits remove its inodes and blocks.
         40 => Detach { inode: InodeId },
         /// Removes inodes and blocks below detached directories: `most` of them, counted together, or all that are left.

@@ -89,6 +89,9 @@ wire_enum! {
         0 => Create,
         /// A finalised block reopened (append); the stamp is the new one, `old` the one on disk, `block.length` the
         /// length on disk. Frames go on from there; the first may repeat bytes from a chunk's start.
+        ///
+        /// If the stamp equals `old`, here or in `AppendRecovery`, the first DataNode gets a new one
+        /// from the NameNode. The writer may continue to name the block by `old`.
         1 => Append { old: GenerationStamp },
         /// A pipeline that failed while streaming goes on: replicas are RBW under `old`, all hold at least
         /// `acked` bytes and are cut back to it.

@@ -130,6 +130,8 @@ faults! {
     AckBeforeDownstream,
     /// The block scanner finds rotten replicas and does not report them.
     SilentScanner,
+    /// An append whose writer keeps the generation stamp gets no new one, as in HDFS.
+    AppendUnderOldStamp,
 
     // Clients.
     /// Bytes are accepted without comparing their checksums.

@@ -13,7 +13,7 @@ use crate::map::Replica;
 use crate::{RecoveryInfo, ReplicaStore, ReplicaWriter, StoreError};
 use futures_util::lock::MutexGuard;
 use hadal_env::Disk;
-use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
+use hadal_types::{Block, BlockId, GenerationStamp, Planted, ReplicaState};
 use std::rc::Rc;
 
 type Held<'a, D> = MutexGuard<'a, Option<Box<Body<D>>>>;
@@ -125,7 +125,7 @@ impl<D: Disk> ReplicaStore<D> {
         new_stamp: GenerationStamp,
         expected_length: u64,
     ) -> Result<ReplicaWriter<D>, StoreError> {
-        if new_stamp <= block.generation_stamp {
+        if new_stamp <= block.generation_stamp && !Planted::AppendUnderOldStamp.is_on() {
             return Err(StoreError::StaleStamp {
                 id: block.id,
                 here: block.generation_stamp,

@@ -30,13 +30,6 @@ const SETTLE: Duration = Duration::from_secs(2);
 const SETTLE_PAUSE: Duration = Duration::from_millis(2);
 const SETTLE_PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// hdfs-native appends to a block without a new generation stamp. HDFS's DataNodes accept that. Hadal's do not, as a
-/// replica that missed the append would look like the others. So this client is given no block to continue, and then
-/// asks for a new one.
-fn keeps_stamps(client: &str) -> bool {
-    client.starts_with("hdfs_native_client-")
-}
-
 /// Most favored nodes of a block that are looked up, and how long that may take for all of them.
 const FAVORED_MAX: usize = 16;
 const FAVORED_TIMEOUT: Duration = Duration::from_secs(2);
@@ -162,7 +155,7 @@ impl RpcCall<'_> {
         let new_block = CreateFlag(asked.flag.unwrap_or(0)).new_block();
         let request = Request::Append {
             path: asked.src,
-            new_block: new_block || keeps_stamps(&asked.client_name),
+            new_block,
             writer_host: self.writer_host(false),
         };
         let appended = self.ask_writer(&asked.client_name, request).await?;

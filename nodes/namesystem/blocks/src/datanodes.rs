@@ -20,8 +20,8 @@ pub(crate) const NODE_STORAGES_MAX: usize = 1_024;
 const SUSPECTS_MAX: usize = 1_024;
 
 impl BlockManager {
-    /// Answers all calls of DatanodeProtocol but CommitBlockSynchronization: that one makes edits, so the namesystem
-    /// answers it (here it is `Unsupported`). `from` is the name in the caller's certificate, `origin` the address from which it
+    /// Answers all calls of DatanodeProtocol but those that make edits: the namesystem
+    /// answers them (here they are `Unsupported`). `from` is the name in the caller's certificate, `origin` the address from which it
     /// calls. A command leaves only when the edit that caused it is at or below `committed`.
     ///
     /// Faults: `UnregisteredNode` (register first), `IdentityMismatch`, `Forbidden` (another
@@ -93,9 +93,11 @@ impl BlockManager {
                 });
                 Ok(Response::Done)
             }
-            Request::CommitBlockSynchronization { block, .. } => Err(Fault::new(
+            Request::CommitBlockSynchronization { .. }
+            | Request::BeginAppend { .. }
+            | Request::ConfirmAppend { .. } => Err(Fault::new(
                 FaultClass::Unsupported,
-                format!("{block}: block recoveries are concluded by the namesystem"),
+                format!("{} is answered by the namesystem", request.name()),
             )),
         }
     }

@@ -94,6 +94,28 @@ impl BlockManager {
             && open.is_none_or(|open| open.replicas(0).next().is_none())
     }
 
+    /// The members of a complete block's last pipeline whose reports are still on their way.
+    #[must_use]
+    pub fn unreported_replicas(&self, block: BlockId) -> Vec<ReplicaTarget> {
+        let pending = self.partitions[partition_of(block)]
+            .pending
+            .get(&mix(block));
+        // A DataNode reports a finalized replica at once. One that takes longer may be down.
+        let pending = pending.filter(|pending| {
+            pending.source.is_none()
+                && self.now.ms_since(pending.since) < self.config.heartbeat_interval_ms
+        });
+        let nodes = pending.into_iter().flat_map(|pending| &pending.targets);
+        nodes
+            .filter_map(|node| {
+                // Any storage will do: the DataNode finds its replica itself.
+                let mut storages = self.nodes.node(*node).storages.iter();
+                storages.find(|storage| self.nodes.is_usable(**storage))
+            })
+            .map(|storage| self.nodes.target(*storage))
+            .collect()
+    }
+
     /// Whether a member will never come back: the operator has removed it from the cluster, or
     /// another DataNode has taken its name.
     pub(crate) fn is_given_up(&self, member: &PipelineMember) -> bool {

@@ -242,8 +242,7 @@ impl ImageLoader {
                 if file != Some(true) || self.leases.holder(inode).is_some() {
                     return Err(input.malformed("open file"));
                 }
-                self.leases.add(inode, lease.holder);
-                self.leases.set_pipeline(inode, lease.pipeline);
+                self.leases.insert(inode, lease);
                 self.open += 1;
             }
             Section::RetryCache => {

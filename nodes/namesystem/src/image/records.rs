@@ -69,6 +69,7 @@ pub(crate) fn put_inode(out: &mut Vec<u8>, step: u64, inode: InodeRef<'_>, name:
 /// Appends the lease of an open file.
 pub(crate) fn put_lease(out: &mut Vec<u8>, lease: &Lease) {
     out.extend_from_slice(&lease.holder.0.to_le_bytes());
+    put(out, lease.kept_stamp.map_or(0, |stamp| stamp.0));
     put(out, lease.pipeline.len() as u64);
     for member in lease.pipeline.iter() {
         out.extend_from_slice(&member.datanode.0.to_le_bytes());
@@ -370,6 +371,7 @@ impl<'a> Reader<'a> {
     /// The lease of an open file. Its inode id was read before.
     pub(crate) fn lease(&mut self) -> Result<Lease, ImageError> {
         let holder = ClientId(self.wide()?);
+        let kept_stamp = Some(GenerationStamp(self.number()?)).filter(|stamp| stamp.0 != 0);
         let count = self.number()?;
         if count > PIPELINE_MAX as u64 {
             return Err(self.malformed("pipeline length"));
@@ -382,7 +384,11 @@ impl<'a> Reader<'a> {
             })
         });
         let pipeline = members.collect::<Result<_, _>>()?;
-        Ok(Lease { holder, pipeline })
+        Ok(Lease {
+            holder,
+            pipeline,
+            kept_stamp,
+        })
     }
 
     /// A retry cache entry.

@@ -235,8 +235,7 @@ impl Namesystem {
     }
 
     /// Takes a DataNode's call from the address `origin`. Its answer leaves at once, because the block manager itself holds back commands whose
-    /// cause is not committed. Only the result of a block recovery makes an edit, and is answered when that is
-    /// committed.
+    /// cause is not committed. A call that makes an edit is answered when that edit is committed.
     pub fn handle_datanode(
         &mut self,
         now: Tick,
@@ -247,20 +246,11 @@ impl Namesystem {
         request: datanode::Request,
     ) {
         self.state.leases.set_now(now);
-        if let datanode::Request::CommitBlockSynchronization {
-            block,
-            recovery_id,
-            length,
-            nodes,
-            delete,
-        } = request
-        {
+        if request.makes_edit() {
             if let Some(fault) = self.require_active().err().or_else(|| self.overloaded()) {
                 return self.barrier.send(ticket, Answer::Datanode(Err(fault)));
             }
-            let outcome =
-                self.commit_synchronization(wall_ms, block, recovery_id, length, &nodes, delete);
-            let answer = outcome.map(|()| datanode::Response::Done);
+            let answer = self.edit_for_datanode(wall_ms, request);
             let seen = self.applied();
             self.barrier.answer(seen, ticket, Answer::Datanode(answer));
         } else {
@@ -278,6 +268,31 @@ impl Namesystem {
             self.journal_newer_history(wall_ms);
         }
         self.drain_block_events();
+    }
+
+    fn edit_for_datanode(
+        &mut self,
+        wall_ms: u64,
+        request: datanode::Request,
+    ) -> Result<datanode::Response, Fault> {
+        match request {
+            datanode::Request::CommitBlockSynchronization {
+                block,
+                recovery_id,
+                length,
+                nodes,
+                delete,
+            } => self
+                .commit_synchronization(wall_ms, block, recovery_id, length, &nodes, delete)
+                .map(|()| datanode::Response::Done),
+            datanode::Request::BeginAppend { block } => self.begin_append(wall_ms, block),
+            datanode::Request::ConfirmAppend {
+                block,
+                generation_stamp,
+                pipeline,
+            } => self.confirm_append(wall_ms, block, generation_stamp, &pipeline),
+            other => unreachable!("{} makes no edit", other.name()),
+        }
     }
 
     /// Takes an operator's call. Status, statistics, the DataNode report and safe mode are answered at once, everything

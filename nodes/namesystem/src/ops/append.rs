@@ -34,7 +34,12 @@ impl Namesystem {
             |last: &Block| last.length < block_size && !self.blocks.is_needed_for_rollback(last.id);
         let reopened = last.filter(|last| !new_block && is_open_ended(last));
         let located = reopened.and_then(|block| self.blocks.locate(block.id, writer_host));
-        let replicas = located.map(|block| block.locations).unwrap_or_default();
+        let mut replicas = located.map(|block| block.locations).unwrap_or_default();
+        // A file closes with the first reports, and the next append may arrive before the others.
+        // Without those DataNodes, each such append would cost the block replicas.
+        if let Some(block) = reopened {
+            replicas.extend(self.blocks.unreported_replicas(block.id));
+        }
         self.edit(
             context,
             EditOp::Append {

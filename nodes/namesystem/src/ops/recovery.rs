@@ -265,7 +265,12 @@ impl Namesystem {
 
     /// Closes an open file without its writer (HDFS's `internalReleaseLease`). Returns `true` if it is closed now,
     /// `false` if a block recovery was started or is running.
-    fn release_lease(&mut self, now: Tick, wall_ms: u64, inode: InodeId) -> Result<bool, Fault> {
+    pub(super) fn release_lease(
+        &mut self,
+        now: Tick,
+        wall_ms: u64,
+        inode: InodeId,
+    ) -> Result<bool, Fault> {
         let Some(holder) = self.state.leases.holder(inode) else {
             self.recoveries.remove(&inode);
             return Ok(true);

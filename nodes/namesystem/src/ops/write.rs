@@ -172,6 +172,8 @@ impl Namesystem {
         preferences: Preferences<'_>,
     ) -> Result<Response, Fault> {
         let open = self.check_lease(context, path, inode)?;
+        let previous = previous.map(|block| self.translate_kept_stamp(context, open.inode, block));
+        let previous = previous.transpose()?;
         // After an append that reopened no block, clients of HDFS do not name the previous one.
         let is_closed = |last: &Block| self.blocks.is_complete(last.id);
         let previous = previous.or_else(|| open.last.filter(is_closed));
@@ -411,7 +413,7 @@ impl Namesystem {
         context: Context<'_>,
         path: &str,
         inode: InodeId,
-        mut last: Option<Block>,
+        last: Option<Block>,
     ) -> Result<Response, Fault> {
         let open = match self.check_lease(context, path, inode) {
             Ok(open) => open,
@@ -421,6 +423,8 @@ impl Namesystem {
             }
             Err(fault) => return Err(fault),
         };
+        let mut last = last.map(|block| self.translate_kept_stamp(context, open.inode, block));
+        let mut last = last.transpose()?;
         match (last, open.last) {
             (Some(reported), Some(known)) if reported.id == known.id => {
                 self.check_final(path, &open, reported, known)?;
@@ -477,10 +481,19 @@ impl Namesystem {
             .tree
             .get(inode)
             .and_then(|entry| entry.inode.file());
-        file.is_some_and(|file| {
-            let key = |block: Block| (block.id, block.generation_stamp);
-            !file.is_open && file.blocks.last().map(key) == last.map(key)
-        })
+        let Some(file) = file.filter(|file| !file.is_open) else {
+            return false;
+        };
+        match (last, file.blocks.last()) {
+            (Some(reported), Some(known)) if reported.id == known.id => {
+                // A stamp that the writer kept is forgotten with its lease. The length shows that
+                // the file has all its bytes.
+                let is_kept = reported.generation_stamp < known.generation_stamp
+                    && reported.length == known.length;
+                is_kept || reported.generation_stamp == known.generation_stamp
+            }
+            (reported, known) => reported.is_none() && known.is_none(),
+        }
     }
 
     pub(super) fn fsync(

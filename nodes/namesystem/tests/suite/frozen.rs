@@ -27,7 +27,7 @@ const IMAGE: [(Section, &str); 8] = [
     (Section::Directories, "8180010202068280010102"),
     (
         Section::OpenFiles,
-        "858001ab00000000000000000000000000000000",
+        "858001ab0000000000000000000000000000000000",
     ),
     (
         Section::RetryCache,

@@ -11,6 +11,7 @@ mod frozen;
 mod ha;
 mod hdfs_answers;
 mod identity;
+mod kept_stamp;
 mod leases;
 mod loading;
 mod locations;

@@ -244,6 +244,7 @@ impl Scenario for WholeCluster {
             "hflushes",
             "hsyncs",
             "files left open",
+            "appends that keep the stamp",
             "tails at one node",
             "tails recovered at once",
             "leases recovered",

@@ -373,7 +373,7 @@ fn a_copy_of_the_wrong_replica_is_refused() {
     scene.put(block(1, 5, 0), &content(1, 100), &[0]);
     for (id, stamp, class) in [
         (9, 1, FaultClass::NotFound),
-        (1, 4, FaultClass::StaleReplica),
+        (1, 6, FaultClass::StaleReplica),
     ] {
         let refused = scene.copy(0, block(id, stamp, 0), 1);
         assert_eq!(refused.err().map(|fault| fault.class), Some(class));

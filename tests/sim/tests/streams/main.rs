@@ -5,6 +5,7 @@ mod dials;
 mod doors;
 mod first_block;
 mod identity;
+mod kept_stamp;
 mod pipelines;
 mod production_timers;
 mod reads;

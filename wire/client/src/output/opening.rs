@@ -5,7 +5,7 @@ use crate::dfs::{DistributedFileSystem, unexpected};
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
 use crate::input::DfsInputStream;
-use crate::options::{AppendOptions, CreateOptions};
+use crate::options::{AppendOptions, CreateOptions, KeepStamp};
 use crate::pipeline::Pipeline;
 use crate::polled::Polled;
 use crate::writers::OpenWriter;
@@ -51,6 +51,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         dfs: DistributedFileSystem<R>,
         path: &str,
         options: &AppendOptions,
+        keep: Option<KeepStamp>,
     ) -> Result<Self, ClientError> {
         let defaults = dfs.server_defaults().await?;
         let request = Request::Append {
@@ -74,7 +75,11 @@ impl<R: Runtime> DfsOutputStream<R> {
         let writer = opening.opened(file.inode, reply.txid);
         let mut stream = Self::opened(dfs, file, writer, Place::Between { last }, finished);
         if let Some(block) = reopened {
-            let outcome = stream.reopen(block).await;
+            let outcome = stream.reopen(block, keep).await;
+            if outcome.is_err() && keep == Some(KeepStamp::OrClose) {
+                // The caller needs the reason why the append failed, whatever becomes of this.
+                drop(stream.complete().await);
+            }
             stream.shut_on_error(outcome)?;
         }
         Ok(stream)
@@ -82,7 +87,11 @@ impl<R: Runtime> DfsOutputStream<R> {
 
     /// Continues in a partial block. Its last chunk is sent again with the new bytes, because a chunk has one
     /// checksum.
-    async fn reopen(&mut self, located: LocatedBlock) -> Result<(), ClientError> {
+    async fn reopen(
+        &mut self,
+        located: LocatedBlock,
+        keep: Option<KeepStamp>,
+    ) -> Result<(), ClientError> {
         let length = located.block.length;
         let mut file = self.file.clone();
         let mut reader = DfsInputStream::of_block(self.dfs.clone(), &file, located.clone());
@@ -93,7 +102,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         }
         self.packetizer =
             Packetizer::resume(file.bytes_per_checksum, self.packet_bytes, length, tail);
-        let pipeline = Pipeline::reopen(self.dfs.clone(), file, located).await?;
+        let pipeline = Pipeline::reopen(self.dfs.clone(), file, located, keep).await?;
         self.place = Place::Inside(Box::new(pipeline));
         Ok(())
     }

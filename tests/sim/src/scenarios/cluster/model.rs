@@ -65,6 +65,8 @@ pub(super) struct File {
     pub(super) witness: Witness,
     /// The close was acknowledged.
     pub(super) closed: bool,
+    /// Blocks before the last one may be partial, after a concat or an append in a new block.
+    pub(super) has_short_blocks: bool,
 }
 
 impl File {
@@ -81,6 +83,7 @@ impl File {
             seen: 0,
             witness: Witness::default(),
             closed: false,
+            has_short_blocks: false,
         }
     }
 
@@ -112,6 +115,7 @@ impl File {
         self.runs = self.runs_up_to(self.written);
         self.runs.extend(other.runs_up_to(other.written));
         self.written += other.written;
+        self.has_short_blocks = true;
     }
 
     /// The closed file may be open from now on. Its bytes so far are durable.
@@ -147,6 +151,7 @@ impl File {
             flushed: length,
             synced: length,
             closed: true,
+            has_short_blocks: self.is_joined,
             ..Self::new(number)
         };
     }

@@ -9,7 +9,7 @@ pub(super) fn needs_two(name: &str) -> bool {
 }
 
 /// The faults that this scenario must find, each within 300 seeds.
-pub(super) const NAMES: [&str; 27] = [
+pub(super) const NAMES: [&str; 28] = [
     "forget-promise",
     "ack-before-persist",
     "commit-on-one",
@@ -33,6 +33,7 @@ pub(super) const NAMES: [&str; 27] = [
     "hide-tail",
     "ack-before-downstream",
     "show-unacked",
+    "append-under-old-stamp",
     "send-ahead",
     "trust-any-digest",
     "skip-verify",

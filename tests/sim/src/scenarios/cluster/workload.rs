@@ -1,6 +1,7 @@
 //! What a client does: random operations in its own directory, and races in one that all clients share.
 
 mod abandoned;
+mod append;
 mod attributes;
 mod default_state;
 mod resize;
@@ -12,7 +13,7 @@ use super::{Ctx, Operation};
 use crate::env::SimEnv;
 use crate::report::Promise;
 use crate::rng::Rng;
-use hadal_client::{ClientError, CreateOptions, FaultClass, SyncOptions};
+use hadal_client::{ClientError, CreateOptions, FaultClass, SyncOptions, WrittenFile};
 use std::cell::{Ref, RefMut};
 use std::time::Duration;
 
@@ -169,8 +170,8 @@ impl Client {
             }
             match self.rng.below(100) {
                 0..9 => self.mkdir().await,
-                9..35 => self.write_file().await,
-                35..39 => self.extend().await,
+                9..32 => self.write_file().await,
+                32..39 => self.append().await,
                 39..44 => self.rename().await,
                 44..47 => self.move_into_directory().await,
                 47..54 => self.delete().await,
@@ -351,7 +352,7 @@ impl Client {
             ..CreateOptions::default()
         };
         let work = self.dfs.create(&path, &options);
-        let Some(mut stream) = self.expect_success(format!("create {path}"), work).await else {
+        let Some(stream) = self.expect_success(format!("create {path}"), work).await else {
             return;
         };
         self.tree_mut().entry_mut(id).maybe_absent = false;
@@ -360,7 +361,24 @@ impl Client {
             1 => BLOCK_BYTES,
             _ => self.rng.below(FILE_BYTES_MAX),
         };
-        let mut written = 0;
+        if let Some(file) = self.write_up_to(id, &path, stream, length).await
+            && self.rng.chance(1, 16)
+        {
+            self.remove(id, format!("discard {path}"), self.dfs.discard(&file))
+                .await;
+        }
+    }
+
+    /// Writes until the file has `length` bytes, with flushes in between. Then closes it, or
+    /// sometimes leaves it open. Returns the file if it was closed.
+    async fn write_up_to(
+        &mut self,
+        id: usize,
+        path: &str,
+        mut stream: Stream,
+        length: u64,
+    ) -> Option<WrittenFile> {
+        let (number, mut written) = self.file(id, |file| (file.number, file.written));
         while written < length {
             let part = self.rng.range(1, 50_000).min(length - written);
             self.file(id, |file| {
@@ -369,41 +387,21 @@ impl Client {
             });
             let result = stream.write_all(&content(number, written, part)).await;
             written += part;
-            if self.gave_up(&path, "write", result) {
-                return;
+            if self.gave_up(path, "write", result) {
+                return None;
             }
-            let witness = Witness::before(&self.ctx.handle, &self.ctx.datanodes.borrow());
-            let sync = SyncOptions {
-                update_length: self.rng.chance(1, 2),
-                end_block: false,
-            };
-            let (synced, flushed) = match self.rng.below(6) {
-                0 => (false, stream.hflush().await),
-                1 => (true, stream.hsync_with(sync).await),
-                _ => continue,
-            };
-            if self.gave_up(&path, "flush", flushed) {
-                return;
+            if !self.rng.chance(1, 3) {
+                continue;
             }
-            let pipeline = stream.pipeline_nodes();
-            let witness = witness.acknowledged(&self.ctx.handle, &pipeline);
-            self.count_flush(synced);
-            self.file(id, |file| {
-                file.flushed = written;
-                // A full block is finalised, and therefore durable.
-                if synced || pipeline.is_empty() {
-                    file.synced = written;
-                }
-                if synced && sync.update_length {
-                    file.recorded = written;
-                }
-                file.witness = witness;
-            });
+            if !self.flush(id, path, &mut stream).await {
+                return None;
+            }
             if self.rng.chance(1, 4) {
-                self.see_flushed(id, &path).await;
+                self.see_flushed(id, path).await;
             }
             if self.rng.chance(1, 12) {
-                return self.leave_open(id, &path, stream, written).await;
+                self.leave_open(id, path, stream, written).await;
+                return None;
             }
         }
         let closed = self
@@ -413,11 +411,7 @@ impl Client {
             Ok(()) => {
                 self.ctx.handle.count("files closed", 1);
                 self.file(id, |file| file.closed = true);
-                if self.rng.chance(1, 16) {
-                    let (dfs, file) = (&self.dfs, stream.written_file());
-                    self.remove(id, format!("discard {path}"), dfs.discard(&file))
-                        .await;
-                }
+                Some(stream.written_file())
             }
             Err(failed) => {
                 self.ctx.handle.count("files not closed", 1);
@@ -425,8 +419,41 @@ impl Client {
                     "not closed",
                     u64::from(matches!(failed, Failed::Refused(..))),
                 );
+                None
             }
         }
+    }
+
+    /// Calls hflush or hsync, and records what is owed. Returns whether it was acknowledged.
+    async fn flush(&mut self, id: usize, path: &str, stream: &mut Stream) -> bool {
+        let witness = Witness::before(&self.ctx.handle, &self.ctx.datanodes.borrow());
+        let sync = SyncOptions {
+            update_length: self.rng.chance(1, 2),
+            end_block: false,
+        };
+        let synced = self.rng.chance(1, 2);
+        let flushed = match synced {
+            true => stream.hsync_with(sync).await,
+            false => stream.hflush().await,
+        };
+        if self.gave_up(path, "flush", flushed) {
+            return false;
+        }
+        let pipeline = stream.pipeline_nodes();
+        let witness = witness.acknowledged(&self.ctx.handle, &pipeline);
+        self.count_flush(synced);
+        self.file(id, |file| {
+            file.flushed = file.written;
+            // A full block is finalized, and therefore durable.
+            if synced || pipeline.is_empty() {
+                file.synced = file.written;
+            }
+            if synced && sync.update_length {
+                file.recorded = file.written;
+            }
+            file.witness = witness;
+        });
+        true
     }
 
     fn count_flush(&self, synced: bool) {

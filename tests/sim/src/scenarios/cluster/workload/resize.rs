@@ -1,44 +1,13 @@
-//! Calls that change the length of a closed file: append, truncate and concat.
+//! truncate and concat, which change the length of a closed file without writing to it.
 
-use super::super::model::content;
 use super::super::nodes::{BLOCK_BYTES, wait_ms};
 use super::{Client, FILE_BYTES_MAX};
-use hadal_client::AppendOptions;
 
 /// How often a client asks whether a truncate has finished, and the pause in between.
 const CLOSE_ATTEMPTS: u32 = 20;
 const CLOSE_PAUSE_MS: u64 = 250;
 
 impl Client {
-    /// Appends to a file and closes it again.
-    pub(super) async fn extend(&mut self) {
-        let Some(id) = self.some_closed_file() else {
-            return;
-        };
-        let path = self.tree().path(id);
-        let length = self.rng.range(1, BLOCK_BYTES);
-        let options = AppendOptions {
-            new_block: self.rng.chance(1, 4),
-        };
-        self.tree_mut().entry_mut(id).attributes.touch();
-        let bytes = self.file(id, |file| {
-            let before = file.written;
-            file.reopen();
-            file.written += length;
-            content(file.number, before, length)
-        });
-        let work = async {
-            let mut stream = self.dfs.append(&path, &options).await?;
-            stream.write_all(&bytes).await?;
-            stream.close().await
-        };
-        let what = format!("append {length} bytes to {path}");
-        if self.expect_success(what, work).await.is_some() {
-            self.file(id, |file| file.closed = true);
-            self.read_file(id).await;
-        }
-    }
-
     pub(super) async fn truncate(&mut self) {
         let Some(id) = self.some_closed_file() else {
             return;

@@ -1,0 +1,145 @@
+//! Appends whose writer keeps the generation stamp. The first DataNode takes a new one for it.
+
+use crate::datanode::{
+    BLOCK, Node, YES, add, added, append, assert_replays, cluster, complete, locate, of_length,
+    open_wide, received, recoveries, synchronized, written,
+};
+use crate::support::{World, reload, root};
+use hadal_proto::Fault;
+use hadal_proto::FaultClass::{InvalidArgument, LeaseExpired};
+use hadal_proto::client::{Request, Response};
+use hadal_proto::datanode::{ChangeKind, Request as FromNode, Response as ToNode};
+use hadal_types::{Block, DatanodeUuid, GenerationStamp, InodeId};
+
+/// `/f`, with one partial block that is reopened.
+fn reopened() -> (World, Vec<Node>, InodeId, Block) {
+    let (mut world, mut nodes) = cluster();
+    let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
+    world.ok(append("/f", false));
+    (world, nodes, inode, blocks[0])
+}
+
+/// The block with the stamp that the DataNode is given.
+fn begin(world: &mut World, node: &Node, block: Block) -> Result<Block, Fault> {
+    match node.ask(world, FromNode::BeginAppend { block })? {
+        ToNode::NewStamp {
+            generation_stamp, ..
+        } => Ok(Block {
+            generation_stamp,
+            ..block
+        }),
+        other => panic!("not a stamp: {other:?}"),
+    }
+}
+
+fn confirm(world: &mut World, pipeline: &[Node], block: Block, new: Block) -> Result<(), Fault> {
+    let request = FromNode::ConfirmAppend {
+        block,
+        generation_stamp: new.generation_stamp,
+        pipeline: pipeline.iter().map(|node| DatanodeUuid(node.id)).collect(),
+    };
+    pipeline[0].ask(world, request).map(drop)
+}
+
+#[test]
+fn the_writer_closes_the_file_under_the_stamp_that_it_kept() {
+    let (mut world, mut nodes, inode, kept) = reopened();
+    let new = begin(&mut world, &nodes[0], kept).unwrap();
+    assert_replays(&world);
+    for _repeated in 0..2 {
+        confirm(&mut world, &nodes[..2], kept, new).unwrap();
+    }
+    assert_replays(&world);
+    let open = locate(&mut world, "/f", 0, u64::MAX).blocks.remove(0);
+    assert_eq!((open.block, open.locations.len()), (new, 2));
+
+    let close = || complete("/f", inode, Some(of_length(kept, 300)));
+    nodes[2].says(&mut world, ChangeKind::Received, kept);
+    assert_ne!(world.ok(close()), YES, "the stale replica does not count");
+    received(&mut world, &mut nodes[..2], of_length(new, 300));
+    for _repeated in 0..2 {
+        assert_eq!(world.ok(close()), YES);
+    }
+    let closed = locate(&mut world, "/f", 0, u64::MAX).blocks.remove(0);
+    assert_eq!(closed.block, of_length(new, 300));
+    assert_eq!(closed.locations.len(), 2);
+    let longer = complete("/f", inode, Some(of_length(kept, 301)));
+    assert_eq!(world.fails(longer).0, LeaseExpired);
+}
+
+#[test]
+fn the_kept_stamp_survives_a_failover_and_an_image() {
+    let (mut world, nodes, inode, kept) = reopened();
+    let new = begin(&mut world, &nodes[0], kept).unwrap();
+    for ns in [world.replayed(), reload(&world.ns)] {
+        let mut next = World::standby(ns);
+        next.now = world.now;
+        next.activate(2);
+        let nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
+        confirm(&mut next, &nodes, kept, new).unwrap();
+        let older = Block {
+            generation_stamp: GenerationStamp(kept.generation_stamp.0 - 1),
+            ..of_length(kept, BLOCK)
+        };
+        assert_eq!(next.fails(add("/f", inode, Some(older))).0, InvalidArgument);
+        added(next.ok(add("/f", inode, Some(of_length(kept, BLOCK)))));
+        let first = locate(&mut next, "/f", 0, 1).blocks[0].block;
+        assert_eq!(first, of_length(new, BLOCK));
+    }
+}
+
+#[test]
+fn a_close_before_the_confirmation_starts_lease_recovery() {
+    let (mut world, nodes, inode, kept) = reopened();
+    let new = begin(&mut world, &nodes[0], kept).unwrap();
+    let close = complete("/f", inode, Some(kept));
+    assert_eq!(world.fails(close).0, LeaseExpired);
+    let late = confirm(&mut world, &nodes, kept, new);
+    assert_eq!(late.unwrap_err().class, LeaseExpired);
+    let (primary, work) = recoveries(&mut world, &nodes).remove(0);
+    assert_eq!((work.block, work.locations.len()), (kept, 3));
+    let result = synchronized(&work, 100);
+    nodes[primary].ask(&mut world, result).unwrap();
+    let status = world.stat("/f").unwrap();
+    assert_eq!((status.length, status.under_construction), (100, false));
+}
+
+/// A writer keeps its block token after it has closed the file or lost the lease.
+#[test]
+fn only_a_block_that_is_open_for_its_writer_gets_a_stamp() {
+    let (mut world, nodes, inode, kept) = reopened();
+    let refused = |world: &mut World, block| {
+        let fault = begin(world, &nodes[0], block).unwrap_err();
+        assert_eq!(fault.class, LeaseExpired);
+    };
+    refused(&mut world, of_length(kept, 99));
+    assert_eq!(world.ok(complete("/f", inode, Some(kept))), YES);
+    refused(&mut world, kept);
+
+    world.ok(append("/f", false));
+    let first = begin(&mut world, &nodes[0], kept).unwrap();
+    let second = begin(&mut world, &nodes[1], kept).unwrap();
+    confirm(&mut world, &nodes, kept, first).unwrap();
+    refused(&mut world, kept);
+    let rival = confirm(&mut world, &nodes[1..], kept, second);
+    assert_eq!(rival.unwrap_err().class, LeaseExpired);
+
+    let recover = Request::RecoverLease { path: "/f".into() };
+    world.call_as(&root(), 2, recover).unwrap();
+    refused(&mut world, first);
+}
+
+/// Such a writer adds no DataNode to a short pipeline, so back-to-back appends would end with one
+/// replica.
+#[test]
+fn an_append_includes_datanodes_whose_reports_are_on_their_way() {
+    let (mut world, mut nodes) = cluster();
+    let inode = open_wide(&mut world, "/f");
+    let block = of_length(added(world.ok(add("/f", inode, None))).block, 100);
+    received(&mut world, &mut nodes[..1], block);
+    assert_eq!(world.ok(complete("/f", inode, Some(block))), YES);
+    let Response::Appended { reopened, .. } = world.ok(append("/f", false)) else {
+        panic!("not an append's answer");
+    };
+    assert_eq!(reopened.expect("a partial block").locations.len(), 3);
+}

@@ -1,0 +1,92 @@
+//! Appends to closed files, as Hadoop's Java client does it and as the clients that keep the
+//! generation stamp do.
+
+use super::super::durability::Witness;
+use super::super::model::content;
+use super::super::nodes::BLOCK_BYTES;
+use super::{Client, FILE_BYTES_MAX, Stream};
+use hadal_client::{AppendOptions, KeepStamp};
+
+impl Client {
+    pub(super) async fn append(&mut self) {
+        let Some(id) = self.some_closed_file() else {
+            return;
+        };
+        if self.file(id, |file| file.written >= FILE_BYTES_MAX) {
+            return;
+        }
+        let path = self.tree().path(id);
+        let keep = match self.rng.below(3) {
+            0 => None,
+            1 => Some(KeepStamp::OrRecover),
+            _ => Some(KeepStamp::OrClose),
+        };
+        let new_block = keep.is_none() && self.rng.chance(1, 4);
+        self.tree_mut().entry_mut(id).attributes.touch();
+        let mut witness = Witness::before(&self.ctx.handle, &self.ctx.datanodes.borrow());
+        witness.is_last = false;
+        let old = self.file(id, |file| {
+            file.reopen();
+            file.witness = witness;
+            file.has_short_blocks |= new_block;
+            file.written
+        });
+        let work = async {
+            match keep {
+                None => self.dfs.append(&path, &AppendOptions { new_block }).await,
+                Some(keep) => self.dfs.append_keeping_stamp(&path, keep).await,
+            }
+        };
+        let what = format!("append to {path} at {old}, keeping the stamp: {keep:?}");
+        let Some(stream) = self.expect_success(what, work).await else {
+            return;
+        };
+        if keep.is_some() && !stream.pipeline_nodes().is_empty() {
+            self.ctx.handle.count("appends that keep the stamp", 1);
+        }
+        // The checks of open files expect every block but the last to be full.
+        if self.file(id, |file| file.has_short_blocks) {
+            return self.write_and_close(id, &path, stream).await;
+        }
+        let more = match self.rng.below(3) {
+            0 => return self.flush_and_leave(id, &path, stream).await,
+            1 => self.rng.below(2),
+            _ => self.rng.below(BLOCK_BYTES),
+        };
+        self.write_up_to(id, &path, stream, old + more).await;
+    }
+
+    /// Adds up to `most` bytes to the model of a file, and returns them.
+    fn more_bytes(&mut self, id: usize, most: u64) -> Vec<u8> {
+        let more = self.rng.range(1, most);
+        self.file(id, |file| {
+            file.written += more;
+            content(file.number, file.written - more, more)
+        })
+    }
+
+    async fn write_and_close(&mut self, id: usize, path: &str, mut stream: Stream) {
+        let bytes = self.more_bytes(id, BLOCK_BYTES);
+        let work = async {
+            stream.write_all(&bytes).await?;
+            stream.close().await
+        };
+        let what = format!("write {} bytes to {path} and close it", bytes.len());
+        if self.expect_success(what, work).await.is_some() {
+            self.file(id, |file| file.closed = true);
+            self.read_file(id).await;
+        }
+    }
+
+    /// Flushes a few bytes and disappears. The NameNode has only the old length on record, which is
+    /// also the length of any replica that missed the append.
+    async fn flush_and_leave(&mut self, id: usize, path: &str, mut stream: Stream) {
+        let bytes = self.more_bytes(id, 2_000);
+        let result = stream.write_all(&bytes).await;
+        if !self.gave_up(path, "write", result) && self.flush(id, path, &mut stream).await {
+            self.see_flushed(id, path).await;
+            let written = self.file(id, |file| file.written);
+            self.leave_open(id, path, stream, written).await;
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! Appends whose writer keeps the generation stamp, as the Go client and hdfs-native do.
+
+use super::{BLOCK, CHUNK, Cluster, Scene, content};
+use hadal_client::{DfsOutputStream, KeepStamp};
+use sim::daemons::namenode_name;
+use sim::{Crash, NodeId, SimEnv};
+
+/// Longer than a NameNode takes to declare a DataNode dead.
+const DEATH_MS: u64 = 8_000;
+/// Long enough for a node to start and report, or for a replica to be deleted or copied.
+const SETTLE_MS: u64 = 15_000;
+
+impl Scene {
+    /// Opens `/f` as the Go client does, and writes to it.
+    async fn write_keeping_stamp(&self, bytes: &[u8]) -> DfsOutputStream<SimEnv> {
+        let file = self.dfs.append_keeping_stamp("/f", KeepStamp::OrClose);
+        let mut file = file.await.expect("opened");
+        file.write_all(bytes).await.expect("written");
+        file
+    }
+
+    async fn append_keeping_stamp(&self, bytes: &[u8]) {
+        let mut file = self.write_keeping_stamp(bytes).await;
+        file.close().await.expect("closed");
+    }
+
+    async fn kill_until_dead(&self, nodes: &[NodeId]) {
+        for node in nodes {
+            self.kill(*node).await;
+        }
+        self.wait(DEATH_MS).await;
+    }
+
+    async fn bring_back(&self, nodes: &[NodeId]) {
+        for node in nodes {
+            self.env.world().restart(*node);
+        }
+        self.wait(SETTLE_MS).await;
+    }
+
+    /// Waits until the last block of `/f` has three replicas again.
+    async fn await_replacement(&self) {
+        self.wait(SETTLE_MS).await;
+        // A DataNode reports a deletion with its next new replica, or only after minutes.
+        self.make("/other", b"x").await;
+        self.wait(SETTLE_MS).await;
+        assert_eq!(self.last_block("/f").await.1.len(), 3);
+    }
+
+    fn only_namenode(&self) -> NodeId {
+        self.env.world().node(&namenode_name(0)).expect("a node")
+    }
+
+    /// The NameNode forgets all that is not journaled.
+    async fn reboot_namenode(&self) {
+        self.kill(self.only_namenode()).await;
+        self.bring_back(&[self.only_namenode()]).await;
+    }
+
+    async fn is_readable(&self) -> bool {
+        let read = async { self.dfs.open("/f").await?.read_to_end().await };
+        read.await.is_ok()
+    }
+
+    /// Whether lease recovery closes `/f` within a minute.
+    async fn recovers(&self) -> bool {
+        for _ in 0..60 {
+            if self
+                .dfs
+                .recover_lease("/f")
+                .await
+                .is_ok_and(|closed| closed)
+            {
+                return true;
+            }
+            self.wait(1_000).await;
+        }
+        false
+    }
+}
+
+#[test]
+fn appends_continue_the_last_block_on_all_its_replicas() {
+    Cluster::start(1, 3).run(|scene| async move {
+        let all = content(2 * BLOCK, 1);
+        scene.make("/f", &all[..1]).await;
+        let mut length = 1;
+        let added = [1; 100].into_iter().chain([0, CHUNK - 101, CHUNK, BLOCK]);
+        for added in added.map(|added| added as usize) {
+            scene.append_keeping_stamp(&all[length..][..added]).await;
+            length += added;
+        }
+        assert!(scene.read("/f").await == all[..length]);
+        let located = scene.dfs.locations("/f", 0, u64::MAX).await.expect("found");
+        assert_eq!(located.blocks.len(), 2);
+        assert_eq!(located.blocks[0].locations.len(), 3);
+    });
+}
+
+#[test]
+fn a_replica_that_missed_several_appends_is_never_served_and_is_replaced() {
+    Cluster::start(2, 3).run(|scene| async move {
+        let (stale, others) = scene.datanodes.split_at(1);
+        let all = content(4_000, 2);
+        scene.make("/f", &all[..1_000]).await;
+        scene.kill_until_dead(stale).await;
+        for part in all[1_000..].chunks(1_000) {
+            scene.append_keeping_stamp(part).await;
+        }
+        scene.kill_until_dead(others).await;
+        scene.bring_back(stale).await;
+        assert!(!scene.is_readable().await);
+        assert_eq!(scene.length("/f").await, 4_000);
+
+        scene.bring_back(others).await;
+        scene.await_replacement().await;
+        scene.kill_until_dead(others).await;
+        assert!(scene.read("/f").await == all, "from the new copy");
+    });
+}
+
+/// The writer dies after a flush. The stale replica is FINALIZED and has the length that the
+/// NameNode has on record, so it would win block recovery if it took part.
+#[test]
+fn a_replica_that_missed_an_open_append_decides_no_length() {
+    for (syncs, reboots) in [(false, false), (false, true), (true, false), (true, true)] {
+        Cluster::start(3, 3).run(move |scene| async move {
+            let (stale, others) = scene.datanodes.split_at(1);
+            let all = content(3_000, 3);
+            scene.make("/f", &all[..1_000]).await;
+            scene.kill_until_dead(stale).await;
+            let mut file = scene.write_keeping_stamp(&all[1_000..]).await;
+            let (flushed, crash) = match syncs {
+                true => (file.hsync().await, Crash::Power),
+                false => (file.hflush().await, Crash::Process),
+            };
+            flushed.expect("flushed");
+            scene.bring_back(stale).await;
+            if reboots {
+                scene.reboot_namenode().await;
+            }
+            // Each reader asks the replicas in another order.
+            for _ in 0..10 {
+                assert!(scene.read("/f").await == all);
+            }
+
+            for node in others {
+                scene.env.world().crash(*node, crash);
+            }
+            if reboots {
+                scene.reboot_namenode().await;
+            }
+            assert!(!scene.is_readable().await, "only the stale replica is left");
+            assert!(!scene.recovers().await, "only the stale replica is left");
+
+            scene.bring_back(others).await;
+            assert!(scene.recovers().await);
+            assert!(scene.read("/f").await == all);
+            scene.await_replacement().await;
+            scene.kill_until_dead(others).await;
+            assert!(scene.read("/f").await == all, "from the new copy");
+        });
+    }
+}
+
+/// The Go client closes the file after a failed setup. The nodes before the dead one have reopened
+/// their replicas by then, and must not be left with replicas that do not match the closed block.
+#[test]
+fn a_close_after_a_failed_setup_loses_no_replica() {
+    for dead in 0..3 {
+        Cluster::start(4, 3).run(move |scene| async move {
+            let all = content(2_000, 4);
+            scene.make("/f", &all[..1_000]).await;
+            scene.wait(1_000).await;
+            scene.kill(scene.datanodes[dead]).await;
+            let failed = scene.dfs.append_keeping_stamp("/f", KeepStamp::OrClose);
+            assert!(failed.await.is_err());
+            assert!(scene.recovers().await);
+            scene.reboot_namenode().await;
+            assert_eq!(scene.last_block("/f").await.1.len(), 2);
+            scene.append_keeping_stamp(&all[1_000..]).await;
+            assert!(scene.read("/f").await == all);
+        });
+    }
+}
+
+/// hdfs-native takes a stamp of its own after a failure, and names the kept one as the old one.
+#[test]
+fn a_writer_that_kept_the_stamp_recovers_its_pipeline() {
+    for (position, during_setup) in [(0, true), (2, true), (0, false), (2, false)] {
+        Cluster::start(5, 4).run(move |scene| async move {
+            let all = content(9_000, 5);
+            scene.make("/f", &all[..3_000]).await;
+            scene.wait(1_000).await;
+            let victim = scene.pipeline_node("/f", position).await;
+            if during_setup {
+                scene.kill(victim).await;
+            }
+            let file = scene.dfs.append_keeping_stamp("/f", KeepStamp::OrRecover);
+            let mut file = file.await.expect("opened");
+            file.write_all(&all[3_000..6_000]).await.expect("written");
+            file.hflush().await.expect("flushed");
+            if !during_setup {
+                scene.kill(victim).await;
+            }
+            file.write_all(&all[6_000..]).await.expect("written");
+            file.hflush().await.expect("flushed");
+            assert_eq!(file.pipeline_nodes().len(), 3);
+            file.close().await.expect("closed");
+            assert!(scene.read("/f").await == all);
+        });
+    }
+}
+
+#[test]
+fn an_append_survives_a_restart_of_the_namenode() {
+    Cluster::start(6, 3).run(|scene| async move {
+        let all = content(2_000, 6);
+        scene.make("/f", &all[..1_000]).await;
+        let mut file = scene.write_keeping_stamp(&all[1_000..]).await;
+        scene.kill(scene.only_namenode()).await;
+        scene.env.world().restart(scene.only_namenode());
+        file.close().await.expect("closed");
+        assert!(scene.read("/f").await == all);
+    });
+}
