@@ -423,7 +423,7 @@ impl Namesystem {
             }
             Err(fault) => return Err(fault),
         };
-        let mut last = last.map(|block| self.translate_kept_stamp(context, open.inode, block));
+        let last = last.map(|block| self.translate_kept_stamp(context, open.inode, block));
         let mut last = last.transpose()?;
         match (last, open.last) {
             (Some(reported), Some(known)) if reported.id == known.id => {

@@ -151,7 +151,7 @@ impl File {
             flushed: length,
             synced: length,
             closed: true,
-            has_short_blocks: self.is_joined,
+            has_short_blocks: self.has_short_blocks,
             ..Self::new(number)
         };
     }
