@@ -127,6 +127,7 @@ mod tests {
                 from: "/".into(),
                 to: "x".repeat(bytes),
                 overwrite: false,
+                to_trash: false,
             },
         }
     }

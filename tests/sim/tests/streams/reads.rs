@@ -4,9 +4,11 @@ use super::*;
 use hadal_client::LocatedBlock;
 use hadal_env::Expect;
 use hadal_proto::admin::{ReplicaStatus, Request, Response};
-use hadal_proto::client::LOCATED_BLOCKS_MAX;
 use std::collections::BTreeSet;
 use std::path::Path;
+
+/// The most blocks that the client asks for in one call.
+const LOCATED_BLOCKS_MAX: usize = 250;
 
 impl Scene {
     async fn only_block(&self, path: &str) -> LocatedBlock {
