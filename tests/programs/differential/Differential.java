@@ -135,7 +135,7 @@ public final class Differential {
     SortedSet<String> paths = refreshTrees();
     findings.countTree();
     boolean explained = deliberate
-        ? actual.failed()
+        ? expected.failed() != actual.failed()
         : difference != null && !expected.kind().equals(actual.kind());
     if (!paths.isEmpty() && !explained) {
       String path = paths.last();
@@ -178,6 +178,9 @@ public final class Differential {
       case "concat", "rename2" -> !expected.denied() && actual.denied()
           && call.paths().stream().skip(1).anyMatch(path -> actual.message().contains(
               "sticky bit: user=" + call.user() + ", path=\"" + path + '"'));
+      // HDFS cannot append to a block that was written with another checksum chunk size.
+      case "append" -> expected.failed() && expected.message().startsWith("All datanodes")
+          && !actual.failed();
       default -> false;
     };
   }

@@ -151,7 +151,8 @@ final class Fields {
       add("length", summary.getLength());
       add("files", summary.getFileCount());
       add("directories", summary.getDirectoryCount());
-      add("ecPolicy", summary.getErasureCodingPolicy());
+      // Hadal accepts the policy "replication" without storing it (CHANGELOG.md).
+      add("ecPolicy", String.valueOf(summary.getErasureCodingPolicy()).replace("replication", ""));
     }
   }
 
