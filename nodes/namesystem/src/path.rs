@@ -117,7 +117,7 @@ impl<'a> Resolved<'a> {
             }
             // With only one directory above the target, a hint saves nothing.
             [_, _, .., name] => {
-                let above = &path[..path.len() - name.len()];
+                let above = &path[..path.trim_end_matches('/').len() - name.len()];
                 if !resolved.take_hint(above) {
                     hint_key = Some(above);
                 }

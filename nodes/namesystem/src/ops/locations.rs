@@ -3,6 +3,7 @@
 use crate::caller::Caller;
 use crate::inode::FileRef;
 use crate::namesystem::Namesystem;
+use crate::path::has_reserved_prefix;
 use crate::permission::{Access, Intent, READ};
 use alloc::format;
 use alloc::vec::Vec;
@@ -25,8 +26,13 @@ impl Namesystem {
         let checker = self.checker(caller);
         // For this call alone, HDFS reports a missing file before any lack of permission.
         let resolved = checker.permissive().resolve(path, Intent::Read)?;
-        let entry = resolved.require_file()?;
+        // The error names the resolved path, though, so guessing inode numbers would reveal the
+        // names inside directories that the caller may not enter.
+        if !has_reserved_prefix(path) {
+            resolved.require_file()?;
+        }
         checker.traverse(&resolved, Intent::Read)?;
+        let entry = resolved.require_file()?;
         checker.check(&resolved, Access::target(READ))?;
         let file = entry.inode.file().expect("required just now");
         let mut locations = self.locate_range(entry.id, file, range, limit as usize, reader_host);

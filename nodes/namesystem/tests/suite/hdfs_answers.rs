@@ -1,7 +1,9 @@
 //! Answers that programs written for HDFS depend on. The expected values are those of HDFS 3.5.0.
 
 use crate::datanode::{BLOCK, NO, YES, add, added, cluster, locate, open_wide, written};
-use crate::support::{World, config, create, delete, info, list, mkdirs, reload, rename, root};
+use crate::support::{
+    Rng, World, config, create, delete, info, list, locations, mkdirs, reload, rename, root,
+};
 use hadal_namesystem::{Allowed, Caller, NamesystemConfig, ProxyUser};
 use hadal_proto::client::{
     AclEntry, AclKind, HadoopProtocol, Listing, ListingCursor, PathListing, ProxiedClient,
@@ -60,6 +62,57 @@ fn repeated_and_trailing_slashes_are_ignored() {
     world.mkdirs("/new/");
     assert_eq!(world.ok(move_to("/g/", "/new/")), YES);
     assert_eq!(world.ok(delete("//new//g/", false)), YES);
+}
+
+/// Names of several bytes per character catch code that computes offsets into the path.
+#[test]
+fn slashes_change_no_answer_whatever_the_names() {
+    const NAMES: [&str; 9] = [
+        "a",
+        "é",
+        "日本",
+        "😀",
+        "..",
+        ".reserved",
+        "raw",
+        ".inodes",
+        ".snapshot",
+    ];
+    let mut rng = Rng::new(1);
+    let mut world = World::new();
+    for _ in 0..3_000 {
+        let (mut path, mut spelled) = (String::new(), String::new());
+        for _ in 0..=rng.below(4) {
+            let name = *rng.pick(&NAMES);
+            path.extend(["/", name]);
+            spelled.extend([*rng.pick(&["/", "/", "//"]), name]);
+        }
+        spelled += *rng.pick(&["", "/", "//"]);
+        // Only some of the names can be created.
+        world.call(mkdirs(&path)).ok();
+        for request in [info, locations, |path: &str| list(path, "", 10)] {
+            let expected = world.call(request(&path)).map_err(|fault| fault.class);
+            let found = world.call(request(&spelled)).map_err(|fault| fault.class);
+            assert_eq!(found, expected, "{spelled}");
+        }
+    }
+}
+
+#[test]
+fn an_inode_number_does_not_reveal_names_in_a_private_directory() {
+    let mut world = tree();
+    world.mkdirs("/d/secret");
+    chmod(&mut world, "/d", 0o700);
+    let path = inode_path(world.stat("/d/secret").unwrap().inode);
+    for request in [
+        info(&path),
+        locations(&path),
+        list(&path, "", 10),
+        create(&path),
+    ] {
+        let fault = world.call_as(&bob(), 2, request).unwrap_err();
+        assert!(!fault.message.contains("secret"), "{fault}");
+    }
 }
 
 #[test]
