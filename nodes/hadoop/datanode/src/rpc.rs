@@ -232,7 +232,16 @@ impl Session<'_> {
     async fn visible_length(&self, request: GetReplicaVisibleLengthRequestProto) -> Answer {
         let (pool, block) = (request.block.pool(), request.block.block());
         let request = Request::PeekVisibleLength { pool, block };
-        match self.shared.datanode.call(block.id, &request).await? {
+        let answer = self.shared.datanode.call(block.id, &request).await;
+        let answer = answer.map_err(|fault| match fault.class {
+            // If every DataNode throws ReplicaNotFoundException, Java treats the block as empty.
+            // The NameNode gives a length of zero only to a block for which that may be true.
+            FaultClass::NotFound if block.length > 0 => {
+                Exception::new(exception::IO, fault.message)
+            }
+            _ => fault.into(),
+        });
+        match answer? {
             Response::VisibleLength { length } => {
                 respond(&GetReplicaVisibleLengthResponseProto { length })
             }

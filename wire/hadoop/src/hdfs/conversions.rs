@@ -201,10 +201,10 @@ impl LocatedBlocksProto {
         let convert = |block| LocatedBlockProto::new(&file.pool, block);
         let mut last_block = last.map(convert);
         if let Some(last) = &mut last_block
-            && open.is_some_and(|open| open.locations.is_empty())
+            && open.is_some_and(|open| !open.may_be_unwritten())
         {
-            // The length is unknown. `DFSInputStream` retries and then throws, unless the recorded
-            // length is zero: then it takes the block for empty, though not every writer records one.
+            // If no DataNode can tell the length, `DFSInputStream` must throw. With a length of zero
+            // here it would treat the block as empty, although not every writer records a length.
             last.b.num_bytes = last.b.num_bytes.max(Some(1));
         }
         Self {

@@ -233,8 +233,8 @@ impl Java {
         self.send(&out).await;
     }
 
-    pub(crate) async fn visible_length(&mut self, id: u64) -> Result<u64, String> {
-        let block = base(id, 1001, 0).block;
+    pub(crate) async fn visible_length(&mut self, id: u64, recorded: u64) -> Result<u64, String> {
+        let block = base(id, 1001, recorded).block;
         let request = GetReplicaVisibleLengthRequestProto { block };
         let response: GetReplicaVisibleLengthResponseProto =
             self.call("getReplicaVisibleLength", &request).await?;

@@ -420,9 +420,12 @@ async fn readers_learn_how_much_of_an_open_block_there_is() {
         bytes: "right".into(),
     });
     let mut reader = Java::connect_as(node.tcp, "blk_1_1001").await;
-    assert_eq!(reader.visible_length(1).await, Ok(700));
-    let missing = reader.visible_length(2).await.unwrap_err();
+    assert_eq!(reader.visible_length(1, 0).await, Ok(700));
+    let missing = reader.visible_length(2, 0).await.unwrap_err();
     assert!(missing.ends_with(".ReplicaNotFoundException"), "{missing}");
+    // That exception would make Java treat a block that has bytes as empty.
+    let lost = reader.visible_length(2, 1).await.unwrap_err();
+    assert_eq!(lost, "java.io.IOException");
 }
 
 #[tokio::test]
