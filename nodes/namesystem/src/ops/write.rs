@@ -132,6 +132,24 @@ impl Namesystem {
         Ok(OpenFile::of(inode, file))
     }
 
+    /// As [`Self::check_lease`], with the message that HDFS has for calls that name a block.
+    fn check_block_lease(
+        &self,
+        context: Context<'_>,
+        path: &str,
+        inode: InodeId,
+        block: Block,
+    ) -> Result<OpenFile, Fault> {
+        self.check_lease(context, path, inode).map_err(|mut fault| {
+            if fault.class == FaultClass::LeaseExpired {
+                let client = context.client();
+                fault.message =
+                    format!("Lease mismatch: {block} is accessed by a non lease holder {client}");
+            }
+            fault
+        })
+    }
+
     fn is_complete(&self, block: Option<Block>) -> bool {
         block.is_none_or(|block| self.blocks.is_complete(block.id))
     }
@@ -486,11 +504,7 @@ impl Namesystem {
         };
         match (last, file.blocks.last()) {
             (Some(reported), Some(known)) if reported.id == known.id => {
-                // A stamp that the writer kept is forgotten with its lease. The length shows that
-                // the file has all its bytes.
-                let is_kept = reported.generation_stamp < known.generation_stamp
-                    && reported.length == known.length;
-                is_kept || reported.generation_stamp == known.generation_stamp
+                reported.generation_stamp == known.generation_stamp
             }
             (reported, known) => reported.is_none() && known.is_none(),
         }
@@ -543,7 +557,7 @@ impl Namesystem {
         inode: InodeId,
         block: Block,
     ) -> Result<Response, Fault> {
-        let open = self.check_lease(context, path, inode)?;
+        let open = self.check_block_lease(context, path, inode, block)?;
         let last = self.check_open_block(path, &open, block)?;
         let generation_stamp = self.state.counters.generation_stamp.next();
         self.edit(context, EditOp::AllocateStamp { generation_stamp });
@@ -587,7 +601,7 @@ impl Namesystem {
         new: Block,
         nodes: &[ReplicaTarget],
     ) -> Result<Response, Fault> {
-        let open = self.check_lease(context, path, inode)?;
+        let open = self.check_block_lease(context, path, inode, old)?;
         let last = self.check_open_block(path, &open, old)?;
         let issued = self.state.counters.generation_stamp;
         if new.id != old.id

@@ -57,14 +57,12 @@ fn the_writer_closes_the_file_under_the_stamp_that_it_kept() {
     nodes[2].says(&mut world, ChangeKind::Received, kept);
     assert_ne!(world.ok(close()), YES, "the stale replica does not count");
     received(&mut world, &mut nodes[..2], of_length(new, 300));
-    for _repeated in 0..2 {
-        assert_eq!(world.ok(close()), YES);
-    }
+    assert_eq!(world.ok(close()), YES);
     let closed = locate(&mut world, "/f", 0, u64::MAX).blocks.remove(0);
     assert_eq!(closed.block, of_length(new, 300));
     assert_eq!(closed.locations.len(), 2);
-    let longer = complete("/f", inode, Some(of_length(kept, 301)));
-    assert_eq!(world.fails(longer).0, LeaseExpired);
+    // A writer whose lease was recovered has an old stamp too, and must not be told that it succeeded.
+    assert_eq!(world.fails(close()).0, LeaseExpired);
 }
 
 #[test]
