@@ -8,9 +8,10 @@ use crate::inode::{FileRef, STICKY};
 use crate::permission::{Checker, WRITE};
 use crate::tree::{Entry, Tree};
 use alloc::vec::Vec;
+use hadal_blocks::BlockManager;
 use hadal_proto::Fault;
 use hadal_proto::client::ContentSummary;
-use hadal_types::InodeId;
+use hadal_types::{BlockId, InodeId};
 
 /// What the caller must be allowed to do with every directory.
 #[derive(Clone, Copy)]
@@ -46,7 +47,7 @@ pub(crate) struct Walker {
     todo: Vec<Visit>,
     /// The directories from the top down to the current one.
     path: Vec<Cursor>,
-    summary: ContentSummary,
+    tally: Tally,
 }
 
 impl Walker {
@@ -66,14 +67,17 @@ impl Walker {
             rights,
             todo,
             path: Vec::new(),
-            summary: ContentSummary {
-                directories: 0,
-                files: 0,
-                length: 0,
-                space_consumed: 0,
-                // HDFS gives the root a quota that is never reached, and `count -q` shows it.
-                quota: (top == InodeId::ROOT).then_some(i64::MAX as u64),
-                space_quota: None,
+            tally: Tally {
+                open_blocks: Vec::new(),
+                summary: ContentSummary {
+                    directories: 0,
+                    files: 0,
+                    length: 0,
+                    space_consumed: 0,
+                    // HDFS gives the root a quota that is never reached, and `count -q` shows it.
+                    quota: (top == InodeId::ROOT).then_some(i64::MAX as u64),
+                    space_quota: None,
+                },
             },
         }
     }
@@ -84,8 +88,8 @@ impl Walker {
     }
 
     /// What was counted.
-    pub(crate) fn into_summary(self) -> ContentSummary {
-        self.summary
+    pub(crate) fn into_tally(self) -> Tally {
+        self.tally
     }
 
     /// Goes on until everything is visited (`true`) or `budget` is used up. An inode costs one, and so does each of its
@@ -129,7 +133,7 @@ impl Walker {
                 match inode.file() {
                     Some(file) => {
                         *budget = budget.saturating_sub(file.blocks.len() as u64);
-                        add_file(&mut self.summary, file);
+                        self.tally.add_file(file);
                     }
                     None if at.deep => {
                         below = Some(InodeId(id));
@@ -177,10 +181,10 @@ impl Walker {
 
     fn enter(&mut self, checker: &Checker<'_>, entry: Entry<'_>, deep: bool) -> Result<(), Fault> {
         if let Some(file) = entry.inode.file() {
-            add_file(&mut self.summary, file);
+            self.tally.add_file(file);
             return Ok(());
         }
-        self.summary.directories += 1;
+        self.tally.summary.directories += 1;
         let is_empty = entry.inode.child_count() == 0;
         if let Some(rights) = self.rights
             && !(is_empty && rights.ignore_empty)
@@ -204,14 +208,36 @@ fn is_sticky(directory: Entry<'_>, rights: Rights) -> bool {
     rights.access & WRITE != 0 && directory.inode.permission() & STICKY != 0
 }
 
-fn add_file(summary: &mut ContentSummary, file: FileRef<'_>) {
-    let length = file.blocks.length();
-    summary.files += 1;
-    summary.length += length;
-    // A block that is being written counts with its full size.
-    let open = file.blocks.last().filter(|_| file.is_open);
-    let reserved = open.map_or(0, |last| file.block_size.saturating_sub(last.length));
-    summary.space_consumed += (length + reserved) * u64::from(file.replication);
+/// What a walk has counted.
+#[derive(Clone)]
+pub(crate) struct Tally {
+    summary: ContentSummary,
+    /// The last blocks of open files, each with the space that its replicas may still grow by.
+    open_blocks: Vec<(BlockId, u64)>,
+}
+
+impl Tally {
+    fn add_file(&mut self, file: FileRef<'_>) {
+        let (length, replication) = (file.blocks.length(), u64::from(file.replication));
+        self.summary.files += 1;
+        self.summary.length += length;
+        self.summary.space_consumed += length * replication;
+        if let Some(last) = file.blocks.last().filter(|_| file.is_open) {
+            let room = file.block_size.saturating_sub(last.length);
+            self.open_blocks.push((last.id, room * replication));
+        }
+    }
+
+    /// The summary, in which a block that is being written counts with its full size. The tree
+    /// alone cannot tell: after an append that starts a new block, an open file ends in a complete one.
+    pub(crate) fn into_summary(mut self, blocks: &BlockManager) -> ContentSummary {
+        for (block, room) in self.open_blocks {
+            if !blocks.is_complete(block) {
+                self.summary.space_consumed += room;
+            }
+        }
+        self.summary
+    }
 }
 
 /// Inodes and blocks visited in one step of a [`TreeWalk`]: few, because other threads may have to wait for the
@@ -227,7 +253,7 @@ pub(crate) struct TreeWalk {
 
 impl TreeWalk {
     /// Goes on with the walk. Returns what it found, once it has ended.
-    pub(crate) fn step(&mut self) -> Option<Result<ContentSummary, Fault>> {
+    pub(crate) fn step(&mut self) -> Option<Result<Tally, Fault>> {
         let checker = Checker {
             tree: &self.tree,
             caller: &self.caller,
@@ -235,7 +261,7 @@ impl TreeWalk {
         };
         match self.walker.run(&checker, &mut { STEP }) {
             Ok(false) => None,
-            Ok(true) => Some(Ok(self.walker.summary.clone())),
+            Ok(true) => Some(Ok(self.walker.tally.clone())),
             Err(fault) => Some(Err(fault)),
         }
     }

@@ -11,12 +11,12 @@ use crate::caller::Caller;
 use crate::namesystem::Namesystem;
 use crate::output::Answer;
 use crate::state::View;
-use crate::walk::{TreeWalk, Visit, Walker};
+use crate::walk::{Tally, TreeWalk, Visit, Walker};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::vec::Vec;
-use hadal_proto::client::{ClientCall, ContentSummary, Reply, Request, Response};
+use hadal_proto::client::{ClientCall, Reply, Request, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{HaState, InodeId, Tick, TxId};
@@ -90,7 +90,7 @@ pub struct Walked {
 }
 
 enum Found {
-    Tree(Result<ContentSummary, Fault>),
+    Tree(Result<Tally, Fault>),
     Digest([u8; 16]),
 }
 
@@ -312,9 +312,11 @@ impl Namesystem {
                         self.resume_mutation(now, wall_ms, *pending, checked);
                     }
                     (_, found) => {
-                        let answer = found.map(|summary| Reply {
+                        let answer = found.map(|tally| Reply {
                             txid,
-                            response: Response::ContentSummary { summary },
+                            response: Response::ContentSummary {
+                                summary: tally.into_summary(&self.blocks),
+                            },
                         });
                         self.answer_as_of(txid, pending.ticket, Answer::Client(answer));
                     }

@@ -81,7 +81,9 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// [`ClientError`]; [`FaultClass::AlreadyBeingCreated`] while the file is open for writing, and
     /// [`FaultClass::Unsupported`] when the blocks of the file were written with different CRCs, or with none.
     pub async fn file_checksum(&self, path: &str) -> Result<FileChecksum, ClientError> {
-        let located = self.locations(path, 0, u64::MAX).await?;
+        // As in HDFS, this counts as an access to the file.
+        let host = self.shared.options.host;
+        let located = self.locate(path, 0, u64::MAX, host, true).await?;
         if located.under_construction {
             let message = format!("Fail to get checksum, since file {path} is under construction.");
             let fault = Fault::new(FaultClass::AlreadyBeingCreated, message);

@@ -194,7 +194,7 @@ impl RpcCall<'_> {
         Ok(parts!(report, admin::Response::Datanodes { nodes, .. } => nodes))
     }
 
-    /// All DataNodes, from the report that everybody may read. Other ways are for the superuser only.
+    /// The DataNodes in the state that the request names. Only the superuser may ask.
     async fn datanodes(&self) -> Result<Vec<DatanodeStatus>, Failure> {
         let asked: GetDatanodeReportRequestProto = self.request()?;
         let nodes = self.all_datanodes().await?;

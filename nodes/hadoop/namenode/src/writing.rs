@@ -71,6 +71,8 @@ fn foreign(what: &str, text: &str) -> Failure {
 fn unlocated(pool: &str, block: &Block) -> LocatedBlockProto {
     LocatedBlockProto {
         b: ExtendedBlockProto::new(&BlockPoolId(pool.into()), block),
+        // Java's -1: the offset is unset.
+        offset: u64::MAX,
         block_token: TokenProto::from_block_token(&Default::default()),
         ..LocatedBlockProto::default()
     }

@@ -39,7 +39,7 @@ impl Namesystem {
                 return Some(reserved_status(resolved.name(), 0o1770, ""));
             }
             if resolved.is_in_snapshots() && resolved.components.len() == 1 {
-                return Some(reserved_status(resolved.name(), 0o755, ""));
+                return Some(reserved_status(resolved.name(), 0o777, ""));
             }
             Some(file_status(&self.state.tree, resolved.target()?))
         });
@@ -132,7 +132,7 @@ impl Namesystem {
         if !walker.run(&checker, &mut { self.config.inodes_at_once })? {
             return Ok(Progress::Unfinished(walker));
         }
-        let summary = walker.into_summary();
+        let summary = walker.into_tally().into_summary(&self.blocks);
         Ok(Progress::Done(Response::ContentSummary { summary }))
     }
 

@@ -403,3 +403,18 @@ fn append_some(world: &mut World, nodes: &mut [Node], bytes: u64) -> u64 {
     assert_eq!(world.ok(complete("/f", inode, last)), YES);
     bytes
 }
+
+#[test]
+fn only_a_block_that_is_being_written_consumes_its_full_size() {
+    for (new_block, consumed) in [(false, 2 * BLOCK), (true, BLOCK + 1)] {
+        let (mut world, mut nodes) = cluster();
+        written(&mut world, &mut nodes, "/f", &[BLOCK, 1]);
+        world.ok(append("/f", new_block));
+        let Response::ContentSummary { summary } =
+            world.ok(Request::GetContentSummary { path: "/f".into() })
+        else {
+            panic!("a summary");
+        };
+        assert_eq!(summary.space_consumed, 3 * consumed);
+    }
+}
