@@ -3,7 +3,7 @@
 use crate::exception::{ILLEGAL_ARGUMENT, RemoteException};
 use crate::operation::Operation;
 use crate::options::Options;
-use crate::parameters::{PREFIX, Parameters};
+use crate::parameters::{NAMESERVICE, PREFIX, Parameters};
 use crate::request::{Nameservice, finish, opened};
 use crate::transfer;
 use crate::upload::Upload;
@@ -43,12 +43,12 @@ fn nameservice_of<'a>(
         return Ok(only);
     }
     let parameters = Parameters::parse(request.uri.query().unwrap_or_default())?;
-    let named = parameters.text("namenoderpcaddress").unwrap_or_default();
+    let named = parameters.text(NAMESERVICE).unwrap_or_default();
     let mut all = nameservices.iter();
     let found = all.find(|nameservice| nameservice.authority.eq_ignore_ascii_case(named));
     found.ok_or_else(|| {
         let why = format!("`{named}' is no nameservice of this DataNode: ask a NameNode");
-        RemoteException::parameter("namenoderpcaddress", why)
+        RemoteException::parameter(NAMESERVICE, why)
     })
 }
 
@@ -59,6 +59,8 @@ async fn answer(
 ) -> Result<Response, RemoteException> {
     let asked = nameservice.admit(parts)?;
     let (path, parameters) = (&*asked.path, &asked.parameters);
+    // HDFS requires the parameter even if the DataNode serves only one nameservice.
+    parameters.required(NAMESERVICE)?;
     let dfs = nameservice.client(&asked.user)?;
     match asked.operation {
         Operation::Open => transfer::open(&dfs, path, parameters).await,

@@ -7,7 +7,7 @@ use crate::json;
 use crate::namespace::Asked;
 use crate::operation::Operation;
 use crate::options::{DataPath, Options};
-use crate::parameters::{PREFIX, escape_path};
+use crate::parameters::{NAMESERVICE, PREFIX, escape_path};
 use crate::request::{Admitted, Nameservice, finish, opened};
 use crate::transfer;
 use crate::upload::Upload;
@@ -178,7 +178,7 @@ impl Namenode {
         let mut first = vec![
             ("op", &*op),
             ("user.name", asked.real_user().unwrap_or(&asked.user.name)),
-            ("namenoderpcaddress", &*self.nameservice.authority),
+            (NAMESERVICE, &*self.nameservice.authority),
         ];
         first.extend(more);
         let without = ["noredirect", "excludedatanodes"];

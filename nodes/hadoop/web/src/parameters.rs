@@ -5,6 +5,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 
 /// The path prefix of the API.
 pub(crate) const PREFIX: &str = "/webhdfs/v1";
+/// The parameter by which a redirect tells the DataNode which nameservice a request is for.
+pub(crate) const NAMESERVICE: &str = "namenoderpcaddress";
 
 /// Characters that need no escaping in a URL.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC

@@ -10,7 +10,7 @@ use crate::parameters::{Parameters, file_path};
 use crate::upload::Upload;
 use axum::extract::Request;
 use axum::http::HeaderValue;
-use axum::http::header::{CONNECTION, HOST};
+use axum::http::header::{CONNECTION, CONTENT_TYPE, HOST};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use hadal_client::{Dfs, ProxiedUser};
@@ -116,6 +116,9 @@ pub(crate) async fn finish(
     upload: Option<Upload>,
 ) -> Response {
     let mut response = answer.unwrap_or_else(IntoResponse::into_response);
+    // HDFS declares this type even when there is no body, and Hadoop's contract test checks it.
+    let binary = HeaderValue::from_static("application/octet-stream");
+    response.headers_mut().entry(CONTENT_TYPE).or_insert(binary);
     let is_read = match upload {
         Some(upload) => upload.discard().await,
         // The body was stored, so it was read to the end unless that failed.
