@@ -382,6 +382,7 @@ mod tests {
             .map(u32::to_be_bytes)
             .filter(|name| fingerprint(name) == fingerprint(b"name"))
             .collect();
+        names.sort_by(|a, b| name_order(a, b));
         let missing = names.remove(names.len() / 2);
         assert!((32..CHUNK_MAX).contains(&names.len()));
         let entries = (0u64..).zip(&names);

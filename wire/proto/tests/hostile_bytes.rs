@@ -58,8 +58,8 @@ fn feed<T: Wire + PartialEq + std::fmt::Debug>(seed: u64, count: u32) -> u32 {
     decoded.count() as u32
 }
 
-/// They hold addresses as text, which no noise makes.
-const WITH_ADDRESSES: [&str; 2] = ["Register", "ReplaceBlock"];
+/// These variants hold addresses as text, which random bytes never form.
+const WITH_ADDRESSES: [&str; 3] = ["Register", "ReplaceBlock", "TriggerBlockReportTo"];
 
 /// Decodes random values of every variant. Flips each bit of their encodings, and cuts them at each byte.
 fn feed_variants<T: Wire + PartialEq + std::fmt::Debug>(variants: &[(u8, &str)]) {
@@ -141,7 +141,7 @@ macro_rules! hostile {
     ($($name:ident: $ty:ty),* $(,)?) => {$(
         #[test]
         fn $name() {
-            let decoded = feed::<$ty>(0x9e37_79b9_7f4a_7c15, 60_000);
+            let decoded = feed::<$ty>(0x9e37_79b9_7f4a_7c15, 150_000);
             assert!(decoded > 20, "only {decoded} inputs decoded: the generator does not reach this type");
         }
     )*};

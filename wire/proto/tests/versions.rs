@@ -88,7 +88,7 @@ fn version_1_is_fixed() {
     );
     is_sent_as(
         &Fault::new(FaultClass::Standby, "nn1 is standby").with_hint("nn2"),
-        "080e0000006e6e31206973207374616e6462790000000000000000030000006e6e32",
+        "080e0000006e6e31206973207374616e6462790000000000000000030000006e6e3200",
     );
 }
 

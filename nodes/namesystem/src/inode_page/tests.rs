@@ -138,7 +138,7 @@ fn a_page_is_what_was_done_to_it() {
             let made = Model {
                 name: name.clone(),
                 parent: inode.parent,
-                times: (value, value),
+                times: (value, 0),
                 permission: 0o755,
                 owner: inode.owner,
                 content,

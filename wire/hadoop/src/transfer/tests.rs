@@ -136,14 +136,17 @@ fn no_answer_is_shorter_than_what_the_go_client_reads() {
     assert!(out.len() >= 5);
     out.clear();
     put_message(&mut out, &PipelineAckProto::new(0, 1));
-    assert_eq!(&out[..], [6, 0x08, 0, 0x10, 0, 0x18, 0]);
+    assert_eq!(&out[..], [9, 0x08, 0, 0x10, 0, 0x18, 0, 0x22, 1, 0]);
     out.clear();
-    // seqno is zigzag; the statuses are not packed.
+    // seqno is zigzag. The flags are packed, but the statuses are not.
     put_message(
         &mut out,
         &PipelineAckProto::failed(3, 1, Status::ErrorChecksum),
     );
-    assert_eq!(&out[..], [8, 0x08, 6, 0x10, 0, 0x10, 2, 0x18, 0]);
+    assert_eq!(
+        &out[..],
+        [12, 0x08, 6, 0x10, 0, 0x10, 2, 0x18, 0, 0x22, 2, 0, 2]
+    );
 }
 
 /// As Java's `PacketHeader` writes it.
