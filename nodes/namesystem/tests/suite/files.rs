@@ -206,7 +206,11 @@ fn only_the_lease_holder_writes() {
             let refused = world.call_as(&caller, client, request.clone());
             let fault = refused.unwrap_err();
             assert_eq!(fault.class, LeaseExpired, "{name}");
-            assert!(fault.message.contains("is not the lease owner"), "{name}");
+            let says = match name {
+                "UpdateBlockForPipeline" | "UpdatePipeline" => "Lease mismatch",
+                _ => "is not the lease owner",
+            };
+            assert!(fault.message.contains(says), "{name}: {fault}");
         }
     }
     let read = world.call_as(
