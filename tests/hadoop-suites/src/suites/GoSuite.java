@@ -35,13 +35,15 @@ final class GoSuite {
         <configuration><property><name>fs.defaultFS</name><value>%s</value></property></configuration>
         """.formatted(fs.getUri()));
 
+    // Shorter than the worker's limit, so that Go prints its stacks and exits first.
+    String timeout = "-test.timeout=" + Long.getLong("suites.timeout") * 9 / 10 + "s";
     for (String test : Commands.run(binary, "-test.list", "^Test").lines().toList()) {
       String name = "go#" + test;
       if (!worker.shouldRun(name)) {
         continue;
       }
       worker.begin(name);
-      ProcessBuilder command = new ProcessBuilder(binary, "-test.v", "-test.timeout=150s", "-test.run=^" + test + "$");
+      ProcessBuilder command = new ProcessBuilder(binary, "-test.v", timeout, "-test.run=^" + test + "$");
       command.directory(module.toFile()).environment().put("HADOOP_CONF_DIR", scratch.toString());
       Commands.Output output = Commands.capture(command);
       System.err.print(output.text());

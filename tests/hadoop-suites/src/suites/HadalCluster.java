@@ -81,6 +81,20 @@ public final class HadalCluster {
     return crashed;
   }
 
+  /**
+   * Called when a test tells a DataNode to shut down; see {@link Instrument}. Tests then wait for a
+   * thread of this name, which in Hadoop performs the shutdown.
+   */
+  public static void shutdownRequested() {
+    if (!ALL.isEmpty()) {
+      CompletableFuture<?>[] exits = latest().processes.values().stream()
+          .filter(Process::isAlive)
+          .map(Process::onExit)
+          .toArray(CompletableFuture[]::new);
+      new Thread(CompletableFuture.anyOf(exits)::join, "Async datanode shutdown thread").start();
+    }
+  }
+
   public static synchronized void writeGroupFile() throws IOException {
     Path temporary = Files.writeString(SCRATCH.resolve("groups.new"), TestUsers.groupFile());
     Files.move(temporary, SCRATCH.resolve("groups"), StandardCopyOption.ATOMIC_MOVE);

@@ -15,7 +15,7 @@ import org.objectweb.asm.tree.MethodInsnNode;
 import org.objectweb.asm.tree.MethodNode;
 import org.objectweb.asm.tree.VarInsnNode;
 
-/** Writes copies of two Hadoop classes that also report to {@link Hints} and {@link TestUsers}. */
+/** Writes copies of a few of Hadoop's client classes, with added calls into this package. */
 public final class Instrument implements Opcodes {
   private static final String REMOTE_EXCEPTION = "org/apache/hadoop/ipc/RemoteException";
   private static final String UGI = "org/apache/hadoop/security/UserGroupInformation";
@@ -26,6 +26,11 @@ public final class Instrument implements Opcodes {
       if (method.name.equals("<init>") && method.desc.contains("RpcErrorCodeProto")) {
         method.instructions.insert(code(new VarInsnNode(ALOAD, 1), new VarInsnNode(ALOAD, 2),
             call("Hints", "remoteError", "Ljava/lang/String;Ljava/lang/String;")));
+      }
+    });
+    rewrite(args[0], "org/apache/hadoop/hdfs/protocolPB/ClientDatanodeProtocolTranslatorPB", method -> {
+      if (method.name.equals("shutdownDatanode")) {
+        method.instructions.insert(call("HadalCluster", "shutdownRequested", ""));
       }
     });
     rewrite(args[0], UGI, method -> {

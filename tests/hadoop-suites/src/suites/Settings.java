@@ -84,6 +84,7 @@ public final class Settings {
     map("dfs.hosts.exclude", "namenode.hosts_exclude", this::string);
     map("dfs.ls.limit", "namenode.listing_limit", conf::getTrimmed);
     map("dfs.batched.ls.limit", "namenode.listing_limit", conf::getTrimmed);
+    map("dfs.namenode.list.openfiles.num.responses", "namenode.listing_limit", conf::getTrimmed);
     map("fs.protected.directories", "namenode.protected_directories",
         key -> list(conf.getTrimmedStringCollection(key)));
     map("dfs.protected.subdirectories.enable", "namenode.protect_subdirectories", conf::getTrimmed);

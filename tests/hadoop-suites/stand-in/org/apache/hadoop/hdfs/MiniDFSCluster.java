@@ -114,6 +114,7 @@ public class MiniDFSCluster implements AutoCloseable {
     public Builder hosts(String[] hosts) { return this; }
     public Builder nameNodeHttpPort(int port) { return this; }
     public Builder storagesPerDatanode(int count) { return this; }
+    public Builder checkDataNodeHostConfig(boolean check) { return this; }
     public Builder checkExitOnShutdown(boolean check) { return this; }
     public Builder skipFsyncForTesting(boolean skip) { return this; }
     public Builder clusterId(String id) { return this; }
@@ -126,17 +127,16 @@ public class MiniDFSCluster implements AutoCloseable {
 
   public class DataNodeProperties {
     private final String node;
-    private DataNode stub;
+    /** Some tests read this field. */
+    final DataNode datanode;
 
     DataNodeProperties(String node) {
       this.node = node;
+      datanode = stubs.dataNode(node);
     }
 
     public DataNode getDatanode() {
-      if (stub == null) {
-        stub = stubs.dataNode(node);
-      }
-      return stub;
+      return datanode;
     }
   }
 
@@ -166,7 +166,8 @@ public class MiniDFSCluster implements AutoCloseable {
   private final List<Object> request;
   private final int port;
   private final int httpPort;
-  private final List<DataNodeProperties> dataNodes = new ArrayList<>();
+  /** Some tests read this field. */
+  final List<DataNodeProperties> dataNodes = new ArrayList<>();
   private final Set<FileSystem> fileSystems = ConcurrentHashMap.newKeySet();
   private int dataNodesCreated;
   private boolean waitSafeMode;

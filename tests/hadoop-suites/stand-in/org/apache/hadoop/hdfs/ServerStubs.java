@@ -1,7 +1,11 @@
 package org.apache.hadoop.hdfs;
 
+import static net.bytebuddy.matcher.ElementMatchers.isDeclaredBy;
+import static net.bytebuddy.matcher.ElementMatchers.not;
+
 import java.io.IOException;
 import java.io.InputStream;
+import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Proxy;
 import java.net.InetSocketAddress;
@@ -9,7 +13,13 @@ import java.net.URL;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import net.bytebuddy.ByteBuddy;
+import net.bytebuddy.description.modifier.Visibility;
+import net.bytebuddy.dynamic.loading.ClassLoadingStrategy;
+import net.bytebuddy.dynamic.scaffold.subclass.ConstructorStrategy;
+import net.bytebuddy.implementation.InvocationHandlerAdapter;
 import org.apache.hadoop.crypto.CryptoProtocolVersion;
 import org.apache.hadoop.hdfs.protocol.ClientProtocol;
 import org.apache.hadoop.hdfs.protocol.DatanodeInfo;
@@ -28,9 +38,7 @@ import org.apache.hadoop.ipc.Server;
 import org.apache.hadoop.security.UserGroupInformation;
 import org.codehaus.jettison.json.JSONException;
 import org.codehaus.jettison.json.JSONObject;
-import org.mockito.MockMakers;
-import org.mockito.Mockito;
-import org.mockito.stubbing.Answer;
+import org.objenesis.ObjenesisHelper;
 import suites.Hints.ServerInternals;
 
 /**
@@ -69,61 +77,72 @@ final class ServerStubs {
       try {
         return method.invoke(remote, args);
       } catch (InvocationTargetException e) {
-        throw e.getCause() instanceof RemoteException error ? error.unwrapRemoteException() : e.getCause();
+        throw e.getCause() instanceof RemoteException error ? unwrap(error) : e.getCause();
       } finally {
         RPC.stopProxy(remote);
       }
     });
   }
 
+  /** A direct call throws the server's own exception, even if it is not an IOException. */
+  private static Throwable unwrap(RemoteException error) {
+    try {
+      Class<? extends Throwable> type = Class.forName(error.getClassName()).asSubclass(Throwable.class);
+      Class<?> parameter = type == AssertionError.class ? Object.class : String.class;
+      return type.getConstructor(parameter).newInstance(error.getMessage());
+    } catch (ReflectiveOperationException e) {
+      return error;
+    }
+  }
+
   NameNode nameNode() {
     return new Stub()
-        .on("getRpcServer", call -> rpcServer())
-        .on("getNamesystem", call -> namesystem())
-        .on("getNameNodeAddress getServiceRpcAddress", call -> cluster.nameNodeAddress())
+        .on("getRpcServer", args -> rpcServer())
+        .on("getNamesystem", args -> namesystem())
+        .on("getNameNodeAddress getServiceRpcAddress", args -> cluster.nameNodeAddress())
         .on("getHostAndPort getNameNodeAddressHostPortString getClientNamenodeAddress",
-            call -> cluster.getURI().getAuthority())
-        .on("getHttpAddress", call -> new InetSocketAddress("localhost", cluster.httpPort()))
-        .on("getConf", call -> cluster.getConfiguration(0))
-        .on("isInSafeMode", call -> cluster.isInSafeMode())
+            args -> cluster.getURI().getAuthority())
+        .on("getHttpAddress", args -> new InetSocketAddress("localhost", cluster.httpPort()))
+        .on("getConf", args -> cluster.getConfiguration(0))
+        .on("isInSafeMode", args -> cluster.isInSafeMode())
         .of(NameNode.class);
   }
 
   FSNamesystem namesystem() {
     // Tests wait for HDFS's queue of deleted blocks to drain. Hadal has no such queue.
-    Stub blockManager = new Stub().on("getMarkedDeleteQueue", call -> new ConcurrentLinkedQueue<>());
+    Stub blockManager = new Stub().on("getMarkedDeleteQueue", args -> new ConcurrentLinkedQueue<>());
     return new Stub()
-        .on("getFSDirectory", call -> new Stub().of(FSDirectory.class))
-        .on("getBlockManager", call -> blockManager.of(BlockManager.class))
-        .on("isInSafeMode", call -> cluster.isInSafeMode())
-        .on("enterSafeMode", call -> {
-          if (call.<Boolean>getArgument(0)) {
+        .on("getFSDirectory", args -> new Stub().of(FSDirectory.class))
+        .on("getBlockManager", args -> blockManager.of(BlockManager.class))
+        .on("isInSafeMode", args -> cluster.isInSafeMode())
+        .on("enterSafeMode", args -> {
+          if ((Boolean) args[0]) {
             throw new ServerInternals("FSNamesystem.enterSafeMode(resourcesLow)");
           }
           return rpcServer().setSafeMode(SafeModeAction.SAFEMODE_ENTER, false);
         })
-        .on("leaveSafeMode", call -> rpcServer().setSafeMode(SafeModeAction.SAFEMODE_LEAVE, false))
-        .on("saveNamespace", call -> rpcServer().saveNamespace(call.getArgument(0), call.getArgument(1)))
+        .on("leaveSafeMode", args -> rpcServer().setSafeMode(SafeModeAction.SAFEMODE_LEAVE, false))
+        .on("saveNamespace", args -> rpcServer().saveNamespace((Long) args[0], (Long) args[1]))
         .on("getBlockLocations",
-            call -> rpcServer().getBlockLocations(call.getArgument(1), call.getArgument(2), call.getArgument(3)))
-        .on("getBlockPoolId", call -> bean("NameNodeInfo").getString("BlockPoolId"))
-        .on("getBlocksTotal", call -> bean("FSNamesystem").getLong("BlocksTotal"))
-        .on("getFilesTotal", call -> bean("FSNamesystem").getLong("FilesTotal"))
+            args -> rpcServer().getBlockLocations((String) args[1], (Long) args[2], (Long) args[3]))
+        .on("getBlockPoolId", args -> bean("NameNodeInfo").getString("BlockPoolId"))
+        .on("getBlocksTotal", args -> bean("FSNamesystem").getLong("BlocksTotal"))
+        .on("getFilesTotal", args -> bean("FSNamesystem").getLong("FilesTotal"))
         .of(FSNamesystem.class);
   }
 
   DataNode dataNode(String node) {
     int port = cluster.hadal.port(node);
     return new Stub()
-        .on("getDatanodeId", call -> report(port))
-        .on("getDatanodeUuid", call -> report(port).getDatanodeUuid())
-        .on("getDatanodeHostname", call -> report(port).getHostName())
-        .on("getIpcPort", call -> report(port).getIpcPort())
-        .on("getXferPort", call -> port)
-        .on("getXferAddress", call -> new InetSocketAddress("127.0.0.1", port))
-        .on("getDisplayName", call -> "127.0.0.1:" + port)
-        .on("isDatanodeUp", call -> cluster.hadal.isRunning(node))
-        .on("shutdown", call -> {
+        .on("getDatanodeId", args -> report(port))
+        .on("getDatanodeUuid", args -> report(port).getDatanodeUuid())
+        .on("getDatanodeHostname", args -> report(port).getHostName())
+        .on("getIpcPort", args -> report(port).getIpcPort())
+        .on("getXferPort", args -> port)
+        .on("getXferAddress", args -> new InetSocketAddress("127.0.0.1", port))
+        .on("getDisplayName", args -> "127.0.0.1:" + port)
+        .on("isDatanodeUp", args -> cluster.hadal.isRunning(node))
+        .on("shutdown", args -> {
           cluster.stopNode(node);
           return null;
         })
@@ -144,11 +163,18 @@ final class ServerStubs {
     }
   }
 
+  private interface Answer {
+    Object to(Object[] args) throws Throwable;
+  }
+
+  /** Mockito would do, but it takes several seconds to mock classes of this size. */
   private static final class Stub {
-    private final Map<String, Answer<?>> answers = new HashMap<>();
+    private static final Map<Class<?>, Class<?>> SUBCLASSES = new ConcurrentHashMap<>();
+
+    private final Map<String, Answer> answers = new HashMap<>();
 
     /** @param methods method names, separated by spaces */
-    Stub on(String methods, Answer<?> answer) {
+    Stub on(String methods, Answer answer) {
       for (String method : methods.split(" ")) {
         answers.put(method, answer);
       }
@@ -156,16 +182,33 @@ final class ServerStubs {
     }
 
     <T> T of(Class<T> type) {
-      on("toString", call -> type.getSimpleName());
-      on("finalize", call -> null);
-      // Subclassing is much faster than the default, which rewrites these very large classes.
-      return Mockito.mock(type, Mockito.withSettings().mockMaker(MockMakers.SUBCLASS).stubOnly().defaultAnswer(call -> {
-        Answer<?> answer = answers.get(call.getMethod().getName());
+      on("toString", args -> type.getSimpleName());
+      InvocationHandler handler = (self, method, args) -> {
+        Answer answer = answers.get(method.getName());
         if (answer == null) {
-          throw new ServerInternals(type.getSimpleName() + "." + call.getMethod().getName());
+          throw new ServerInternals(type.getSimpleName() + "." + method.getName());
         }
-        return answer.answer(call);
-      }));
+        return answer.to(args);
+      };
+      Object stub = ObjenesisHelper.newInstance(SUBCLASSES.computeIfAbsent(type, Stub::subclass));
+      try {
+        stub.getClass().getField("handler").set(stub, handler);
+      } catch (ReflectiveOperationException e) {
+        throw new IllegalStateException(e);
+      }
+      return type.cast(stub);
+    }
+
+    private static Class<?> subclass(Class<?> type) {
+      return new ByteBuddy()
+          .subclass(type, ConstructorStrategy.Default.NO_CONSTRUCTORS)
+          .defineField("handler", InvocationHandler.class, Visibility.PUBLIC)
+          .method(not(isDeclaredBy(Object.class)))
+          .intercept(InvocationHandlerAdapter.toField("handler").withoutMethodCache())
+          .make()
+          // The same class loader, so that package-private methods are overridden too.
+          .load(type.getClassLoader(), ClassLoadingStrategy.Default.INJECTION)
+          .getLoaded();
     }
   }
 }
