@@ -221,8 +221,10 @@ impl Namesystem {
 
     /// HDFS's error for something that safe mode prevents. `what` is its first sentence.
     pub(crate) fn safe_mode_fault(&self, what: &str) -> Fault {
+        // Shells print only the first line, and a restored backup needs the operator's attention.
+        let separator = if self.blocks.is_set_back() { ' ' } else { '\n' };
         let message = format!(
-            "{what}. Name node is in safe mode.\n{}",
+            "{what}. Name node is in safe mode.{separator}{}",
             self.blocks.safe_mode_summary()
         );
         let ends_by_itself = u64::from(self.blocks.safe_mode_ends_by_itself());

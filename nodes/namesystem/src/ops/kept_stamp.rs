@@ -77,9 +77,7 @@ impl Namesystem {
     /// recovery and every append that writes a byte change it.
     fn check_reopened(&self, block: Block) -> Result<InodeId, Fault> {
         if self.blocks.in_safe_mode() {
-            let message = format!("Cannot append to {block}. Name node is in safe mode.");
-            let ends = u64::from(self.blocks.safe_mode_ends_by_itself());
-            return Err(Fault::new(FaultClass::SafeMode, message).with_value(ends));
+            return Err(self.safe_mode_fault(&format!("Cannot append to {block}")));
         }
         let stored = self.blocks.stored(block.id).filter(|stored| {
             let holder = self.state.leases.holder(stored.inode);
