@@ -1,6 +1,6 @@
 //! The content of files: OPEN, CREATE and APPEND, where the data passes through this server.
 
-use crate::exception::{END_OF_FILE, IO, RemoteException, UNSUPPORTED};
+use crate::exception::{END_OF_FILE, IO, RemoteException};
 use crate::json;
 use crate::parameters::{Parameters, escape_path};
 use crate::upload::Upload;
@@ -160,13 +160,10 @@ fn create_options(parameters: &Parameters) -> Result<CreateOptions, RemoteExcept
         match &*flag.to_ascii_lowercase() {
             "create" => must_exist = false,
             "overwrite" => overwrite = true,
-            "append" => {
-                let message = "createflag=append is not supported: use op=APPEND";
-                return Err(RemoteException::new(UNSUPPORTED, message));
-            }
             // Blocks are always durable before they are acknowledged. The other flags are only wishes for the placement
-            // of replicas.
+            // of replicas. HDFS ignores `append` here, so an existing file is an error.
             ""
+            | "append"
             | "sync_block"
             | "new_block"
             | "lazy_persist"
@@ -220,8 +217,7 @@ mod tests {
     fn javas_create_flags_are_understood() {
         assert!(options("createflag=CREATE%2COVERWRITE").unwrap().overwrite);
         assert!(!options("createflag=create,sync_block").unwrap().overwrite);
-        let append = options("createflag=create,append").unwrap_err();
-        assert_eq!(append.class, UNSUPPORTED);
+        assert!(!options("createflag=create,append").unwrap().overwrite);
         assert!(options("createflag=create,other").is_err());
     }
 }
