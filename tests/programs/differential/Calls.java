@@ -67,7 +67,7 @@ final class Calls {
 
   Call next() {
     Call call = null;
-    while (call == null) {
+    while (call == null || isMangledByHttpServer(call)) {
       route = random.percent(45) ? Call.Route.DFS
           : random.percent(35) ? Call.Route.WEB : Call.Route.RPC;
       user = random.user();
@@ -75,6 +75,12 @@ final class Calls {
       call = random.pick(generators).get();
     }
     return call;
+  }
+
+  /** HDFS's web server cuts names off at a semicolon, and resolves {@code ..} before WebHDFS sees it. */
+  private static boolean isMangledByHttpServer(Call call) {
+    return call.route() == Call.Route.WEB && call.arguments().stream()
+        .anyMatch(argument -> argument instanceof Target target && target.text().matches(".*(;.*|/\\.\\.(/.*)?)"));
   }
 
   /** Creates a few directories and files with various owners and modes, for a sequence to start. */
