@@ -609,3 +609,11 @@ fn a_service_acts_only_for_the_users_and_from_the_hosts_of_its_rule() {
         assert_eq!(fault.as_ref().map(|fault| &*fault.message), refusal);
     }
 }
+
+#[test]
+fn a_request_relayed_for_an_operator_is_audited_under_its_own_name() {
+    let request = Some(Box::new(admin::Request::RefreshNodes));
+    let audit = Request::CheckSuperuser { request }.audit();
+    assert!(audit.logs_success());
+    assert_eq!(audit.name, "refreshNodes");
+}
