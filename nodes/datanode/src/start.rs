@@ -127,6 +127,16 @@ fn check(config: &DatanodeConfig) -> Result<(), RunError> {
 }
 
 impl<E: Env> FirstShard<E> {
+    /// Returns a function that tells whether `dfsadmin -shutdownDatanode` is in progress. If so, the
+    /// DataNode ends the process within seconds, and its writers depend on it getting that far.
+    pub fn is_shutting_down(&self) -> impl Fn() -> bool + use<E> {
+        let shutdown = self
+            .parts
+            .first()
+            .map(|part| Arc::clone(&part.common.shutdown));
+        move || shutdown.as_ref().is_some_and(|it| it.get().is_some())
+    }
+
     /// Runs until the process ends. `namenodes` reads the configured NameNodes again, for `dfsadmin -refreshNamenodes`; `local`
     /// has the tickets for short-circuit reads. Both are optional.
     ///

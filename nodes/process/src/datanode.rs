@@ -272,6 +272,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         options(0, id.clone()),
         &endpoints.identity,
         || endpoints.listening(0),
+        first.is_shutting_down(),
         |env| async {
             hadoop::beside_datanode(&config, &id, shards, &endpoints.identity)?;
             let local = if local_reads {

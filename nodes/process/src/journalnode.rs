@@ -100,6 +100,7 @@ pub fn journalnode(args: &NodeArgs) -> Result<i32> {
         ShardOptions::new(id),
         &identity,
         || journal.endpoints.listening(0),
+        || false,
         |env| async {
             journal.show()?;
             Ok(hadal_journalnode::run(env, journal.settings.clone()).await?)

@@ -291,10 +291,16 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         arrivals: arrivals.clone(),
     };
     let (shard, known_as) = (ShardOptions::new(&member.id), &endpoints.identity);
-    let ended = run_daemon(shard, known_as, own, |env| async {
-        hadoop::beside_namenode(&config, member, &endpoints.identity, groups)?;
-        Ok(hadal_namenode::run_with(env, settings, threads).await?)
-    });
+    let ended = run_daemon(
+        shard,
+        known_as,
+        own,
+        || false,
+        |env| async {
+            hadoop::beside_namenode(&config, member, &endpoints.identity, groups)?;
+            Ok(hadal_namenode::run_with(env, settings, threads).await?)
+        },
+    );
     drop(network);
     ended
 }

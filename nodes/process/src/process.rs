@@ -281,11 +281,16 @@ async fn refresh_on(mut hangup: Signal, identity: &Identity) -> Infallible {
     std::future::pending().await
 }
 
-/// Runs a daemon's future on a shard until it ends, or until SIGTERM or SIGINT.
+/// How long a signal waits for a daemon that is already shutting down.
+const SHUTDOWN_GRACE: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// Runs a daemon's future on a shard until it ends, or until SIGTERM or SIGINT. A signal lets a
+/// daemon that `is_shutting_down` finish first.
 pub(crate) fn run_daemon<F>(
     shard: ShardOptions,
     identity: &Identity,
     endpoint: impl FnOnce() -> Result<QuicNet>,
+    is_shutting_down: impl Fn() -> bool,
     daemon: impl FnOnce(ShardEnv<QuicNet>) -> F,
 ) -> Result<i32>
 where
@@ -308,6 +313,11 @@ where
             _ = interrupt.recv() => "SIGINT",
         };
         tracing::info!("{name} stops: {signal}");
+        if is_shutting_down()
+            && let Ok(ended) = tokio::time::timeout(SHUTDOWN_GRACE, &mut daemon).await
+        {
+            return ended;
+        }
         tell_peers(&net).await;
         Ok(())
     })?;
