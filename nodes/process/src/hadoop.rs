@@ -37,6 +37,7 @@ pub(crate) fn beside_namenode(
     options.listen = SocketAddr::new(config.hadoop.listen, member.address.port());
     options.access = access.clone();
     options.groups = groups;
+    options.host_name = host_names::of_address(member.address.ip());
     let page = console_options(config, identity, &access)?;
     let cluster = hadal_console::Cluster {
         namenodes: members(&config.cluster.namenodes),

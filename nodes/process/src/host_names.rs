@@ -1,12 +1,23 @@
-//! The names by which browsers may call this host.
+//! The names of this host.
 
 use hadal_webhdfs::Hosts;
 use std::fs::read_to_string;
+use std::net::IpAddr;
 
-/// The system's host name, its aliases, and `more` from the configuration.
+const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
+
+/// The name of this host, for a node that listens on `address`.
+pub(crate) fn of_address(address: IpAddr) -> String {
+    if address.is_loopback() {
+        return "localhost".into();
+    }
+    read_to_string(HOST_NAME_FILE).map_or_else(|_| address.to_string(), |name| name.trim().into())
+}
+
+/// The names by which browsers may call this host: the system's host name, its aliases, and `more` from the configuration.
 pub(crate) fn of_this_host(more: &[String]) -> Hosts {
     let read = |file| read_to_string(file).unwrap_or_default();
-    let (own, hosts) = (read("/proc/sys/kernel/hostname"), read("/etc/hosts"));
+    let (own, hosts) = (read(HOST_NAME_FILE), read("/etc/hosts"));
     let names = names(own.trim(), &hosts, &read("/etc/resolv.conf"));
     Hosts::new(names.into_iter().chain(more.iter().cloned()))
 }

@@ -26,7 +26,8 @@ pub const ACCESS_CONTROL: &str = "org.apache.hadoop.security.AccessControlExcept
 pub const HADOOP_ILLEGAL_ARGUMENT: &str = "org.apache.hadoop.HadoopIllegalArgumentException";
 /// A path is malformed. A subclass of [`HADOOP_ILLEGAL_ARGUMENT`].
 pub const INVALID_PATH: &str = "org.apache.hadoop.fs.InvalidPathException";
-const SAFE_MODE: &str = "org.apache.hadoop.hdfs.server.namenode.SafeModeException";
+/// The NameNode is in safe mode, and a retry will not help.
+pub const SAFE_MODE: &str = "org.apache.hadoop.hdfs.server.namenode.SafeModeException";
 /// The client may not connect.
 pub const AUTHORIZATION: &str = "org.apache.hadoop.security.authorize.AuthorizationException";
 

@@ -216,8 +216,11 @@ async fn answer(shared: &Shared, session: &Session, call: &Call) -> BytesMut {
         Err(Failure {
             code,
             class,
-            message,
+            mut message,
         }) => {
+            if class == exception::SAFE_MODE {
+                message = format!("{message} NamenodeHostName:{}", shared.options.host_name);
+            }
             tracing::debug!(
                 "{} of {} failed: {class}: {message}",
                 call.method.method_name,

@@ -17,6 +17,8 @@ pub struct Options {
     pub name: String,
     /// The NameNode's own (UDP) address.
     pub namenode: SocketAddr,
+    /// The name of the NameNode's host, with which safe mode errors end.
+    pub host_name: String,
     /// Who may connect.
     pub access: Access,
     /// The groups of users. They must be the same as the NameNode's.
@@ -36,6 +38,7 @@ impl Options {
             listen: namenode,
             name: name.into(),
             namenode,
+            host_name: namenode.ip().to_string(),
             access: Access::default(),
             groups: Arc::new(|_| Vec::new()),
             connections_max: 10_000,
