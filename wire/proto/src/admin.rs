@@ -347,6 +347,8 @@ wire_struct! {
         pub shards: u16,
         /// Why it counts as much slower than the other DataNodes; empty if it does not.
         pub slow: Vec<String>,
+        /// Its replicas in the block map. The counts in `storages` lag behind by up to a heartbeat.
+        pub replicas: u64,
     }
 }
 

@@ -236,7 +236,7 @@ fn node_info(node: &DatanodeStatus) -> (String, Value) {
         "adminState": state,
         "nonDfsUsedSpace": space.capacity.saturating_sub(space.used + space.remaining),
         "capacity": space.capacity,
-        "numBlocks": space.blocks,
+        "numBlocks": node.replicas,
         "version": node.software,
         "used": space.used,
         "remaining": space.remaining,

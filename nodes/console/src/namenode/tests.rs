@@ -44,6 +44,7 @@ pub(crate) fn datanode(name: &str, state: &str) -> DatanodeStatus {
         held_up: Vec::new(),
         shards: 1,
         slow: Vec::new(),
+        replicas: 0,
     }
 }
 

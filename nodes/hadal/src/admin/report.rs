@@ -266,6 +266,7 @@ mod tests {
             held_up: Vec::new(),
             shards: 1,
             slow: Vec::new(),
+            replicas: 0,
         }
     }
 

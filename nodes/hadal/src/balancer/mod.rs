@@ -391,6 +391,7 @@ mod tests {
             held_up: Vec::new(),
             shards: 1,
             slow: Vec::new(),
+            replicas: 0,
         };
         let names = Names::read(Some("dn1, 10.0.0.2,10.0.0.3:9866")).unwrap();
         assert!(names.name(&node("dn1", "10.0.0.1:9866")));

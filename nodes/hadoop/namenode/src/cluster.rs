@@ -307,7 +307,7 @@ fn datanode_info(node: &DatanodeStatus) -> DatanodeInfoProto {
     info.last_update = Some(now_ms.saturating_sub(node.last_contact_ms));
     info.xceiver_count = Some(node.streams);
     info.admin_state = Some(admin_state(node.state).into());
-    info.num_blocks = Some(u32::try_from(sum(|storage| storage.blocks)).unwrap_or(u32::MAX));
+    info.num_blocks = Some(u32::try_from(node.replicas).unwrap_or(u32::MAX));
     info
 }
 

@@ -169,6 +169,7 @@ mod tests {
             held_up: Vec::new(),
             shards: 1,
             slow: Vec::new(),
+            replicas: 0,
         }
     }
 

@@ -64,6 +64,7 @@ impl BlockManager {
             held_up: [fault.message.clone()].into(),
             shards: registration.shards,
             slow: Vec::new(),
+            replicas: 0,
         };
         let before = refusals.insert(from.to_string(), Refusal { status, at: now });
         let is_news = before.is_none_or(|before| before.status.held_up[0] != fault.message);

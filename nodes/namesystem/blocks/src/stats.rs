@@ -241,6 +241,12 @@ impl BlockManager {
     #[must_use]
     pub fn datanode_report(&self, now: Tick) -> Vec<DatanodeStatus> {
         let mut slow = self.slow_nodes();
+        let mut replicas = alloc::vec![0_u64; self.nodes.storages.len()];
+        for partition in self.partitions.iter() {
+            for (sum, count) in replicas.iter_mut().zip(partition.table.counts()) {
+                *sum += u64::from(*count);
+            }
+        }
         let mut report: Vec<DatanodeStatus> = (0..self.nodes.nodes.len() as u32)
             .filter(|node| self.nodes.is_known(*node))
             .map(|at| {
@@ -280,6 +286,7 @@ impl BlockManager {
                     held_up: Vec::new(),
                     shards: node.shards,
                     slow: slow.remove(&at).unwrap_or_default(),
+                    replicas: node.storages.iter().map(|at| replicas[*at as usize]).sum(),
                 }
             })
             .collect();

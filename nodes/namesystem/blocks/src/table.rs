@@ -258,6 +258,11 @@ impl BlockTable {
         self.counts.get(storage as usize).copied().unwrap_or(0)
     }
 
+    /// [`Table::count`] of each storage, by index. Storages at the end may be left out.
+    pub(crate) fn counts(&self) -> &[u32] {
+        &self.counts
+    }
+
     /// Makes room for the counts of storages with an index below `storages`.
     pub(crate) fn ensure_storages(&mut self, storages: usize) {
         if self.counts.len() < storages {
