@@ -208,10 +208,16 @@ fn access(settings: &Hadoop) -> Access {
 }
 
 fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_webhdfs::Options> {
+    let cluster = &config.cluster;
+    // Without a nameservice, URIs name the NameNode. Hadoop's client rejects an empty authority.
+    let authority = match cluster.namenodes.first() {
+        Some(namenode) if cluster.nameservice.is_empty() => namenode.address.to_string(),
+        _ => cluster.nameservice.clone(),
+    };
     Ok(hadal_webhdfs::Options {
         client: client_options(config)?,
         identity: identity.clone(),
-        authority: config.cluster.nameservice.clone(),
+        authority,
         access,
         hosts: host_names::of_this_host(&config.hadoop.host_names),
     })
