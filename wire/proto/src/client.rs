@@ -448,6 +448,8 @@ wire_struct! {
         pub missing_blocks: u64,
         /// Under-replicated blocks that are down to one live replica.
         pub endangered_blocks: u64,
+        /// Blocks with enough replicas, all of them on one rack.
+        pub badly_distributed_blocks: u64,
         /// Replicas that wait to be deleted.
         pub pending_deletion: u64,
         /// Replicas that are newer than the metadata.

@@ -94,6 +94,7 @@ impl RpcCall<'_> {
             blocks_in_future: stats.future_replicas,
             pending_deletion_blocks: stats.pending_deletion,
             highest_prio_low_redundancy_blocks: Some(stats.endangered_blocks),
+            badly_distributed_blocks: Some(stats.badly_distributed_blocks),
         })
     }
 

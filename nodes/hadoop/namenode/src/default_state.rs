@@ -19,6 +19,7 @@ pub(crate) fn storage_policies() -> Answer {
 pub(crate) fn block_group_stats() -> Answer {
     response(&GetFsEcBlockGroupStatsResponseProto {
         highest_prio_low_redundancy_blocks: Some(0),
+        badly_distributed_blocks: Some(0),
         ..Default::default()
     })
 }

@@ -17,7 +17,7 @@ const VERY_LOW: usize = 1;
 /// Fewer than wanted.
 const LOW: usize = 2;
 /// Enough, but all on one rack.
-const BADLY_DISTRIBUTED: usize = 3;
+pub(crate) const BADLY_DISTRIBUTED: usize = 3;
 /// No live replica: nothing to copy from, kept for the statistics.
 const NO_LIVE: usize = 4;
 

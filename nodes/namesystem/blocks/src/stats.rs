@@ -193,15 +193,18 @@ impl BlockManager {
     #[must_use]
     pub fn fs_stats(&self) -> FsStats {
         let counts = self.stats();
+        let queued = |level: usize| {
+            let partitions = self.partitions.iter();
+            partitions
+                .map(|partition| partition.levels.0[level].len() as u64)
+                .sum()
+        };
         let mut stats = FsStats {
             under_replicated: counts.under_replicated,
             corrupt_blocks: counts.corrupt,
             missing_blocks: counts.missing,
-            endangered_blocks: self
-                .partitions
-                .iter()
-                .map(|partition| partition.levels.0[crate::redundancy::HIGHEST].len() as u64)
-                .sum(),
+            endangered_blocks: queued(crate::redundancy::HIGHEST),
+            badly_distributed_blocks: queued(crate::redundancy::BADLY_DISTRIBUTED),
             pending_deletion: counts.pending_deletion,
             future_replicas: counts.future,
             blocks: counts.blocks,

@@ -115,6 +115,9 @@ pub struct GetFsReplicatedBlockStatsResponseProto {
     /// The part of `low_redundancy` that one more failure would lose.
     #[prost(uint64, optional, tag = "7")]
     pub highest_prio_low_redundancy_blocks: Option<u64>,
+    /// Redundant enough, but on too few racks. Hadoop 3.5 ignores the previous field without it.
+    #[prost(uint64, optional, tag = "8")]
+    pub badly_distributed_blocks: Option<u64>,
 }
 
 /// From getFsECBlockGroupStats.
@@ -138,6 +141,9 @@ pub struct GetFsEcBlockGroupStatsResponseProto {
     /// The part of `low_redundancy` that one more failure would lose.
     #[prost(uint64, optional, tag = "6")]
     pub highest_prio_low_redundancy_blocks: Option<u64>,
+    /// Redundant enough, but on too few racks. Hadoop 3.5 ignores the previous field without it.
+    #[prost(uint64, optional, tag = "7")]
+    pub badly_distributed_blocks: Option<u64>,
 }
 
 /// To getDatanodeReport and getDatanodeStorageReport.
