@@ -177,8 +177,9 @@ impl Namenode {
         let op = asked.parameters.op();
         let mut first = vec![
             ("op", &*op),
-            ("user.name", asked.real_user().unwrap_or(&asked.user.name)),
+            // Not last, as in HDFS: programs that edit the URL look for the `&` after it.
             (NAMESERVICE, &*self.nameservice.authority),
+            ("user.name", asked.real_user().unwrap_or(&asked.user.name)),
         ];
         first.extend(more);
         let without = ["noredirect", "excludedatanodes"];
