@@ -132,6 +132,8 @@ pub struct OpenOptions {
     pub direct: bool,
     /// Written bytes are durable when a write returns (`O_DSYNC`).
     pub dsync: bool,
+    /// Reads are scattered, so the kernel should not read ahead.
+    pub random: bool,
 }
 
 impl OpenOptions {
@@ -175,6 +177,15 @@ impl OpenOptions {
     pub fn direct(self) -> Self {
         Self {
             direct: true,
+            ..self
+        }
+    }
+
+    /// Without read-ahead.
+    #[must_use]
+    pub fn random(self) -> Self {
+        Self {
+            random: true,
             ..self
         }
     }
@@ -267,6 +278,9 @@ pub trait Disk: Clone + 'static {
 
 /// An open file. Operations may run concurrently; their order on disk is then unspecified.
 /// A dropped (cancelled) operation may still take effect later.
+///
+/// A page that was written through the page cache must not be accessed with direct I/O before the
+/// next sync, and vice versa. The simulated disks panic if that happens.
 pub trait File: 'static {
     /// Its buffers.
     type Buf: DiskBuf;
@@ -314,6 +328,15 @@ pub trait File: 'static {
             Ok(())
         }
     }
+
+    /// Whether the page cache holds all of `range` right now. `false` if that is unknown.
+    fn is_cached(&self, _range: Range<u64>) -> bool {
+        false
+    }
+
+    /// Asks the kernel to start writing `range` to the device, which shortens the next sync. This
+    /// makes nothing durable, and the next sync reports any error.
+    fn start_writeback(&self, _range: Range<u64>) {}
 
     /// Sets the length.
     fn truncate(&self, length: u64) -> impl Future<Output = Result<(), DiskError>>;

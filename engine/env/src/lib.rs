@@ -70,18 +70,26 @@ pub trait Runtime: Clock + Random + Clone + 'static {
         let _ = what;
     }
 
-    /// Presents `ticket` at the Unix socket `socket` (a name in the abstract namespace), and receives the open file that the
-    /// ticket is for.
+    /// Presents `ticket` at the Unix socket `socket` (a name in the abstract namespace), and receives
+    /// the files of the replica that the ticket is for.
     fn open_local(&self, socket: &str, ticket: u128) -> Opening {
         let error = format!("{socket}: ticket {ticket:x}: there are no local files here");
         Box::pin(ready(Err(error)))
     }
 }
 
-/// Opens a [`LocalFile`]. The error is for a log.
-pub type Opening = Pin<Box<dyn Future<Output = Result<Arc<dyn LocalFile>, String>> + Send + Sync>>;
+/// Opens [`LocalFiles`]. The error is for a log.
+pub type Opening = Pin<Box<dyn Future<Output = Result<LocalFiles, String>> + Send + Sync>>;
 /// Reads from a [`LocalFile`]. The error is for a log.
 pub type Reading = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send + Sync>>;
+
+/// The two files of a replica on this machine.
+pub struct LocalFiles {
+    /// The bytes of the block.
+    pub data: Arc<dyn LocalFile>,
+    /// Its checksums.
+    pub meta: Arc<dyn LocalFile>,
+}
 
 /// A file of a DataNode on this machine, open for reading.
 pub trait LocalFile: Send + Sync {

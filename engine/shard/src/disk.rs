@@ -1,10 +1,12 @@
 //! The disk of a shard.
 
 use crate::directory::{blocking, create_all, list};
+use crate::page_cache;
 use crate::ring::submitted;
 use crate::{Pool, ShardBuf, ShardFile};
 use hadal_env::{Create, DirEntry, Disk, DiskError, DiskOp, OpenOptions, Space};
 use nix::fcntl::{Flock, FlockArg};
+use rustix::fs::{Advice, OFlags, fadvise};
 use std::future::Future;
 use std::io;
 use std::marker::PhantomData;
@@ -15,9 +17,9 @@ use std::rc::Rc;
 
 /// The files of this machine, mostly through the shard's io_uring. Bound to the shard's thread.
 ///
-/// Opening, renaming, removing and all work on file contents go through the ring. Listing, creating
-/// and removing directories and taking a lock, which may have to ask a file server, run on blocking
-/// threads. Asking for existence, space or a length calls the kernel directly: those are short.
+/// Opening, renaming, removing, reading and writing go through the ring, unless the kernel can answer
+/// from its caches. Truncating, listing, creating and removing directories and taking a lock run on
+/// blocking threads. Asking for existence, space or a length calls the kernel directly: those are short.
 #[derive(Clone, Debug)]
 pub struct ShardDisk {
     pool: Pool,
@@ -72,10 +74,25 @@ impl Disk for ShardDisk {
             flags |= libc::O_DSYNC;
         }
         ring_options.custom_flags(flags);
-        let file = open_detached(path, ring_options)
-            .await
-            .map_err(|source| DiskError::new(DiskOp::Open, path, explain(source, options)))?;
-        Ok(ShardFile::new(file, path.to_owned(), options.direct))
+        let access = if options.write {
+            OFlags::RDWR
+        } else {
+            OFlags::RDONLY
+        };
+        let cached = (options.create == Create::No)
+            .then(|| page_cache::open(path, access | OFlags::from_bits_retain(flags as u32)));
+        let file = match cached.flatten() {
+            Some(fd) => tokio_uring::fs::File::from_std(fd.into()),
+            None => open_detached(path, ring_options)
+                .await
+                .map_err(|source| DiskError::new(DiskOp::Open, path, explain(source, options)))?,
+        };
+        let file = ShardFile::new(file, path.to_owned(), options.direct);
+        if options.random {
+            // Only a hint.
+            let _ = fadvise(file.fd(), 0, None, Advice::Random);
+        }
+        Ok(file)
     }
 
     async fn create_dir_all(&self, path: &Path) -> Result<(), DiskError> {

@@ -1,8 +1,9 @@
 //! An open file on the shard's ring.
 
-use crate::ShardBuf;
 use crate::directory::blocking;
+use crate::page_cache;
 use crate::ring::submitted;
+use crate::{Cores, ShardBuf};
 use hadal_env::{ALIGN, DiskError, DiskOp, File};
 use nix::sys::stat::fstat;
 use std::cell::Cell;
@@ -12,7 +13,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::path::PathBuf;
 use tokio_uring::buf::BoundedBuf;
 
-/// An open file. Reads, writes, syncs and reservations go through the ring.
+/// An open file. Writes, syncs, reservations and reads of uncached data go through the ring.
 #[derive(Debug)]
 pub struct ShardFile {
     file: tokio_uring::fs::File,
@@ -70,7 +71,7 @@ impl ShardFile {
         Ok(())
     }
 
-    fn fd(&self) -> BorrowedFd<'_> {
+    pub(crate) fn fd(&self) -> BorrowedFd<'_> {
         // SAFETY: the descriptor stays open as long as `self.file`, which the result borrows.
         unsafe { BorrowedFd::borrow_raw(self.file.as_raw_fd()) }
     }
@@ -82,6 +83,11 @@ impl ShardFile {
         offset: u64,
     ) -> (io::Result<usize>, ShardBuf) {
         let mut done = 0;
+        if !self.direct {
+            // A task that only reads cached data must still let the others run.
+            tokio::task::coop::consume_budget().await;
+            done = page_cache::read(self.fd(), &mut buf.as_mut()[range.clone()], offset);
+        }
         while done < range.len() {
             let slice = buf.slice(range.start + done..range.end);
             let (result, slice) = submitted(self.file.read_at(slice, offset + done as u64)).await;
@@ -196,6 +202,19 @@ impl File for ShardFile {
         submitted(self.file.fallocate(offset, length, 0))
             .await
             .map_err(|source| self.error(DiskOp::Allocate, explain_refusal(source)))
+    }
+
+    fn is_cached(&self, range: Range<u64>) -> bool {
+        page_cache::holds(self.fd(), range)
+    }
+
+    fn start_writeback(&self, range: Range<u64>) {
+        if let Ok(fd) = self.fd().try_clone_to_owned() {
+            tokio::task::spawn_blocking(move || {
+                Cores.unpin_thread();
+                page_cache::start_writeback(&fd, range);
+            });
+        }
     }
 
     async fn truncate(&self, length: u64) -> Result<(), DiskError> {

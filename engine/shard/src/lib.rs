@@ -18,6 +18,7 @@ mod disk;
 mod env;
 mod file;
 mod gentle;
+mod page_cache;
 mod panic;
 mod pool;
 mod region;

@@ -1,7 +1,7 @@
-//! Short-circuit reads: readers on this host get the file of a replica and read it themselves.
+//! Short-circuit reads: readers on this host get the files of a replica and read them themselves.
 //!
 //! A reader asks for a replica over QUIC, where its right to read is checked, and gets a ticket. It presents the ticket at a Unix
-//! socket of this process and gets a read-only descriptor. The socket itself is in `nodes/process`. Replicas that share a file
+//! socket of this process and gets read-only descriptors. The socket itself is in `nodes/process`. Replicas that share a file
 //! with others are read over the network: a descriptor would show the blocks of other users.
 
 use crate::error::fault_of;
@@ -56,7 +56,7 @@ impl LocalReads {
         self.issued.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The file that a ticket stands for. A ticket works once; `None` if it is unknown, used or expired.
+    /// The data file that a ticket stands for. A ticket works once; `None` if it is unknown, used or expired.
     #[must_use]
     pub fn redeem(&self, now: Tick, ticket: u128) -> Option<PathBuf> {
         let ticket = self.issued().tickets.remove(&ticket)?;
@@ -91,7 +91,7 @@ impl LocalReads {
             block: file.block,
             bytes_per_checksum: bounded(geometry.bytes_per_checksum),
             whole: file.whole,
-            first_group: geometry.group_offset(0),
+            first_head: geometry.head_offset(0),
             head: bounded(geometry.head),
             group: bounded(geometry.group),
             tail: file.tail,

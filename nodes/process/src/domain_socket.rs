@@ -13,8 +13,10 @@ use std::mem::MaybeUninit;
 use std::os::fd::AsFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
+use store_replica::meta_path;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
@@ -90,15 +92,17 @@ async fn hand_out(clock: &impl Clock, reads: &LocalReads, mut stream: UnixStream
     let path = reads
         .redeem(clock.now(), ticket)
         .context("its ticket is not good, or not any more")?;
-    let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
+    let open =
+        |path: &Path| File::open(path).with_context(|| format!("cannot open {}", path.display()));
+    let (data, meta) = (open(&path)?, open(&meta_path(&path))?);
     let sent = stream
         .async_io(tokio::io::Interest::WRITABLE, || {
-            let files = [file.as_fd()];
-            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+            let files = [data.as_fd(), meta.as_fd()];
+            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
             let mut control = SendAncillaryBuffer::new(&mut space);
             assert!(
                 control.push(SendAncillaryMessage::ScmRights(&files)),
-                "there is room for one descriptor"
+                "there is room for two descriptors"
             );
             let byte = [IoSlice::new(&[1])];
             Ok(sendmsg(&stream, &byte, &mut control, SendFlags::NOSIGNAL)?)
@@ -131,7 +135,11 @@ mod tests {
     /// Whoever is on this host can connect. A ticket that was never issued, was used or has expired gets nothing.
     #[tokio::test]
     async fn only_a_good_ticket_opens_a_file_and_only_once() {
-        let file = tempfile::NamedTempFile::new().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("blk_1");
+        for path in [&file, &meta_path(&file)] {
+            File::create(path).unwrap();
+        }
         let reads = LocalReads::new("here", 0);
         for ticket in [7, 8] {
             let block = Block {
@@ -139,7 +147,7 @@ mod tests {
                 generation_stamp: GenerationStamp(1),
                 length: 0,
             };
-            let (path, of) = (file.path().to_owned(), (StorageUuid(1), block));
+            let (path, of) = (file.clone(), (StorageUuid(1), block));
             reads.issue(Tick(0), ticket, path, of).unwrap();
         }
         for (case, ms, ticket, is_good) in [

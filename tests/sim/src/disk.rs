@@ -19,7 +19,7 @@
 //! * **At rest**: bits flip ([`SimDisk::flip_bit`], [`SimDisk::rot`]); the disk is wiped
 //!   ([`SimDisk::wipe`]) or an old image put back ([`SimDisk::put_back`]).
 //! * **Per operation**, by plan ([`SimDisk::fail_op`]) or by rate ([`SimDisk::set_rates`]): I/O errors on
-//!   read, write and sync; short writes; no space; a crash before, during or after it; lost writes (confirmed, never done); misdirected
+//!   read, write, writeback and sync; short writes; no space; a crash before, during or after it; lost writes (confirmed, never done); misdirected
 //!   writes and reads (some pages off). A failed sync marks pages clean: part of their bytes never
 //!   reaches the medium although a later sync succeeds, and sometimes reads show the old bytes at once.
 //! * **Full** ([`SimDisk::set_capacity`]), **slow** ([`SimDisk::set_slow`]), **dead** ([`SimDisk::set_dead`]).
@@ -27,7 +27,8 @@
 //!
 //! An operation takes effect when it completes, after its seeded latency, also when nobody waits for
 //! it any more. Concurrent operations complete in any order. Direct I/O that is not aligned is a bug
-//! of the caller and panics.
+//! of the caller and panics. So is direct I/O on a page that was written through the page cache since
+//! the last sync, and vice versa.
 
 mod buf;
 mod content;
@@ -411,6 +412,21 @@ impl SimFile {
             "direct {what} of {}: offset {offset}, range {range:?} must be multiples of {ALIGN}",
             self.path.display()
         );
+        let (bytes, direct) = (offset..offset + range.len() as u64, self.options.direct);
+        let mut state = self.disk.cell.state.borrow_mut();
+        let Ok(inode) = state.inode(self.inode) else {
+            return;
+        };
+        let is_mixed = inode.is_mixed(&bytes, direct);
+        if what == "write" && !self.options.dsync {
+            inode.begin_write(&bytes, direct);
+        }
+        drop(state);
+        let path = self.path.display();
+        assert!(
+            !is_mixed,
+            "{what} of {bytes:?} of {path} mixes direct and cached I/O without a sync"
+        );
     }
 }
 
@@ -488,6 +504,11 @@ impl File for SimFile {
                 },
             )
             .await
+    }
+
+    /// The kernel may evict pages at any time, so the seed decides.
+    fn is_cached(&self, _: Range<u64>) -> bool {
+        self.disk.cell.state.borrow_mut().rng.chance(2, 3)
     }
 
     async fn truncate(&self, length: u64) -> Result<(), DiskError> {

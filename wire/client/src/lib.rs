@@ -68,7 +68,6 @@ pub use options::{
     AppendOptions, ClientOptions, CreateOptions, KeepStamp, NamenodeAddress, SyncOptions,
 };
 pub use output::DfsOutputStream;
-pub use replica_file::{Chunks, ReplicaFile};
 pub use tokio_runtime::{TokioRuntime, connect, connect_on};
 pub use written_file::WrittenFile;
 

@@ -3,7 +3,7 @@
 
 use crate::pages::Buffers;
 use bytes::Bytes;
-use hadal_env::{LocalFile, Opening, Reading};
+use hadal_env::{LocalFile, LocalFiles, Opening, Reading};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::io::{Errno, pread};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
@@ -19,28 +19,31 @@ use tokio::task::spawn_blocking;
 /// Time limit for a DataNode to answer a ticket.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Presents the ticket and receives the file descriptor.
+/// Presents the ticket and receives the file descriptors.
 pub(crate) fn open(socket: &str, ticket: u128, buffers: Buffers) -> Opening {
     let socket = socket.to_owned();
     let fetched = spawn_blocking(move || fetch(&socket, ticket));
     Box::pin(async move {
         match fetched.await {
-            Ok(Ok(file)) => Ok(Arc::new(Descriptor {
-                file: Arc::new(file),
-                buffers,
-            }) as Arc<dyn LocalFile>),
+            Ok(Ok(files)) => {
+                let [data, meta] = files.map(|file| {
+                    let (file, buffers) = (Arc::new(file), buffers.clone());
+                    Arc::new(Descriptor { file, buffers }) as Arc<dyn LocalFile>
+                });
+                Ok(LocalFiles { data, meta })
+            }
             Ok(Err(error)) => Err(format!("fetching the file: {error}")),
             Err(error) => Err(error.to_string()),
         }
     })
 }
 
-fn fetch(socket: &str, ticket: u128) -> io::Result<OwnedFd> {
+fn fetch(socket: &str, ticket: u128) -> io::Result<[OwnedFd; 2]> {
     let mut stream = UnixStream::connect_addr(&SocketAddr::from_abstract_name(socket)?)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.set_write_timeout(Some(PATIENCE))?;
     stream.write_all(&ticket.to_le_bytes())?;
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let mut byte = [0];
     let received = recvmsg(
@@ -54,7 +57,7 @@ fn fetch(socket: &str, ticket: u128) -> io::Result<OwnedFd> {
         return Err(refused());
     }
     let rights = control.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut files) => files.next(),
+        RecvAncillaryMessage::ScmRights(mut files) => Some([files.next()?, files.next()?]),
         _ => None,
     });
     rights.ok_or_else(refused)

@@ -1,14 +1,11 @@
 //! Reading a replica from its file on this host. [`crate::local`] says when that is done.
 
-use crate::local_file;
-use crate::pages::Buffers;
 use bytes::Bytes;
 use hadal_datastream::ReadAhead;
-use hadal_env::{LocalFile, Reading};
+use hadal_env::{LocalFiles, Reading};
 use hadal_proto::transfer::LocalReplica;
-use hadal_types::{Block, BlockId, chunk_salt};
+use hadal_types::{Block, chunk_salt};
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 /// Offsets in a tail record: its data, and its checksums.
 const TAIL_PAGE: usize = 4096;
@@ -29,7 +26,7 @@ pub(crate) fn check(layout: &LocalReplica, wanted: Block) -> Result<(), String> 
         && layout.whole <= length
         && length - layout.whole <= PART_MAX
         && (length - layout.whole).div_ceil(chunk) as usize * 4 <= TAIL_PAGE - TAIL_CHECKSUMS
-        && layout.first_group <= 1 << 40
+        && layout.first_head <= 1 << 40
         && layout.tail <= 1 << 40
         && length <= 1 << 50;
     if !fits {
@@ -45,8 +42,8 @@ pub(crate) fn check(layout: &LocalReplica, wanted: Block) -> Result<(), String> 
 }
 
 /// A finished replica of a DataNode on this host, read from its file. Every byte is verified.
-pub struct ReplicaFile {
-    file: Arc<dyn LocalFile>,
+pub(crate) struct ReplicaFile {
+    files: LocalFiles,
     layout: LocalReplica,
     /// Length of the block that the reader may see.
     end: u64,
@@ -86,61 +83,17 @@ impl FileRead {
     }
 }
 
-/// Whole chunks of a replica, verified. The last chunk of the replica may be shorter.
-pub struct Chunks {
-    /// Their bytes.
-    pub data: Bytes,
-    /// As they are stored: little-endian, and changed by [`chunk_salt`].
-    stored: Bytes,
-    block: BlockId,
-    /// The number of the first one in the block.
-    first: u64,
-}
-
-impl Chunks {
-    /// The CRC32C of each chunk.
-    pub fn checksums(&self) -> impl Iterator<Item = u32> + '_ {
-        let stored = self.stored.chunks_exact(4);
-        stored.zip(self.first..).map(|(stored, number)| {
-            let stored = u32::from_le_bytes(stored.try_into().expect("four bytes"));
-            stored ^ chunk_salt(self.block, number)
-        })
-    }
-}
-
 impl ReplicaFile {
-    /// Opens the file that a DataNode offered in answer to `OpenLocal`. `wanted` is what was asked for; the replica may be
-    /// longer.
-    ///
-    /// # Errors
-    /// The reason, for a log: the replica should then be read over the network.
-    pub async fn open(offered: LocalReplica, wanted: Block) -> Result<Self, String> {
-        check(&offered, wanted)?;
-        let file = local_file::open(&offered.socket, offered.ticket, Buffers::default()).await?;
-        let end = offered.block.length;
-        Ok(Self::new(file, offered, end))
-    }
-
-    /// What the file holds.
-    #[must_use]
-    pub fn block(&self) -> Block {
-        self.layout.block
-    }
-
     /// Bytes per checksum.
-    #[must_use]
-    pub fn bytes_per_checksum(&self) -> u32 {
+    pub(crate) fn bytes_per_checksum(&self) -> u32 {
         self.layout.bytes_per_checksum
     }
 
-    pub(crate) fn new(file: Arc<dyn LocalFile>, layout: LocalReplica, end: u64) -> Self {
-        file.bypass_cache(!layout.cached);
+    pub(crate) fn new(files: LocalFiles, layout: LocalReplica, end: u64) -> Self {
+        files.data.bypass_cache(!layout.cached);
         Self {
-            file,
-            read_ahead: ReadAhead::new(
-                layout.cached,
-                u64::from(layout.head) + u64::from(layout.group),
-            ),
+            files,
+            read_ahead: ReadAhead::new(layout.cached, u64::from(layout.group)),
             layout,
             end,
             ahead: VecDeque::new(),
@@ -151,21 +104,10 @@ impl ReplicaFile {
         self.layout.block.id == block.id && self.end == block.length
     }
 
-    /// The verified bytes at `at` of the block, up to the end of their part.
-    pub(crate) async fn read(&mut self, at: u64) -> Result<Bytes, String> {
-        let chunks = self.chunks(at).await?;
-        let from = chunks.first * u64::from(self.layout.bytes_per_checksum);
-        let seen = (from + chunks.data.len() as u64).min(self.end);
-        Ok(chunks
-            .data
-            .slice((at - from) as usize..(seen - from) as usize))
-    }
-
-    /// The chunks from the one with byte `at` on, as many as are stored together. Cancel-safe.
+    /// The verified bytes at `at` of the block, up to the end of their part. Cancel-safe.
     ///
-    /// # Errors
-    /// The reason, for a log. Reading over the network shows whether the replica is damaged.
-    pub async fn chunks(&mut self, at: u64) -> Result<Chunks, String> {
+    /// The error is for a log. Reading over the network shows whether the replica is damaged.
+    pub(crate) async fn read(&mut self, at: u64) -> Result<Bytes, String> {
         let holds = |part: &Part| part.from <= at && at < part.to;
         while self.ahead.front().is_some_and(|part| !holds(part)) {
             self.ahead.pop_front();
@@ -174,7 +116,7 @@ impl ReplicaFile {
             let cached = self.read_ahead.cached();
             self.read_ahead.handle_seek(at);
             if self.read_ahead.cached() != cached {
-                self.file.bypass_cache(false);
+                self.files.data.bypass_cache(false);
             }
         }
         let mut next = self.ahead.back().map_or(at, |part| part.to);
@@ -207,19 +149,13 @@ impl ReplicaFile {
             }
         }
         // A part that was read ahead may begin before this chunk, and the tail is always read whole.
-        let before = (at - part.from) as usize / chunk;
-        Ok(Chunks {
-            data: data.slice(before * chunk..),
-            stored: checksums.slice(before * 4..),
-            block: id,
-            first: first + before as u64,
-        })
+        Ok(data.slice((at - part.from) as usize..(part.to.min(self.end) - part.from) as usize))
     }
 
     /// Starts reading from the chunk at `at` to the end of its group, or the whole tail.
     fn part(&self, at: u64) -> Part {
         let layout = &self.layout;
-        let (chunk, head) = (u64::from(layout.bytes_per_checksum), layout.head as usize);
+        let chunk = u64::from(layout.bytes_per_checksum);
         if at >= layout.whole {
             let length = (layout.block.length - layout.whole) as usize;
             return Part {
@@ -228,35 +164,26 @@ impl ReplicaFile {
                 data_at: TAIL_PAGE,
                 checksums_at: TAIL_CHECKSUMS,
                 head: None,
-                data: FileRead::Reading(self.file.read(layout.tail, TAIL_PAGE + length)),
+                data: FileRead::Reading(self.files.meta.read(layout.tail, TAIL_PAGE + length)),
             };
         }
         let group = u64::from(layout.group);
         let (number, from) = (at / group, at / chunk * chunk);
         let start = number * group;
         let to = (start + group).min(layout.whole);
-        let place = layout.first_group + number * (head as u64 + group);
-        let checksums_at = ((from - start) / chunk * 4) as usize;
-        if from == start {
-            return Part {
-                from,
-                to,
-                data_at: head,
-                checksums_at,
-                head: None,
-                data: FileRead::Reading(self.file.read(place, head + (to - from) as usize)),
-            };
-        }
+        let place =
+            layout.first_head + number * u64::from(layout.head) + (from - start) / chunk * 4;
+        let checksums = self
+            .files
+            .meta
+            .read(place, ((to - from) / chunk * 4) as usize);
         Part {
             from,
             to,
             data_at: 0,
-            checksums_at,
-            head: Some(FileRead::Reading(self.file.read(place, head))),
-            data: FileRead::Reading(
-                self.file
-                    .read(place + head as u64 + (from - start), (to - from) as usize),
-            ),
+            checksums_at: 0,
+            head: Some(FileRead::Reading(checksums)),
+            data: FileRead::Reading(self.files.data.read(from, (to - from) as usize)),
         }
     }
 }
@@ -272,13 +199,14 @@ fn part_of(bytes: &Bytes, at: usize, length: usize) -> Result<Bytes, String> {
 mod tests {
     use super::*;
     use futures_util::FutureExt;
-    use hadal_types::GenerationStamp;
-    use std::sync::Mutex;
+    use hadal_env::LocalFile;
+    use hadal_types::{BlockId, GenerationStamp};
+    use std::sync::{Arc, Mutex};
 
     const CHUNK: usize = 512;
     const HEAD: usize = 4096;
     const GROUP: usize = 8192;
-    const FIRST_GROUP: usize = 32_768;
+    const FIRST_HEAD: usize = 32_768;
     const TAIL: usize = 8192;
     /// Three groups, half a group, and a tail of one and a partial chunk.
     const WHOLE: usize = 3 * GROUP + 4096;
@@ -313,30 +241,31 @@ mod tests {
         (0..LENGTH).map(byte).collect()
     }
 
-    fn file() -> Vec<u8> {
+    fn meta() -> Vec<u8> {
         let block = block();
-        let mut file = vec![0; FIRST_GROUP + 3 * (HEAD + GROUP) + HEAD + 4096];
+        let mut meta = vec![0; FIRST_HEAD + 4 * HEAD];
+        meta[TAIL + TAIL_PAGE..][..LENGTH - WHOLE].copy_from_slice(&block[WHOLE..]);
         for (number, chunk) in block.chunks(CHUNK).enumerate() {
             let at = number * CHUNK;
-            let (sums, data) = if at < WHOLE {
-                let place = FIRST_GROUP + at / GROUP * (HEAD + GROUP);
-                (place + at % GROUP / CHUNK * 4, place + HEAD + at % GROUP)
+            let place = if at < WHOLE {
+                FIRST_HEAD + at / GROUP * HEAD + at % GROUP / CHUNK * 4
             } else {
-                let place = TAIL + TAIL_CHECKSUMS + (at - WHOLE) / CHUNK * 4;
-                (place, TAIL + TAIL_PAGE + at - WHOLE)
+                TAIL + TAIL_CHECKSUMS + (at - WHOLE) / CHUNK * 4
             };
             let sum = crc32c::crc32c(chunk) ^ chunk_salt(ID, number as u64);
-            file[sums..sums + 4].copy_from_slice(&sum.to_le_bytes());
-            file[data..data + chunk.len()].copy_from_slice(chunk);
+            meta[place..place + 4].copy_from_slice(&sum.to_le_bytes());
         }
-        file
+        meta
     }
 
+    /// A replica with this data file, which is returned too.
     fn replica(content: Vec<u8>, cached: bool) -> (ReplicaFile, Arc<Fake>) {
-        let file = Arc::new(Fake {
-            content,
-            past: Mutex::default(),
-            reads: Mutex::default(),
+        let [file, meta] = [content, meta()].map(|content| {
+            Arc::new(Fake {
+                content,
+                past: Mutex::default(),
+                reads: Mutex::default(),
+            })
         });
         let layout = LocalReplica {
             socket: String::new(),
@@ -348,14 +277,14 @@ mod tests {
             },
             bytes_per_checksum: CHUNK as u32,
             whole: WHOLE as u64,
-            first_group: FIRST_GROUP as u64,
+            first_head: FIRST_HEAD as u64,
             head: HEAD as u32,
             group: GROUP as u32,
             tail: TAIL as u64,
             cached,
         };
-        let shown = Arc::clone(&file) as Arc<dyn LocalFile>;
-        let replica = ReplicaFile::new(shown, layout, LENGTH as u64);
+        let data = Arc::clone(&file);
+        let replica = ReplicaFile::new(LocalFiles { data, meta }, layout, LENGTH as u64);
         (replica, file)
     }
 
@@ -369,8 +298,8 @@ mod tests {
 
     #[tokio::test]
     async fn from_every_byte_on_the_blocks_bytes_are_read() {
-        let (block, file) = (block(), file());
-        let (mut kept, _) = replica(file.clone(), true);
+        let block = block();
+        let (mut kept, _) = replica(block.clone(), true);
         let starts = (0..LENGTH).step_by(97);
         let edges = [
             GROUP - 1,
@@ -381,7 +310,7 @@ mod tests {
             LENGTH - 1,
         ];
         for from in starts.chain(edges) {
-            for replica in [&mut replica(file.clone(), false).0, &mut kept] {
+            for replica in [&mut replica(block.clone(), false).0, &mut kept] {
                 let found = rest(replica, from).await.unwrap();
                 assert!(found == block[from..], "wrong bytes from {from} on");
             }
@@ -389,31 +318,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn chunks_come_whole_and_with_their_crc32c() {
-        let block = block();
-        let (mut replica, _) = replica(file(), false);
-        let mut at = 0;
-        while at < LENGTH {
-            // Somewhere in the chunk.
-            let chunks = replica.chunks((at + 9) as u64).await.unwrap();
-            assert!(chunks.data == block[at..at + chunks.data.len()]);
-            let expected = chunks.data.chunks(CHUNK).map(crc32c::crc32c);
-            assert!(chunks.checksums().eq(expected), "from {at} on");
-            at += chunks.data.len();
-        }
-        // The tail is read whole, and a part is there already when a reader jumps into it.
-        for at in [WHOLE + CHUNK, GROUP + 3 * CHUNK] {
-            replica.chunks((at - CHUNK) as u64).await.unwrap();
-            let chunks = replica.chunks(at as u64).await.unwrap();
-            assert!(chunks.data == block[at..at + chunks.data.len()]);
-        }
-    }
-
-    #[tokio::test]
     async fn a_byte_that_is_wrong_is_an_error() {
-        let mut content = file();
+        let mut content = block();
         // The third chunk of the second group.
-        content[FIRST_GROUP + HEAD + GROUP + HEAD + 2 * CHUNK] ^= 1;
+        content[GROUP + 2 * CHUNK] ^= 1;
         let (mut replica, _) = replica(content, false);
         assert!(replica.read(0).await.is_ok());
         let error = replica.read(GROUP as u64).await.unwrap_err();
@@ -424,7 +332,7 @@ mod tests {
     /// reader that comes back.
     #[tokio::test]
     async fn a_read_that_is_dropped_midway_keeps_what_is_under_way() {
-        let (mut replica, file) = replica(file(), false);
+        let (mut replica, file) = replica(block(), false);
         for from in [0, GROUP] {
             assert_eq!(replica.read(from as u64).now_or_never(), None);
             replica.read(from as u64).await.unwrap();
@@ -441,7 +349,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_block_is_read_past_the_page_cache_once() {
-        let (mut replica, file) = replica(file(), false);
+        let (mut replica, file) = replica(block(), false);
         rest(&mut replica, 0).await.unwrap();
         assert_eq!(*file.past.lock().unwrap(), [true]);
         rest(&mut replica, 5).await.unwrap();
@@ -451,7 +359,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_block_that_was_read_before_goes_through_the_page_cache() {
-        let (mut replica, file) = replica(file(), true);
+        let (mut replica, file) = replica(block(), true);
         rest(&mut replica, 0).await.unwrap();
         rest(&mut replica, 0).await.unwrap();
         assert_eq!(*file.past.lock().unwrap(), [false]);
@@ -459,13 +367,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_part_under_way_is_not_read_again_when_the_reader_jumps_to_it() {
-        let (mut replica, file) = replica(file(), false);
+        let (mut replica, file) = replica(block(), false);
         let two = 2 * GROUP;
         // Two parts at first, then four.
         replica.read(0).await.unwrap();
         replica.read(GROUP as u64).await.unwrap();
         let begun = file.reads.lock().unwrap().len();
-        assert_eq!(begun, 5, "all groups and the tail are under way");
+        assert_eq!(begun, 4, "all groups are under way");
         assert_eq!(
             replica.read((two + GROUP + 9) as u64).await.unwrap(),
             block()[two + GROUP + 9..WHOLE]

@@ -329,15 +329,15 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Tells a reader on the DataNode's own host how to open a finished replica in a file of its own, and the layout of that file.
+    /// Tells a reader on the DataNode's own host how to open a finished replica in files of its own, and their layout.
     ///
     /// The reader connects to the Unix socket `socket` (a name in Linux's abstract namespace), writes `ticket`
-    /// (sixteen bytes, little-endian) and receives one byte with a read-only descriptor; a ticket is valid for one
-    /// descriptor and some seconds. The right to read is checked before a ticket is issued.
+    /// (sixteen bytes, little-endian) and receives one byte with read-only descriptors of the data file and the meta file.
+    /// A ticket works once, and for some seconds. The right to read is checked before a ticket is issued.
     ///
-    /// The first `whole` bytes of the block lie in groups of `group` bytes (the last may be shorter), group `g` at
-    /// `first_group + g * (head + group)`: a head of `head` bytes that begins with a little-endian CRC32C per chunk,
-    /// then the data. The rest of the block is in a tail record at `tail`: a page of 4096 bytes with the
+    /// The data file has the first `whole` bytes of the block. Each `group` bytes of them have a head in the meta file, at
+    /// `first_head + g * head` for group `g`, which begins with a little-endian CRC32C per chunk.
+    /// The rest of the block is in a tail record at `tail` of the meta file: a page of 4096 bytes with the
     /// checksums from byte 64 on, then the data. A stored checksum is xored with [`hadal_types::chunk_salt`].
     pub struct LocalReplica {
         /// Name of the socket.
@@ -350,13 +350,13 @@ wire_struct! {
         pub bytes_per_checksum: u32,
         /// Bytes of the block in groups.
         pub whole: u64,
-        /// File offset of the first group.
-        pub first_group: u64,
+        /// Offset of the first head.
+        pub first_head: u64,
         /// Bytes of a group's head.
         pub head: u32,
         /// Data bytes of a group.
         pub group: u32,
-        /// File offset of the tail record; unused when `whole` is all.
+        /// Offset of the tail record; unused when `whole` is all.
         pub tail: u64,
         /// Whether to read through the page cache: this replica was opened lately, so its bytes are worth keeping in memory.
         /// Otherwise it should be read with `O_DIRECT`, if the file system can do that; for this all offsets above are multiples

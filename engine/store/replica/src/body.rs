@@ -8,7 +8,7 @@ use crate::extent::SlotLease;
 use crate::format::extend;
 use crate::geometry::{Geometry, SlotClass};
 use crate::map::{Location, Replica};
-use crate::replica_file::{ReplicaFile, TailRef};
+use crate::replica_file::{Access, Handles, ReplicaFile, TailRef};
 use bytes::Bytes;
 use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -26,6 +26,8 @@ pub(crate) enum WriteKind<D: Disk> {
     Tail(TailRef),
     /// A header page or a group's head.
     Page,
+    /// The copy of the tail at the end of the data file.
+    TailCopy,
     /// A whole slot.
     Slot {
         lease: Rc<SlotLease<D>>,
@@ -61,8 +63,9 @@ pub(crate) struct Body<D: Disk> {
     /// Bytes of the block, from its start, that were handed to the disk in complete units.
     pub(crate) submitted: u64,
     pub(crate) file: Option<Rc<ReplicaFile<D>>>,
-    /// Keeps the file open.
-    pub(crate) handle: Option<Rc<D::File>>,
+    pub(crate) handles: Option<Handles<D>>,
+    /// How full groups are written. Only a new replica that was never flushed uses direct I/O.
+    pub(crate) access: Access,
     /// Flushes into slots so far.
     pub(crate) flushes: u32,
     /// Starts of unit writes that have not completed.
@@ -118,7 +121,8 @@ impl<D: Disk> Body<D> {
             checksums: Vec::new(),
             submitted: 0,
             file: None,
-            handle: None,
+            handles: None,
+            access: Access::Direct,
             flushes: 0,
             units_in_flight: BTreeSet::new(),
             in_flight: FuturesUnordered::new(),
@@ -154,11 +158,16 @@ impl<D: Disk> Body<D> {
     ) -> Result<(), StoreError> {
         let CompletedWrite { result, buf, kind } = done;
         match &kind {
-            WriteKind::Units { keep: true, .. } | WriteKind::Tail(_) | WriteKind::Slot { .. } => {
-                self.gather = Some(buf)
-            }
+            WriteKind::Units { keep: true, .. }
+            | WriteKind::Tail(_)
+            | WriteKind::TailCopy
+            | WriteKind::Slot { .. } => self.gather = Some(buf),
             WriteKind::Units { keep: false, .. } => self.spare = Some(buf),
             WriteKind::Page => drop(buf),
+        }
+        // A replica can be closed on a full disk. It gets the copy when a reader needs it.
+        if matches!((&kind, &result), (WriteKind::TailCopy, Err(error)) if error.is_full()) {
+            return Ok(());
         }
         if result.is_err() {
             self.broken = true;
@@ -185,7 +194,7 @@ impl<D: Disk> Body<D> {
                 .expect("tails are written to a file")
                 .tail
                 .set(Some(tail)),
-            WriteKind::Page => {}
+            WriteKind::Page | WriteKind::TailCopy => {}
             WriteKind::Slot {
                 lease,
                 sequence,

@@ -2,6 +2,7 @@
 
 use crate::extent::extent_path;
 use crate::map::{Location, Replica};
+use crate::replica_names::{length_in, meta_path};
 use crate::volume::{EXTENTS, Volume};
 use crate::{ReplicaStore, StoreError};
 use hadal_env::{DirEntry, Disk};
@@ -53,7 +54,7 @@ impl<D: Disk> ReplicaStore<D> {
         let extent_files = volume.check(volume.disk.read_dir(&extents_dir).await)?;
         for extent in extents {
             let path = extent_path(&volume, extent.class, extent.number);
-            if length_of(&extent_files, &path).is_none() && !exists(&volume, &path).await? {
+            if length_in(&extent_files, &path).is_none() && !exists(&volume, &path).await? {
                 findings.lost_extents.push(path);
             }
         }
@@ -103,31 +104,35 @@ impl<D: Disk> ReplicaStore<D> {
     ) -> Result<(), StoreError> {
         let volume = &replica.volume;
         let location = replica.meta.borrow().location.clone();
-        let (there, wanted) = match &location {
+        // `None` if a file is gone.
+        let is_long_enough = match &location {
             Location::Memory => return Ok(()),
             Location::Slot(lease) => {
                 let path = extent_path(volume, lease.extent.class, lease.extent.number);
                 let end = lease.offset() + lease.extent.class.slot();
                 // Not in the listing: the extent was made since, or is in `lost_extents` already.
-                (Some(length_of(extents, &path).unwrap_or(end)), end)
+                Some(length_in(extents, &path).is_none_or(|length| length >= end))
             }
             Location::File(file) => {
-                let wanted = file.geometry.file_end(replica.block().length);
-                let there = match length_of(files, &file.path) {
-                    None if exists(volume, &file.path).await? => Some(wanted),
-                    other => other,
+                let reaches = async |path: &Path, end: u64| match length_in(files, path) {
+                    Some(length) => Ok::<_, StoreError>(Some(length >= end)),
+                    None => Ok(exists(volume, path).await?.then_some(true)),
                 };
-                (there, wanted)
+                let (length, geometry) = (replica.block().length, file.geometry);
+                let data = reaches(&file.path, geometry.whole(length)).await?;
+                let meta = reaches(&meta_path(&file.path), geometry.checksums_end(length)).await?;
+                // Data without checksums are damaged rather than missing, and may still be rescued.
+                data.map(|data| data && meta == Some(true))
             }
         };
-        if there.is_some_and(|length| length >= wanted) || !self.is_as_it_was(replica, &location) {
+        if is_long_enough == Some(true) || !self.is_as_it_was(replica, &location) {
             return Ok(());
         }
-        match (there, &location) {
+        match (is_long_enough, &location) {
             (None, Location::File(file)) => {
                 findings.missing.push(replica.block());
                 replica.take_over();
-                volume.shared.free_bytes(file.allocated.get());
+                volume.shared.free_bytes(file.bytes());
                 self.inner.map.borrow_mut().remove(replica);
             }
             _ => findings.short.push(replica.id),
@@ -147,13 +152,6 @@ impl<D: Disk> ReplicaStore<D> {
                 _ => false,
             }
     }
-}
-
-/// The length of the file of that name in a listing, which is sorted.
-fn length_of(listing: &[DirEntry], path: &Path) -> Option<u64> {
-    let name = path.file_name()?.to_str()?;
-    let index = listing.binary_search_by(|entry| entry.name.as_str().cmp(name));
-    index.ok().map(|index| listing[index].length)
 }
 
 async fn exists<D: Disk>(volume: &Rc<Volume<D>>, path: &Path) -> Result<bool, StoreError> {

@@ -1,4 +1,5 @@
-//! Extents: preallocated files of equal slots, which hold small replicas.
+//! Extents: preallocated files of equal slots, which hold small replicas. They are always read and
+//! written through the page cache.
 
 use crate::StoreError;
 use crate::format::{SlotHeader, SlotPlace};
@@ -46,7 +47,7 @@ impl<D: Disk> Extent<D> {
         let file = volume.check(
             volume
                 .disk
-                .open(&path, OpenOptions::create().direct())
+                .open(&path, OpenOptions::create().random())
                 .await,
         )?;
         let slots =

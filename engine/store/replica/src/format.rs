@@ -101,7 +101,7 @@ fn put(bytes: &mut [u8], at: usize, value: &[u8]) {
     bytes[at..at + value.len()].copy_from_slice(value);
 }
 
-/// Header of a replica file, one 512-byte sector, in two pages written in turn; the valid one with the higher
+/// Header of a replica's meta file, one 512-byte sector, in two pages written in turn; the valid one with the higher
 /// sequence counts.
 ///
 /// `0 magic[8] | 8 version u32 | 12 state u8 | 13 settled u8 | 14 writer's crc u8 | 16 id u64 | 24 stamp u64 | 32 length u64 |

@@ -14,21 +14,22 @@ pub(crate) const fn round_up(value: u64, to: u64) -> u64 {
     value.div_ceil(to) * to
 }
 
-/// Layout of one replica's own file, from which a short-circuit reader can compute every offset.
+/// Layout of a replica that has files of its own. Byte `n` of the block is byte `n` of the data file.
+/// The meta file has everything else:
 ///
 /// ```text
-/// header A | header B | tail 0 | tail 1 | tail 2 | group 0 | group 1 | ...
-/// page       page       page + unit each           head + group_bytes each
+/// header A | header B | tail 0 | tail 1 | tail 2 | head of group 0 | head of group 1 | ...
+/// page       page       page + unit each           `head` bytes each
 /// ```
 ///
 /// * A **unit** is the least number of bytes that is whole chunks and whole pages (4096 for 512 and 4096 bytes
-///   per checksum). A unit is written in its place only once it is complete, and no acknowledged byte in its place
+///   per checksum). A unit counts in the data file only once it is complete, and no acknowledged byte there
 ///   is ever written again with other content.
-/// * A **group** is a head (the checksums of its chunks) directly before its data, so that 1 MiB of data and its
-///   checksums are one write and one read, and one device flush covers both.
+/// * A **group** is about 1 MiB of data, which is one write or read. Its head has the checksums of its chunks.
 /// * The incomplete last unit lives in a **tail record**: data and checksums together, written to a tail slot that
 ///   holds neither the durable nor the last flushed tail. A torn write therefore never costs acknowledged bytes. The tail
-///   stays there when the replica is finalised, so append and truncation never rewrite data.
+///   stays there when the replica is finalised, so append and truncation never rewrite data. The data file of a
+///   FINALIZED replica ends with a copy of these bytes for other programs; the store never relies on it.
 /// * A stored checksum is the CRC32C of its chunk xor a salt of block id and chunk index. Data and checksums that a
 ///   misdirected write put into another block or place therefore do not verify.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,24 +72,16 @@ impl Geometry {
         Self { writer_crc, ..self }
     }
 
-    /// File offset of a tail slot.
+    /// Offset of a tail slot in the meta file.
     #[must_use]
     pub fn tail_offset(&self, slot: u8) -> u64 {
         (2 * PAGE + usize::from(slot) * (PAGE + self.unit)) as u64
     }
 
-    /// File offset of a group's head.
+    /// Offset of a group's head in the meta file.
     #[must_use]
-    pub fn group_offset(&self, group: u64) -> u64 {
-        (2 * PAGE + TAIL_SLOTS * (PAGE + self.unit)) as u64
-            + group * (self.head + self.group) as u64
-    }
-
-    /// File offset of the block's byte `position`, which lies in a complete unit.
-    #[must_use]
-    pub fn data_offset(&self, position: u64) -> u64 {
-        let group = self.group as u64;
-        self.group_offset(position / group) + self.head as u64 + position % group
+    pub fn head_offset(&self, group: u64) -> u64 {
+        (2 * PAGE + TAIL_SLOTS * (PAGE + self.unit)) as u64 + group * self.head as u64
     }
 
     /// Bytes of a block of this length that lie in complete units.
@@ -97,13 +90,20 @@ impl Geometry {
         length / self.unit as u64 * self.unit as u64
     }
 
-    /// Length of the file of a replica of this length.
+    /// Length of the meta file of a replica of this length.
     #[must_use]
-    pub fn file_end(&self, length: u64) -> u64 {
-        match self.whole(length) {
-            0 => self.group_offset(0),
-            whole => self.data_offset(whole - 1) + 1,
-        }
+    pub fn meta_end(&self, length: u64) -> u64 {
+        self.head_offset(self.whole(length).div_ceil(self.group as u64))
+    }
+
+    /// Where the last checksum of a replica of this length ends in the meta file. After a crash in the
+    /// middle of a write, a sound file can end anywhere between this and [`Self::meta_end`].
+    pub(crate) fn checksums_end(&self, length: u64) -> u64 {
+        let Some(last) = self.whole(length).checked_sub(1) else {
+            return self.head_offset(0);
+        };
+        let group = self.group as u64;
+        self.head_offset(last / group) + 4 * self.chunks((last % group) as usize + 1) as u64
     }
 
     /// Chunks in this many bytes.
@@ -164,7 +164,7 @@ impl SlotClass {
     }
 
     /// Bytes a gather buffer keeps free before its data. Whichever head or slot header the data get is put there, so that
-    /// both are one write.
+    /// writing them takes no second buffer.
     pub(crate) fn front(geometry: &Geometry, small_bytes: usize) -> usize {
         let header = Self::all()
             .filter(|class| class.data() <= small_bytes)
@@ -192,16 +192,10 @@ mod tests {
             assert_eq!(g.unit, unit);
             assert_eq!(g.group % g.unit, 0);
             assert!(g.group <= 1 << 20 && g.head >= g.group / g.bytes_per_checksum * 4);
-            assert!(g.tail_offset(2) + (PAGE + g.unit) as u64 <= g.group_offset(0));
-            assert_eq!(
-                g.data_offset(g.group as u64),
-                g.group_offset(1) + g.head as u64
-            );
-            assert_eq!(
-                g.file_end(g.unit as u64 * 3 + 5),
-                g.data_offset(0) + g.unit as u64 * 3
-            );
-            assert_eq!(g.file_end(g.group as u64), g.group_offset(1));
+            assert!(g.tail_offset(2) + (PAGE + g.unit) as u64 <= g.head_offset(0));
+            assert_eq!(g.meta_end(5), g.head_offset(0));
+            assert_eq!(g.meta_end(g.unit as u64 * 3 + 5), g.head_offset(1));
+            assert_eq!(g.meta_end(g.group as u64 + 5), g.head_offset(1));
         }
         for bad in [0, 63, 68, 513, 65537, 1 << 30] {
             assert!(

@@ -148,6 +148,14 @@ pub struct ReadPart {
     pub checksums: bytes::Bytes,
 }
 
+impl ReadPart {
+    /// The CRC32C of each chunk.
+    pub fn crcs(&self) -> impl Iterator<Item = u32> + '_ {
+        let checksums = self.checksums.chunks_exact(4);
+        checksums.map(|crc| u32::from_le_bytes(crc.try_into().expect("four bytes")))
+    }
+}
+
 /// Counters since start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct StoreCounters {
@@ -170,7 +178,7 @@ pub struct StoreCounters {
 /// A finished replica's file, as [`crate::ReplicaStore::local_file`] gives it to readers on this host.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocalReplicaFile {
-    /// Where it is now.
+    /// Where its data file is now. See [`crate::meta_path`] for the other one.
     pub path: PathBuf,
     /// Id, stamp, length.
     pub block: Block,
@@ -178,6 +186,6 @@ pub struct LocalReplicaFile {
     pub geometry: Geometry,
     /// Bytes of the block in complete units, in place.
     pub whole: u64,
-    /// File offset of the record with the bytes behind them.
+    /// Offset in the meta file of the record with the bytes behind them.
     pub tail: u64,
 }

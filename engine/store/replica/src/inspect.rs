@@ -1,4 +1,4 @@
-//! Reads a replica file at start, and collects the evidence for the table in `recovery`.
+//! Reads the files of a replica at start, and collects the evidence for the table in `recovery`.
 
 use crate::StoreError;
 use crate::format::{
@@ -7,6 +7,7 @@ use crate::format::{
 use crate::geometry::{Geometry, PAGE, TAIL_SLOTS};
 use crate::recovery::{Data, Evidence, Header, Home};
 use crate::replica_file::{ReplicaFile, TailRef};
+use crate::replica_names::meta_path;
 use crate::volume::Volume;
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::BlockId;
@@ -22,7 +23,8 @@ const HEADER_BYTES: usize = 2 * PAGE;
 pub(crate) struct FileFound {
     pub(crate) id: BlockId,
     pub(crate) path: PathBuf,
-    file_length: u64,
+    data_length: u64,
+    meta_length: u64,
     pub(crate) header: Option<FileHeader>,
     /// The header page to write next: the one without the newest header.
     next_page: u8,
@@ -37,19 +39,21 @@ pub(crate) struct FileFound {
 }
 
 impl FileFound {
-    /// A file with a sector that is needed and cannot be read.
-    pub(crate) fn unreadable(id: BlockId, path: PathBuf, file_length: u64) -> Self {
+    /// A replica whose header is not known, for the reason in `header`.
+    pub(crate) fn without_header(id: BlockId, path: PathBuf, header: Header) -> Self {
         Self {
             id,
             path,
-            file_length,
+            data_length: 0,
+            meta_length: 0,
             header: None,
             next_page: 0,
             geometry: None,
             evidence: Evidence {
                 home: Home::File,
-                header: Header::Unreadable,
-                settled: true,
+                header,
+                // A crash can keep one new name and lose the other. A slot may then hold the version that counts.
+                settled: header == Header::Unreadable,
                 whole: true,
                 data: Data::All,
             },
@@ -64,8 +68,9 @@ impl FileFound {
     pub(crate) fn into_file<D: Disk>(self, volume: &Rc<Volume<D>>, length: u64) -> ReplicaFile<D> {
         let geometry = self.geometry.expect("a sound replica has a geometry");
         let file = ReplicaFile::new(volume, self.id, self.path, geometry);
-        file.allocated.set(self.file_length);
-        volume.shared.use_bytes(self.file_length);
+        file.data_length.set(self.data_length);
+        file.meta_length.set(self.meta_length);
+        volume.shared.use_bytes(file.bytes());
         file.in_place.set(geometry.whole(length));
         file.tail.set(self.tail);
         file.durable_tail.set(self.tail.map(|tail| tail.slot));
@@ -75,16 +80,30 @@ impl FileFound {
     }
 }
 
-/// Reads the headers of a file and, where a crash may have torn it, its data.
+/// Reads the headers of the replica with this data file and, where a crash may have torn them, its data.
 pub(crate) async fn inspect<D: Disk>(
     volume: &Rc<Volume<D>>,
     id: BlockId,
     path: PathBuf,
-    file_length: u64,
+    data_length: u64,
 ) -> Result<FileFound, StoreError> {
     // Not through `Volume::check`: the caller decides whether this error fails the volume or only this replica.
-    let options = OpenOptions::write().direct();
-    let file = &volume.disk.open(&path, options).await?;
+    let file = &match volume
+        .disk
+        .open(&meta_path(&path), OpenOptions::write())
+        .await
+    {
+        Err(error) if error.is_not_found() => {
+            let header = if data_length == 0 {
+                Header::Empty
+            } else {
+                Header::Missing
+            };
+            return Ok(FileFound::without_header(id, path, header));
+        }
+        other => other?,
+    };
+    let meta_length = volume.check(file.length().await)?;
     let mut buf = volume.disk.buf(HEADER_BYTES).await;
     buf.as_mut()[..HEADER_BYTES].fill(0);
     let (result, buf) = file.read_at(buf, 0..HEADER_BYTES, 0).await;
@@ -114,7 +133,8 @@ pub(crate) async fn inspect<D: Disk>(
     let mut found = FileFound {
         id,
         path,
-        file_length,
+        data_length,
+        meta_length,
         header,
         next_page,
         geometry,
@@ -194,7 +214,7 @@ async fn read_tails<D: Disk>(
     Ok(tails)
 }
 
-/// For a FINALIZED replica with the settled mark: checks that the file is long enough and its tail record is there. The
+/// For a FINALIZED replica with the settled mark: checks that the files are long enough and its tail record is there. The
 /// other data are not read.
 async fn inspect_settled<D: Disk>(
     volume: &Rc<Volume<D>>,
@@ -206,7 +226,8 @@ async fn inspect_settled<D: Disk>(
     let whole = geometry.whole(header.length);
     let partial = header.length - whole;
     (found.length, found.durable) = (header.length, header.length);
-    found.evidence.whole = found.file_length >= geometry.file_end(header.length);
+    found.evidence.whole =
+        found.data_length >= whole && found.meta_length >= geometry.checksums_end(header.length);
     if partial > 0 {
         let unit = whole / geometry.unit as u64;
         let tails = read_tails(volume, file, found, geometry).await?;
@@ -261,33 +282,36 @@ async fn inspect_data<D: Disk>(
 /// How many bytes, from the start, lie in complete units that verify; at most `limit`.
 async fn verify_units<D: Disk>(
     volume: &Rc<Volume<D>>,
-    file: &D::File,
+    meta: &D::File,
     found: &FileFound,
     geometry: &Geometry,
     limit: u64,
 ) -> Result<u64, StoreError> {
+    let options = OpenOptions::write().direct();
+    let data = volume.disk.open(&found.path, options).await?;
+    // The previous process may have left dirty pages. What counts is what the device has.
+    volume.check(data.sync_data().await)?;
     let mut done = 0;
     for group in 0.. {
-        let at = geometry.group_offset(group);
-        let there = found
-            .file_length
-            .saturating_sub(at + geometry.head as u64)
-            .min(geometry.group as u64);
-        let units = (there.min(limit - done) / geometry.unit as u64) as usize;
-        if units == 0 {
+        let left = found.data_length.min(limit) - done;
+        let bytes = geometry.whole(left.min(geometry.group as u64)) as usize;
+        if bytes == 0 {
             break;
         }
-        let bytes = geometry.head + units * geometry.unit;
-        let mut buf = volume.disk.buf(bytes).await;
-        buf.as_mut()[..bytes].fill(0);
-        let (result, buf) = file.read_at(buf, 0..bytes, at).await;
+        let (head, end) = (geometry.head, geometry.head + bytes);
+        let mut buf = volume.disk.buf(end).await;
+        buf.as_mut()[..end].fill(0);
+        let (result, buf) = meta
+            .read_at(buf, 0..head, geometry.head_offset(group))
+            .await;
         volume.check(result)?;
-        let first = group * (geometry.group / geometry.bytes_per_checksum) as u64;
-        let chunks = geometry.chunks(units * geometry.unit);
-        let checksums = decode_checksums(found.id, first, chunks, buf.as_ref());
+        let (result, buf) = data.read_at(buf, head..end, done).await;
+        volume.check(result)?;
+        let first = done / geometry.bytes_per_checksum as u64;
+        let checksums = decode_checksums(found.id, first, geometry.chunks(bytes), buf.as_ref());
         let good = verified(
             geometry.bytes_per_checksum,
-            &buf.as_ref()[geometry.head..bytes],
+            &buf.as_ref()[head..end],
             &checksums,
         );
         done += geometry.whole(good as u64);

@@ -1,5 +1,6 @@
-//! The DataNode's replica store. A large replica has a file of its own, a small one a slot in a shared extent file.
-//! Data are copied once, into aligned buffers, and written with direct I/O. After a crash the store finds out from the
+//! The DataNode's replica store. A large replica has a data file with the bare bytes of its block, and
+//! a meta file. A small one has a slot in a shared extent file. Bulk transfers use direct I/O, and
+//! everything else the page cache. After a crash the store finds out from the
 //! disk alone what each replica is: see the table in `recovery`.
 //!
 //! `engine/store/README.md` says what survives a crash, and why.
@@ -17,6 +18,7 @@ mod identity;
 mod info;
 mod inspect;
 mod load;
+mod loans;
 mod map;
 mod offline;
 mod operations;
@@ -25,6 +27,7 @@ mod placement;
 mod reader;
 mod recovery;
 mod replica_file;
+mod replica_names;
 mod scanner;
 mod shared;
 mod space;
@@ -48,9 +51,11 @@ pub use info::{
     CorruptReplica, Deleted, LocalReplicaFile, ReadPart, RecoveryInfo, ReplicaInfo, StartupReport,
     StoreCounters, VerifyOutcome, VolumeStatus,
 };
+pub use loans::{Borrower, LentData, Loan, Recall};
 pub use offline::{StoredReplica, compute_checksums, verify_file};
 pub use options::{CreateSpec, StoreIdentity, StoreOptions, VolumeSpec};
-pub use reader::ReplicaReader;
+pub use reader::{CachePolicy, CachedPart, ReplicaReader};
+pub use replica_names::meta_path;
 pub use space::DiskSpace;
 pub use split::StorePart;
 pub use store::ReplicaStore;

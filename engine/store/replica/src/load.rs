@@ -6,7 +6,7 @@ use crate::extent::SlotLease;
 use crate::format::{Found, SlotHeader, TailRecord, verified};
 use crate::geometry::PAGE;
 use crate::map::{Location, Replica};
-use crate::replica_file::{ReplicaFile, TailRef};
+use crate::replica_file::{Access, ReplicaFile, TailRef};
 use hadal_env::Disk;
 use std::rc::Rc;
 
@@ -16,6 +16,7 @@ impl<D: Disk> Body<D> {
     pub(crate) async fn load(replica: &Replica<D>, length: u64) -> Result<Self, StoreError> {
         let small = replica.volume.options.small_bytes as usize;
         let mut body = Self::new(replica.geometry, small, 0);
+        body.access = Access::Cached;
         let (location, on_disk) = {
             let meta = replica.meta.borrow();
             (meta.location.clone(), meta.on_disk)
@@ -87,7 +88,7 @@ impl<D: Disk> Body<D> {
         length: u64,
     ) -> Result<(), StoreError> {
         let (id, geometry) = (replica.id, self.geometry);
-        let handle = file.open().await?;
+        let handles = file.open().await?;
         self.group = length / geometry.group as u64;
         let start = self.group * geometry.group as u64;
         let whole = geometry.whole(length);
@@ -95,27 +96,17 @@ impl<D: Disk> Body<D> {
         self.submitted = whole;
         self.fill = inside + partial;
         if partial == 0 {
-            self.checksums = file
-                .read_group_checksums(self.group, geometry.chunks(inside))
-                .await?;
+            self.checksums = file.read_checksums(start..whole).await?;
         } else {
             let at = self.front + inside;
             let buf = replica.volume.disk.buf(self.front + geometry.group).await;
             let (buf, unit) = if whole + geometry.unit as u64 <= geometry.whole(on_disk) {
-                let end = inside + geometry.unit;
-                self.checksums = file
-                    .read_group_checksums(self.group, geometry.chunks(end))
-                    .await?;
-                let range = at..at + geometry.unit;
-                let buf = replica
-                    .volume
-                    .read(id, &handle, buf, range, geometry.data_offset(whole))
-                    .await?;
+                let end = whole + geometry.unit as u64;
+                self.checksums = file.read_checksums(start..end).await?;
+                let buf = file.read_units(buf, at..at + geometry.unit, whole).await?;
                 (buf, geometry.unit)
             } else {
-                self.checksums = file
-                    .read_group_checksums(self.group, geometry.chunks(inside))
-                    .await?;
+                self.checksums = file.read_checksums(start..whole).await?;
                 let tail = file
                     .tail
                     .get()
@@ -144,7 +135,7 @@ impl<D: Disk> Body<D> {
             self.cut = true;
         }
         self.file = Some(file);
-        self.handle = Some(handle);
+        self.handles = Some(handles);
         Ok(())
     }
 }
@@ -161,7 +152,7 @@ pub(crate) async fn read_tail<D: Disk>(
     let offset = file.geometry.tail_offset(tail.slot);
     let buf = file
         .volume
-        .read(file.id, &*file.open().await?, buf, at..end, offset)
+        .read(file.id, &*file.open_meta().await?, buf, at..end, offset)
         .await?;
     let record = TailRecord::decode(&file.geometry, &buf.as_ref()[at..at + PAGE])
         .filter(|record| (record.id, record.unit) == (file.id, tail.unit))

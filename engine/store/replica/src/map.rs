@@ -3,6 +3,7 @@
 use crate::body::Body;
 use crate::extent::SlotLease;
 use crate::geometry::Geometry;
+use crate::loans::Recall;
 use crate::replica_file::ReplicaFile;
 use crate::volume::Volume;
 use crate::{ReplicaInfo, StoreError};
@@ -20,7 +21,7 @@ pub(crate) enum Location<D: Disk> {
     Memory,
     /// In a slot, which is never written again.
     Slot(Rc<SlotLease<D>>),
-    /// In its own file.
+    /// In files of its own.
     File(Rc<ReplicaFile<D>>),
 }
 
@@ -62,7 +63,8 @@ pub(crate) struct Meta<D: Disk> {
 }
 
 /// The [`Meta`] of a replica, and the only way to change it. Each change also updates the digest tree of the volume. The
-/// NameNode compares that tree with what it knows, so the tree must always match the map.
+/// NameNode compares that tree with what it knows, so the tree must always match the map. A change of a FINALIZED replica also
+/// recalls its loans.
 pub(crate) struct MetaCell<D: Disk> {
     meta: RefCell<Meta<D>>,
     id: BlockId,
@@ -116,6 +118,13 @@ impl<D: Disk> MetaCell<D> {
         let mut tree = self.volume.digest.borrow_mut();
         if let Some(before) = before {
             tree.remove(&before);
+            let is_gone = meta.gone || !self.listed.get();
+            let reason = if is_gone {
+                Recall::Removed
+            } else {
+                Recall::Changed
+            };
+            self.volume.loans.recall(self.id, reason);
         }
         if let Some(now) = now {
             tree.insert(&now);

@@ -7,6 +7,7 @@ use crate::format::{
     decode_checksums, encode_checksums, verified,
 };
 use crate::geometry::{Geometry, PAGE, SlotClass, TAIL_SLOTS};
+use crate::replica_names::{META_SUFFIX, meta_path};
 use crate::{StoreError, VerifyOutcome};
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::{Block, ReplicaState, StorageUuid};
@@ -26,7 +27,7 @@ pub struct StoredReplica {
     pub outcome: VerifyOutcome,
 }
 
-/// Verifies the replicas in a file: the one that has the file for itself (`blk_<id>`), or all those in an extent
+/// Verifies the replicas in a file: the one that has this data file or meta file (`blk_<id>`, `blk_<id>.meta`), or all those in an extent
 /// (`x<class>_<number>`).
 ///
 /// # Errors
@@ -37,7 +38,7 @@ pub async fn verify_file<D: Disk>(disk: &D, path: &Path) -> Result<Vec<StoredRep
     if let Some((class, number)) = name.and_then(parse_extent_name) {
         return verify_extent(disk, &file, class, number).await;
     }
-    let Some((header, geometry)) = open(disk, &file).await? else {
+    let Some(replica) = open(disk, path).await? else {
         return Ok(vec![StoredReplica {
             block: None,
             offset: 0,
@@ -45,7 +46,8 @@ pub async fn verify_file<D: Disk>(disk: &D, path: &Path) -> Result<Vec<StoredRep
             outcome: VerifyOutcome::Corrupt { chunk: 0 },
         }]);
     };
-    let good = pass(disk, &file, &header, &geometry, None).await?;
+    let good = pass(disk, &replica, None).await?;
+    let header = replica.header;
     Ok(vec![StoredReplica {
         block: Some(block_of(&header)),
         offset: 0,
@@ -54,8 +56,8 @@ pub async fn verify_file<D: Disk>(disk: &D, path: &Path) -> Result<Vec<StoredRep
     }])
 }
 
-/// Copies a replica that has a file for itself to the new file `out`, with checksums for the data as they are now. Returns `None`, and
-/// writes nothing, if the file does not begin with the header of a replica.
+/// Writes a new meta file `out` for the replica with the data file `path`, with checksums for the data
+/// as they are now. Returns `None`, and writes nothing, if its old meta file has no readable header.
 ///
 /// # Errors
 /// As [`verify_file`]. `out` exists already, or cannot be written.
@@ -64,20 +66,17 @@ pub async fn compute_checksums<D: Disk>(
     path: &Path,
     out: &Path,
 ) -> Result<Option<Block>, StoreError> {
-    let file = disk.open(path, OpenOptions::read()).await?;
-    let Some((header, geometry)) = open(disk, &file).await? else {
+    let Some(replica) = open(disk, path).await? else {
         return Ok(None);
     };
     let copy = disk.open(out, OpenOptions::create_new()).await?;
-    let pages = read(disk, &file, 0, 2 * PAGE).await?;
+    let pages = read(disk, &replica.meta, 0, 2 * PAGE).await?;
     write::<D>(&copy, pages, 2 * PAGE, 0).await?;
-    pass(disk, &file, &header, &geometry, Some(&copy)).await?;
-    let length = file.length().await?;
-    if copy.length().await? < length {
-        copy.truncate(length).await?;
-    }
+    pass(disk, &replica, Some(&copy)).await?;
+    copy.truncate(replica.geometry.meta_end(replica.header.length))
+        .await?;
     copy.sync_data().await?;
-    Ok(Some(block_of(&header)))
+    Ok(Some(block_of(&replica.header)))
 }
 
 fn block_of(header: &FileHeader) -> Block {
@@ -122,12 +121,26 @@ async fn write<D: Disk>(
     Ok(result?)
 }
 
-/// The newest header of a replica's own file, and the layout it names. `None` if no header can be read.
-async fn open<D: Disk>(
-    disk: &D,
-    file: &D::File,
-) -> Result<Option<(FileHeader, Geometry)>, StoreError> {
-    let pages = read(disk, file, 0, 2 * PAGE).await?;
+/// A replica in files of its own.
+struct Opened<D: Disk> {
+    data: D::File,
+    meta: D::File,
+    header: FileHeader,
+    geometry: Geometry,
+}
+
+/// Opens the replica with this data file or meta file. `None` if no header can be read.
+async fn open<D: Disk>(disk: &D, path: &Path) -> Result<Option<Opened<D>>, StoreError> {
+    let data_path = path
+        .to_str()
+        .and_then(|path| path.strip_suffix(META_SUFFIX));
+    let data_path = data_path.map_or(path, Path::new);
+    let data = disk.open(data_path, OpenOptions::read()).await?;
+    let meta = match disk.open(&meta_path(data_path), OpenOptions::read()).await {
+        Err(error) if error.is_not_found() => return Ok(None),
+        other => other?,
+    };
+    let pages = read(disk, &meta, 0, 2 * PAGE).await?;
     let headers =
         pages.as_ref()[..2 * PAGE].chunks(PAGE).filter_map(|page| {
             match FileHeader::decode(&page[..FILE_HEADER]) {
@@ -148,7 +161,12 @@ async fn open<D: Disk>(
     }
     let geometry = Geometry::new(header.bytes_per_checksum, header.group_bytes)?;
     if geometry.group == header.group_bytes as usize {
-        Ok(Some((header, geometry)))
+        Ok(Some(Opened {
+            data,
+            meta,
+            header,
+            geometry,
+        }))
     } else {
         Err(StoreError::Corrupt {
             id,
@@ -158,14 +176,18 @@ async fn open<D: Disk>(
 }
 
 /// Reads all data of a replica. Returns how many bytes, from the start, match their checksums. With `out` it goes on in any case, and
-/// writes the data there with new checksums.
+/// writes new checksums there.
 async fn pass<D: Disk>(
     disk: &D,
-    file: &D::File,
-    header: &FileHeader,
-    geometry: &Geometry,
+    replica: &Opened<D>,
     out: Option<&D::File>,
 ) -> Result<u64, StoreError> {
+    let Opened {
+        meta,
+        header,
+        geometry,
+        ..
+    } = replica;
     let (id, chunk) = (header.id, geometry.bytes_per_checksum);
     let whole = geometry.whole(header.length);
     // How much matches, as long as nothing before it did not.
@@ -173,20 +195,21 @@ async fn pass<D: Disk>(
     while at < whole {
         let group = at / geometry.group as u64;
         let bytes = (whole - at).min(geometry.group as u64) as usize;
-        let (offset, end) = (geometry.group_offset(group), geometry.head + bytes);
-        let mut buf = read(disk, file, offset, end).await?;
+        let offset = geometry.head_offset(group);
+        let mut head = read(disk, meta, offset, geometry.head).await?;
+        let buf = read(disk, &replica.data, at, bytes).await?;
         let first = at / chunk as u64;
         let count = geometry.chunks(bytes);
-        let checksums = decode_checksums(id, first, count, buf.as_ref());
-        let data = &buf.as_ref()[geometry.head..end];
+        let checksums = decode_checksums(id, first, count, head.as_ref());
+        let data = &buf.as_ref()[..bytes];
         if good == at {
             good += verified(chunk, data, &checksums) as u64;
         }
         at += bytes as u64;
         if let Some(out) = out {
             let checksums: Vec<u32> = data.chunks(chunk).map(crc32c).collect();
-            encode_checksums(id, first, &checksums, buf.as_mut());
-            write::<D>(out, buf, end, offset).await?;
+            encode_checksums(id, first, &checksums, head.as_mut());
+            write::<D>(out, head, geometry.head, offset).await?;
         } else if good < at {
             return Ok(good);
         }
@@ -198,7 +221,7 @@ async fn pass<D: Disk>(
     let bytes = PAGE + geometry.unit;
     for slot in 0..TAIL_SLOTS as u8 {
         let offset = geometry.tail_offset(slot);
-        let mut buf = read(disk, file, offset, bytes).await?;
+        let mut buf = read(disk, meta, offset, bytes).await?;
         let record = TailRecord::decode(geometry, &buf.as_ref()[..PAGE]).filter(|tail| {
             (tail.id, tail.sequence) == (id, header.tail_sequence)
                 && tail.unit == whole / geometry.unit as u64

@@ -1,4 +1,4 @@
-//! Writes gathered bytes to the replica's own file or to a slot, and makes them durable.
+//! Writes gathered bytes to the replica's own files or to a slot, and makes them durable.
 
 use crate::StoreError;
 use crate::body::{Body, WriteKind};
@@ -6,7 +6,7 @@ use crate::extent::take_slot;
 use crate::format::{FileHeader, SlotHeader, StoredState, TailRecord, encode_checksums};
 use crate::geometry::{PAGE, SlotClass};
 use crate::map::{Location, Replica};
-use crate::replica_file::{ReplicaFile, TailRef};
+use crate::replica_file::{Access, ReplicaFile, TailRef};
 use futures_util::stream::StreamExt;
 use hadal_env::{Disk, File};
 use hadal_types::{GenerationStamp, ReplicaState};
@@ -14,8 +14,11 @@ use std::ops::Range;
 use std::rc::Rc;
 use store_record::checksum::crc32c;
 
+/// Cached groups are handed to the device in runs of this many, so that closing finds little to sync.
+const WRITEBACK_GROUPS: u64 = 8;
+
 impl<D: Disk> Body<D> {
-    // ---- own file
+    // ---- own files
 
     /// The replica's own file, created when it has none. A new one has no data yet.
     async fn ensure_file(
@@ -25,11 +28,10 @@ impl<D: Disk> Body<D> {
         if let Some(file) = &self.file {
             return Ok(file.clone());
         }
-        let (file, handle) =
+        let (file, handles) =
             ReplicaFile::create(&replica.volume, replica.id, self.geometry).await?;
         let file = Rc::new(file);
-        let new = file.allocate_to(self.geometry.group_offset(1)).await?;
-        replica.release_reservation(new);
+        file.allocate_meta().await?;
         let (state, stamp) = {
             let meta = replica.meta.borrow();
             let temporary = meta.state == ReplicaState::Temporary;
@@ -46,7 +48,7 @@ impl<D: Disk> Body<D> {
         self.put_header(replica, &file, header).await?;
         // Only now: without its header, a restart would take the file for an empty leftover and remove it.
         self.file = Some(file.clone());
-        self.handle = Some(handle);
+        self.handles = Some(handles);
         Ok(file)
     }
 
@@ -60,7 +62,7 @@ impl<D: Disk> Body<D> {
         let mut page = self.acquire(replica, PAGE).await?;
         page.as_mut()[..PAGE].fill(0);
         header.encode(page.as_mut());
-        let (file, offset) = (file.open().await?, file.next_header_offset());
+        let (file, offset) = (file.open_meta().await?, file.next_header_offset());
         self.submit(
             replica,
             async move { file.write_at(page, 0..PAGE, offset).await },
@@ -83,9 +85,17 @@ impl<D: Disk> Body<D> {
         } else {
             self.spare = self.gather.take();
         }
+        let full = self.group_start();
         self.group += 1;
         self.fill = 0;
         self.checksums.clear();
+        if self.access == Access::Cached
+            && self.group.is_multiple_of(WRITEBACK_GROUPS)
+            && let Some(handles) = &self.handles
+        {
+            let run = WRITEBACK_GROUPS * self.geometry.group as u64;
+            handles.data.start_writeback(full.saturating_sub(run)..full);
+        }
         Ok(())
     }
 
@@ -104,27 +114,28 @@ impl<D: Disk> Body<D> {
             self.submitted,
         );
         let stop = start + end as u64;
-        let new = file.allocate_to(geometry.data_offset(stop - 1) + 1).await?;
+        let new = file.allocate_data(stop).await?;
         replica.release_reservation(new);
-        let handle = file.open().await?;
+        let (data, meta) = (file.open_data(self.access).await?, file.open_meta().await?);
+        if let (Access::Direct, Some(handles)) = (self.access, &mut self.handles) {
+            debug_assert!(from == start && end == geometry.group, "only whole groups");
+            handles.direct = Some(data.clone());
+        }
         let mut buf = self.gather.take().expect("bytes are gathered");
         self.fill_head(replica, buf.as_mut(), end);
         self.submitted = stop;
         self.units_in_flight.insert(from);
-        let (head, head_offset) = (
-            front - geometry.head..front,
-            geometry.group_offset(self.group),
-        );
+        let head_offset = geometry.head_offset(self.group);
+        file.begin_data_write(self.access, stop);
+        file.begin_meta_write(head_offset + geometry.head as u64);
         let write = async move {
-            if from == start {
-                return handle
-                    .write_at(buf, head.start..front + end, head_offset)
-                    .await;
-            }
             // Data first: until the head has their checksums, the new units do not count.
-            let data = front + (from - start) as usize..front + end;
-            match handle.write_at(buf, data, geometry.data_offset(from)).await {
-                (Ok(()), buf) => handle.write_at(buf, head, head_offset).await,
+            let units = front + (from - start) as usize..front + end;
+            match data.write_at(buf, units, from).await {
+                (Ok(()), buf) => {
+                    meta.write_at(buf, front - geometry.head..front, head_offset)
+                        .await
+                }
                 failed => failed,
             }
         };
@@ -148,9 +159,9 @@ impl<D: Disk> Body<D> {
         file: &Rc<ReplicaFile<D>>,
     ) -> Result<(), StoreError> {
         self.drain(replica).await?;
-        // A file found after a crash may be shorter than its fixed part.
-        let new = file.allocate_to(self.geometry.group_offset(0)).await?;
-        replica.release_reservation(new);
+        self.access = Access::Cached;
+        // A meta file found after a crash may be shorter than its fixed part.
+        file.allocate_meta().await?;
         let (unit, fill) = (self.geometry.unit, self.fill);
         let full = fill / unit * unit;
         if self.group_start() + full as u64 > self.submitted {
@@ -173,7 +184,7 @@ impl<D: Disk> Body<D> {
                 checksums: self.checksums[self.geometry.chunks(full)..].to_vec(),
             };
             self.ensure_gather(replica, fill).await?;
-            let handle = file.open().await?;
+            let handle = file.open_meta().await?;
             let slot = file.free_tail_slot();
             let tail = TailRef {
                 slot,
@@ -264,6 +275,7 @@ impl<D: Disk> Body<D> {
     pub(crate) async fn flush(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         self.check_usable(replica)?;
         self.drain(replica).await?;
+        self.access = Access::Cached;
         let (location, state, stamp, on_disk) = {
             let meta = replica.meta.borrow();
             (meta.location.clone(), meta.state, meta.stamp, meta.on_disk)
@@ -364,6 +376,26 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
+    /// Writes the incomplete last unit to the data file too, which then holds the whole block.
+    async fn copy_tail(
+        &mut self,
+        replica: &Replica<D>,
+        file: &Rc<ReplicaFile<D>>,
+    ) -> Result<(), StoreError> {
+        let (from, length) = (self.submitted, self.received());
+        if from == length {
+            return Ok(());
+        }
+        self.ensure_gather(replica, self.fill).await?;
+        let data = file.open_data(Access::Cached).await?;
+        let range = self.front + (from - self.group_start()) as usize..self.front + self.fill;
+        let buf = self.gather.take().expect("bytes are gathered");
+        file.begin_data_write(Access::Cached, length);
+        let write = async move { data.write_at(buf, range, from).await };
+        self.submit(replica, write, WriteKind::TailCopy).await?;
+        self.drain(replica).await
+    }
+
     async fn finish_file(
         &mut self,
         replica: &Replica<D>,
@@ -372,15 +404,14 @@ impl<D: Disk> Body<D> {
         durable: bool,
     ) -> Result<(), StoreError> {
         let length = self.received();
-        let end = self.geometry.file_end(length);
-        // After a truncation, the durable header still names the units behind the new end. They go only after the sync.
-        if !file.stale_beyond.get() {
-            file.cut_to(end).await?;
-        }
         if file.stale_beyond.get() {
-            // After a truncation: the tail record must be durable before the header that names it.
+            // After a truncation the tail record must be durable before the header that names it.
+            // And the durable header still names the units behind the new end, so they go last.
             file.sync().await?;
+        } else {
+            file.cut_to(length).await?;
         }
+        self.copy_tail(replica, file).await?;
         let tail = file
             .tail
             .get()
@@ -400,7 +431,7 @@ impl<D: Disk> Body<D> {
         // start only reads more.
         if durable {
             self.sync_location(replica).await?;
-            file.cut_to(end).await?;
+            file.cut_to(length).await?;
             let settled = FileHeader {
                 settled: true,
                 synced_length: length,
@@ -487,16 +518,16 @@ impl<D: Disk> Body<D> {
         replica: &Replica<D>,
         file: &Rc<ReplicaFile<D>>,
     ) -> Result<(), StoreError> {
-        file.cut_to(self.geometry.file_end(self.submitted)).await?;
+        file.cut_to(self.received()).await?;
         let end = (self.submitted - self.group_start()) as usize;
         if end > 0 {
             let mut buf = self.acquire(replica, self.front).await?;
             self.fill_head(replica, buf.as_mut(), end);
             let (handle, range) = (
-                file.open().await?,
+                file.open_meta().await?,
                 self.front - self.geometry.head..self.front,
             );
-            let offset = self.geometry.group_offset(self.group);
+            let offset = self.geometry.head_offset(self.group);
             let write = async move { handle.write_at(buf, range, offset).await };
             self.submit(replica, write, WriteKind::Page).await?;
         }

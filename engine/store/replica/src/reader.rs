@@ -5,26 +5,56 @@ use crate::format::{Found, SlotHeader, verified};
 use crate::geometry::{PAGE, round_up};
 use crate::load::read_tail;
 use crate::map::{Location, Replica};
-use crate::replica_file::ReplicaFile;
+use crate::replica_file::{Access, Handles, ReplicaFile};
 use crate::{ReadPart, ReplicaStore, StoreError};
 use bytes::Bytes;
-use futures_util::future::{LocalBoxFuture, ready, try_join};
-use hadal_env::Disk;
+use futures_util::future::{LocalBoxFuture, ready};
+use hadal_env::{Disk, File};
 use hadal_types::{BlockId, GenerationStamp, ReplicaState};
+use std::ops::Range;
 use std::rc::Rc;
 use std::task::Poll;
 use store_record::checksum::crc32c;
 
-/// Up to so many bytes between a group's head and the data wanted, one read of everything is cheaper than two.
-const READ_ALONG: u64 = 128 << 10;
+/// Reads of at least this many bytes count as sequential transfers.
+const LONG_READ: u64 = 256 << 10;
+/// Smaller parts are cheaper to copy than to look up in the page cache.
+const CACHED_PART_MIN: u64 = 128 << 10;
+/// Up to this many unwanted bytes after a slot's header are read along, to save a second read.
+const READ_ALONG: u64 = 32 << 10;
+
+/// Which reads of a data file go through the page cache. The others use direct I/O, which costs less
+/// CPU time and evicts nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CachePolicy {
+    /// None, where that is possible. For checking what the device holds.
+    Never,
+    /// Short reads.
+    ShortReads,
+    /// Short reads, data that are cached already, and replicas that are read repeatedly. Programs
+    /// written for HDFS expect this.
+    HotData,
+}
+
+/// A part of a replica that is in the page cache, and can be sent from there without a copy.
+pub struct CachedPart<D: Disk> {
+    /// The data file.
+    pub file: Rc<D::File>,
+    /// Whole chunks. The offsets are the same in the block and in the file.
+    pub range: Range<u64>,
+    /// The CRC32C of each chunk.
+    pub checksums: Vec<u32>,
+}
 
 /// Reads a range of a replica; see [`ReplicaStore::open_reader`]. Holds at most two buffers, besides those of parts that the
 /// caller still has.
 pub struct ReplicaReader<D: Disk> {
     replica: Rc<Replica<D>>,
     location: Location<D>,
-    /// Keeps the file open, even if it is renamed or removed.
-    _handle: Option<Rc<D::File>>,
+    handles: Option<Handles<D>>,
+    policy: CachePolicy,
+    /// How the data file is read, unless unsynced writes require the other way.
+    access: Access,
     stamp: GenerationStamp,
     length: u64,
     position: u64,
@@ -44,7 +74,23 @@ impl<D: Disk> ReplicaStore<D> {
         offset: u64,
         length: u64,
     ) -> Result<ReplicaReader<D>, StoreError> {
+        self.open_reader_with(id, stamp, offset, length, CachePolicy::ShortReads)
+            .await
+    }
+
+    /// As [`Self::open_reader`], which uses [`CachePolicy::ShortReads`].
+    pub async fn open_reader_with(
+        &self,
+        id: BlockId,
+        stamp: GenerationStamp,
+        offset: u64,
+        length: u64,
+        policy: CachePolicy,
+    ) -> Result<ReplicaReader<D>, StoreError> {
         let replica = self.find(id)?;
+        if policy == CachePolicy::HotData {
+            sync_direct_writes(&replica).await?;
+        }
         let (state, here) = {
             let meta = replica.meta.borrow();
             (meta.state, meta.stamp)
@@ -70,13 +116,15 @@ impl<D: Disk> ReplicaStore<D> {
             length,
             visible,
         })?;
-        self.reader(replica, offset, length, visible).await
+        self.reader(replica, offset, length, visible, policy).await
     }
 
     /// Verifies all of a replica that nobody writes, whatever its state.
     pub(crate) async fn check_frozen(&self, replica: Rc<Replica<D>>) -> Result<(), StoreError> {
         let length = replica.meta.borrow().on_disk;
-        let mut reader = self.reader(replica, 0, length, length).await?;
+        let mut reader = self
+            .reader(replica, 0, length, length, CachePolicy::Never)
+            .await?;
         while reader.next_verified().await?.is_some() {}
         Ok(())
     }
@@ -87,6 +135,7 @@ impl<D: Disk> ReplicaStore<D> {
         offset: u64,
         length: u64,
         visible: u64,
+        policy: CachePolicy,
     ) -> Result<ReplicaReader<D>, StoreError> {
         let end = offset + length;
         let here = replica.stamp();
@@ -97,14 +146,30 @@ impl<D: Disk> ReplicaStore<D> {
             (offset / chunk * chunk, round_up(end, chunk).min(visible))
         };
         let location = replica.meta.borrow().location.clone();
-        let handle = match &location {
-            Location::File(file) if position < end => Some(file.open().await?),
-            _ => None,
-        };
+        let (mut handles, mut access) = (None, Access::Cached);
+        if let Location::File(file) = &location
+            && position < end
+        {
+            let is_cached = match policy {
+                CachePolicy::Never => false,
+                CachePolicy::ShortReads => length < LONG_READ,
+                CachePolicy::HotData => length < LONG_READ || file.was_scanned.replace(true),
+            };
+            if !is_cached {
+                access = Access::Direct;
+            }
+            let mut opened = file.open().await?;
+            if !is_cached || file.required_access(position) == Some(Access::Direct) {
+                opened.direct = Some(file.open_data(Access::Direct).await?);
+            }
+            handles = Some(opened);
+        }
         Ok(ReplicaReader {
             replica,
             location,
-            _handle: handle,
+            handles,
+            policy,
+            access,
             stamp: here,
             length: visible,
             position,
@@ -113,6 +178,24 @@ impl<D: Disk> ReplicaStore<D> {
             ahead: None,
         })
     }
+}
+
+/// A replica that was closed without a sync can be cached only after one.
+async fn sync_direct_writes<D: Disk>(replica: &Replica<D>) -> Result<(), StoreError> {
+    let unsynced = || match &replica.meta.borrow().location {
+        Location::File(file) if file.required_access(0) == Some(Access::Direct) => {
+            (replica.state() == ReplicaState::Finalized).then(|| file.clone())
+        }
+        _ => None,
+    };
+    if unsynced().is_some() {
+        let _unchanged = replica.body.lock().await;
+        replica.check_present()?;
+        if let Some(file) = unsynced() {
+            file.sync().await?;
+        }
+    }
+    Ok(())
 }
 
 impl<D: Disk> ReplicaReader<D> {
@@ -136,7 +219,7 @@ impl<D: Disk> ReplicaReader<D> {
 
     /// What is left to read: the first byte (a chunk's start) and the end.
     #[must_use]
-    pub fn range(&self) -> std::ops::Range<u64> {
+    pub fn range(&self) -> Range<u64> {
         self.position..self.end
     }
 
@@ -148,6 +231,11 @@ impl<D: Disk> ReplicaReader<D> {
             reads_ahead: false,
             ..self
         }
+    }
+
+    /// Frees the buffer of the part that was read ahead. For a consumer that has stalled.
+    pub fn rest(&mut self) {
+        self.ahead = None;
     }
 
     /// The next part in order; `None` at the end. The one after it is read meanwhile. The data are not verified here: the
@@ -167,7 +255,7 @@ impl<D: Disk> ReplicaReader<D> {
             return Err(cut(&self.replica, self.position, self.end));
         }
         self.position = part.offset + part.data.len() as u64;
-        if self.reads_ahead && self.position < self.end {
+        if self.reads_ahead && self.position < self.end && self.cached_range().is_none() {
             let mut read = self.read(self.position);
             self.ahead = Some(match futures_util::poll!(&mut read) {
                 Poll::Ready(result) => Box::pin(ready(result)),
@@ -181,17 +269,49 @@ impl<D: Disk> ReplicaReader<D> {
         Ok(Some(part))
     }
 
+    /// The next part, if it is large and in the page cache. After `None`, call [`Self::next`]. Only
+    /// readers with [`CachePolicy::HotData`] get such parts.
+    ///
+    /// # Errors
+    /// As [`Self::next`].
+    pub async fn next_cached(&mut self) -> Result<Option<CachedPart<D>>, StoreError> {
+        let range = self.ahead.is_none().then(|| self.cached_range()).flatten();
+        let (Some(range), Location::File(file), Some(handles)) =
+            (range, &self.location, &self.handles)
+        else {
+            return Ok(None);
+        };
+        let checksums = file.read_checksums(range.clone()).await?;
+        self.position = range.end;
+        let counters = &self.replica.volume.counters;
+        counters.update(|c| c.bytes_read += range.end - range.start);
+        let file = handles.data.clone();
+        Ok(Some(CachedPart {
+            file,
+            range,
+            checksums,
+        }))
+    }
+
+    /// The range of the next part, if [`Self::next_cached`] would return it.
+    fn cached_range(&self) -> Option<Range<u64>> {
+        let (CachePolicy::HotData, Location::File(file)) = (self.policy, &self.location) else {
+            return None;
+        };
+        let chunk = file.geometry.bytes_per_checksum as u64;
+        let range = self.position..part_end(file, self.position, self.end / chunk * chunk);
+        let is_worthwhile = range.end >= range.start + CACHED_PART_MIN
+            && file.required_access(range.start) != Some(Access::Direct);
+        (is_worthwhile && self.handles.as_ref()?.data.is_cached(range.clone())).then_some(range)
+    }
+
     /// As [`ReplicaReader::next`], but verifies every chunk: [`StoreError::Corrupt`] instead of bytes that do not match. For
     /// copies to other DataNodes: only the sender can tell that its own replica is bad, and not the network.
     pub async fn next_verified(&mut self) -> Result<Option<ReadPart>, StoreError> {
         let Some(part) = self.next().await? else {
             return Ok(None);
         };
-        let checksums: Vec<u32> = part
-            .checksums
-            .chunks_exact(4)
-            .map(|crc| u32::from_le_bytes(crc.try_into().expect("four bytes")))
-            .collect();
+        let checksums: Vec<u32> = part.crcs().collect();
         let chunk = self.replica.geometry.bytes_per_checksum;
         if verified(chunk, &part.data, &checksums) < part.data.len() {
             return Err(StoreError::Corrupt {
@@ -203,7 +323,7 @@ impl<D: Disk> ReplicaReader<D> {
     }
 
     fn read(&self, position: u64) -> LocalBoxFuture<'static, Result<ReadPart, StoreError>> {
-        let (replica, end) = (self.replica.clone(), self.end);
+        let (replica, end, access) = (self.replica.clone(), self.end, self.access);
         match self.location.clone() {
             Location::Memory => Box::pin(ready(Err(StoreError::Corrupt {
                 id: replica.id,
@@ -219,7 +339,7 @@ impl<D: Disk> ReplicaReader<D> {
                 }
             }),
             Location::File(file) => {
-                Box::pin(async move { read_file(&replica, &file, position, end).await })
+                Box::pin(async move { read_file(&replica, &file, position, end, access).await })
             }
         }
     }
@@ -286,7 +406,7 @@ impl<B: AsRef<[u8]>> AsRef<[u8]> for Owner<B> {
     }
 }
 
-async fn read_slot<D: Disk>(
+pub(crate) async fn read_slot<D: Disk>(
     replica: &Replica<D>,
     lease: &SlotLease<D>,
     position: u64,
@@ -294,13 +414,18 @@ async fn read_slot<D: Disk>(
 ) -> Result<ReadPart, StoreError> {
     let (id, chunk) = (replica.id, replica.geometry.bytes_per_checksum as u64);
     let header = lease.extent.class.header();
-    let bytes = (header + round_up(round_up(end, chunk), PAGE as u64) as usize)
-        .min(lease.extent.class.slot() as usize);
-    let buf = replica.volume.disk.buf(bytes).await;
-    let buf = replica
-        .volume
-        .read(id, &lease.extent.file, buf, 0..bytes, lease.offset())
-        .await?;
+    let data_end = round_up(end, chunk).min(lease.extent.class.data() as u64);
+    let skipped = if position > READ_ALONG { position } else { 0 };
+    let bytes = header + (data_end - skipped) as usize;
+    let (volume, file, offset) = (&replica.volume, &lease.extent.file, lease.offset());
+    let buf = volume.disk.buf(bytes).await;
+    let buf = if skipped == 0 {
+        volume.read(id, file, buf, 0..bytes, offset).await?
+    } else {
+        let buf = volume.read(id, file, buf, 0..header, offset).await?;
+        let data = offset + header as u64 + skipped;
+        volume.read(id, file, buf, header..bytes, data).await?
+    };
     let Found::Valid(mut slot) = SlotHeader::decode(lease.place(), &buf.as_ref()[..header]) else {
         return Err(StoreError::Corrupt {
             id,
@@ -319,7 +444,7 @@ async fn read_slot<D: Disk>(
     part(
         replica,
         buf,
-        header + position as usize,
+        header + (position - skipped) as usize,
         (position, stop, end),
         checksums,
     )
@@ -330,11 +455,12 @@ async fn read_file<D: Disk>(
     file: &ReplicaFile<D>,
     position: u64,
     end: u64,
+    access: Access,
 ) -> Result<ReadPart, StoreError> {
     loop {
         let in_place = file.in_place.get();
         if position < in_place {
-            match read_units(replica, file, position, end).await {
+            match read_units(replica, file, position, end, access).await {
                 // It was truncated while it was read.
                 Err(StoreError::Corrupt { .. }) if file.in_place.get() < in_place => continue,
                 read => return read,
@@ -383,57 +509,35 @@ async fn read_file<D: Disk>(
     }
 }
 
-/// Reads from `position` to the end of its group, or of what is in place.
+/// Where a part that starts at `position` ends: with its group, with what is in place, or at `end`.
+fn part_end<D: Disk>(file: &ReplicaFile<D>, position: u64, end: u64) -> u64 {
+    let group_end = round_up(position + 1, file.geometry.group as u64);
+    end.min(group_end).min(file.in_place.get())
+}
+
+/// Reads one part from the data file.
 async fn read_units<D: Disk>(
     replica: &Replica<D>,
     file: &ReplicaFile<D>,
     position: u64,
     end: u64,
+    preferred: Access,
 ) -> Result<ReadPart, StoreError> {
-    let g = &file.geometry;
-    let (chunk, group_bytes) = (g.bytes_per_checksum as u64, g.group as u64);
-    let group = position / group_bytes;
-    let start = group * group_bytes;
-    let stop = round_up(end, chunk)
-        .min(start + group_bytes)
-        .min(file.in_place.get());
+    let chunk = file.geometry.bytes_per_checksum as u64;
+    let stop = part_end(file, position, round_up(end, chunk));
     if stop <= position {
         return Err(cut(replica, position, end));
     }
-    let chunks = ((stop - start) / chunk) as usize;
-    let (volume, disk) = (&replica.volume, &replica.volume.disk);
-    let handle = file.open().await?;
-    let (buf, at, mut checksums) = if position - start <= READ_ALONG {
-        let bytes = g.head + round_up(stop - start, PAGE as u64) as usize;
-        let buf = volume
-            .read(
-                file.id,
-                &handle,
-                disk.buf(bytes).await,
-                0..bytes,
-                g.group_offset(group),
-            )
-            .await?;
-        let first = start / chunk;
-        let checksums = crate::format::decode_checksums(file.id, first, chunks, buf.as_ref());
-        (buf, g.head + (position - start) as usize, checksums)
-    } else {
-        let from = position / PAGE as u64 * PAGE as u64;
-        let bytes = round_up(stop - from, PAGE as u64) as usize;
-        let data = async {
-            volume
-                .read(
-                    file.id,
-                    &handle,
-                    disk.buf(bytes).await,
-                    0..bytes,
-                    g.data_offset(from),
-                )
-                .await
-        };
-        let (checksums, buf) = try_join(file.read_group_checksums(group, chunks), data).await?;
-        (buf, (position - from) as usize, checksums)
-    };
-    let checksums = checksums.split_off(((position - start) / chunk) as usize);
+    let checksums = file.read_checksums(position..stop).await?;
+    let from = position / PAGE as u64 * PAGE as u64;
+    let bytes = round_up(stop - from, PAGE as u64) as usize;
+    let buf = replica.volume.disk.buf(bytes).await;
+    let access = file.required_access(position).unwrap_or(preferred);
+    let data = file.open_data(access).await?;
+    let buf = replica
+        .volume
+        .read(file.id, &data, buf, 0..bytes, from)
+        .await?;
+    let at = (position - from) as usize;
     part(replica, buf, at, (position, stop, end), checksums)
 }

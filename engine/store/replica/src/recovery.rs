@@ -15,6 +15,8 @@ pub(crate) enum Home {
 pub(crate) enum Header {
     /// Zeros: never written, or freed.
     Empty,
+    /// There are data, but their meta file is gone.
+    Missing,
     /// Damaged so that not even the block is known.
     Unknown,
     /// The block is known, its checksums are not.
@@ -44,7 +46,7 @@ pub(crate) struct Evidence {
     /// Known to have been durable in this state. A file has a *settled* mark for it; a slot is covered by the highest
     /// *synced sequence* in any slot header of the volume.
     pub(crate) settled: bool,
-    /// The metadata agree: the file is long enough, and the tail record that the header names is there.
+    /// The metadata agree: both files are long enough, and the tail record that the header names is there.
     pub(crate) whole: bool,
     pub(crate) data: Data,
 }
@@ -74,10 +76,10 @@ fn valid(evidence: &Evidence, state: StoredState) -> bool {
     evidence.header == Header::Valid(state)
 }
 
-/// The table rests on the order of writes. A file gets data and checksums, then the header that names them, then one flush
-/// for all, then the settled mark. A slot gets header and data in one write. So a valid FINALIZED header proves only that
+/// The table rests on the order of writes. Files get data and checksums, then the header that names them, then one flush
+/// each, then the settled mark. A slot gets header and data in one write. So a valid FINALIZED header proves only that
 /// its data were *submitted*; the settled mark proves that they are durable.
-const TABLE: [Row; 13] = [
+const TABLE: [Row; 14] = [
     Row {
         name: "a free slot",
         applies: |e| e.header == Header::Empty && e.home == Home::Slot,
@@ -87,6 +89,11 @@ const TABLE: [Row; 13] = [
         name: "a file created, nothing durable in it: never acknowledged",
         applies: |e| e.header == Header::Empty && e.home == Home::File,
         decision: Decision::Remove,
+    },
+    Row {
+        name: "a data file without its meta file",
+        applies: |e| e.header == Header::Missing,
+        decision: Decision::Corrupt,
     },
     Row {
         name: "a damaged header that names no block",
@@ -222,6 +229,7 @@ mod tests {
         let mut reached = [0; TABLE.len()];
         let headers = [
             Header::Empty,
+            Header::Missing,
             Header::Unknown,
             Header::Damaged,
             Header::Unreadable,

@@ -1,6 +1,6 @@
 //! For the block scanner: verifies whole replicas.
 
-use crate::{ReplicaInfo, ReplicaStore, StoreError, VerifyOutcome};
+use crate::{CachePolicy, ReplicaInfo, ReplicaStore, StoreError, VerifyOutcome};
 use hadal_env::{Disk, DiskOp};
 use hadal_types::{BlockId, ReplicaState, StorageUuid};
 use std::rc::Rc;
@@ -49,7 +49,10 @@ impl<D: Disk> ReplicaStore<D> {
         let chunk = replica.geometry.bytes_per_checksum;
         let length = before.block.length;
         let stamp = before.block.generation_stamp;
-        let mut reader = match self.open_reader(id, stamp, 0, length).await {
+        let mut reader = match self
+            .open_reader_with(id, stamp, 0, length, CachePolicy::Never)
+            .await
+        {
             Ok(reader) => Some(reader.without_read_ahead()),
             // Its file is gone.
             Err(StoreError::Corrupt { .. }) => None,

@@ -14,6 +14,7 @@ use crate::geometry::Geometry;
 use crate::inspect::{self, FileFound};
 use crate::map::{Location, Meta, Replica};
 use crate::recovery::{Data, Decision, Header, Version, choose, decide};
+use crate::replica_names::{self, META_SUFFIX, length_in, meta_path};
 use crate::trash::Trashed;
 use crate::unreadable::Unreadable;
 use crate::volume::Volume;
@@ -224,7 +225,7 @@ impl<D: Disk> ReplicaStore<D> {
                 Place::File(file) => {
                     let name = format!("bad_{}_{}", id.0, volume.next_sequence());
                     let path = volume.replicas_dir().join(name);
-                    volume.check(volume.disk.rename(&file.path, &path).await)?;
+                    replica_names::rename(volume, &file.path, &path).await?;
                     corrupt.kept = Some(path);
                 }
             }
@@ -308,9 +309,13 @@ async fn make_durable<D: Disk>(
     match &candidate.home {
         Place::Slot(extent, _) => extent.sync(volume).await,
         Place::File(found) => {
-            let options = OpenOptions::write().direct();
-            let file = volume.check(volume.disk.open(&found.path, options).await)?;
-            volume.check(file.sync_data().await)?;
+            for path in [found.path.clone(), meta_path(&found.path)] {
+                let file = match volume.disk.open(&path, OpenOptions::write()).await {
+                    Err(error) if error.is_not_found() => continue,
+                    other => volume.check(other)?,
+                };
+                volume.check(file.sync_data().await)?;
+            }
             volume.sync_replicas_dir().await
         }
     }
@@ -320,7 +325,7 @@ async fn remove<D: Disk>(volume: &Rc<Volume<D>>, home: Place<D>) -> Result<(), S
     match home {
         Place::Slot(extent, slot) => SlotLease::found(volume, &extent, slot).detach().await,
         Place::File(file) => {
-            volume.check(volume.disk.remove_file(&file.path).await)?;
+            replica_names::remove(volume, &file.path).await?;
             volume.sync_replicas_dir().await
         }
     }
@@ -334,17 +339,27 @@ async fn list_files<D: Disk>(
 ) -> Result<Vec<FileFound>, StoreError> {
     let dir = volume.replicas_dir();
     let mut ids = Vec::new();
-    for entry in volume.check(volume.disk.read_dir(&dir).await)? {
+    let listing = replica_names::reunite(volume).await?;
+    for entry in &listing {
         let id = entry
             .name
             .strip_prefix("blk_")
             .and_then(|id| id.parse::<u64>().ok());
         let path = dir.join(&entry.name);
+        if let Some(data) = entry.name.strip_suffix(META_SUFFIX) {
+            if data.starts_with("del_") {
+                volume.check(volume.disk.remove_file(&path).await)?;
+            } else if !data.starts_with("bad_") && length_in(&listing, &dir.join(data)).is_none() {
+                report.foreign.push(path);
+            }
+            continue;
+        }
         // `del_`, `bad_` and `trash_` names end in a sequence number. Raising ours above them keeps new names unique.
         if let Some((_, sequence)) = entry.name.rsplit_once('_').filter(|_| id.is_none()) {
             volume.shared.raise_sequence(sequence.parse().unwrap_or(0));
         }
-        if let Some(trashed) = Trashed::in_file(&entry.name, entry.length) {
+        let meta_length = length_in(&listing, &meta_path(&path)).unwrap_or(0);
+        if let Some(trashed) = Trashed::in_file(&entry.name, entry.length, meta_length) {
             volume.shared.use_bytes(trashed.bytes);
             volume.shared.add_trash(trashed);
             continue;
@@ -364,7 +379,9 @@ async fn list_files<D: Disk>(
     let inspect = |(id, path, length): (BlockId, PathBuf, u64)| async move {
         let found = unreadable.retry(|| inspect::inspect(volume, id, path.clone(), length));
         let found = found.await?;
-        Ok::<_, StoreError>(found.unwrap_or_else(|| FileFound::unreadable(id, path, length)))
+        Ok::<_, StoreError>(
+            found.unwrap_or_else(|| FileFound::without_header(id, path, Header::Unreadable)),
+        )
     };
     let mut found = Vec::new();
     let mut all = stream::iter(ids.into_iter().map(inspect)).buffered(FILES_AT_ONCE);

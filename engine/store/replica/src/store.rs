@@ -5,6 +5,7 @@ use crate::counters::Counters;
 use crate::extent::extent_path;
 use crate::geometry::{Geometry, PAGE};
 use crate::map::{Location, Meta, MetaCell, Replica, ReplicaMap};
+use crate::replica_names::{self, meta_path};
 use crate::volume::Volume;
 use crate::{
     CreateSpec, Deleted, LocalReplicaFile, ReplicaInfo, ReplicaWriter, StoreCounters, StoreError,
@@ -247,14 +248,14 @@ impl<D: Disk> ReplicaStore<D> {
                 Some((path, lease.offset() + extent.class.header() as u64))
             }
             Location::File(file) => {
-                let offset = match file.tail.get() {
+                Some(match file.tail.get() {
                     // Nothing in place: all of it is in the tail record.
                     Some(tail) if file.in_place.get() == 0 => {
-                        file.geometry.tail_offset(tail.slot) + PAGE as u64
+                        let offset = file.geometry.tail_offset(tail.slot) + PAGE as u64;
+                        (meta_path(&file.path), offset)
                     }
-                    _ => file.geometry.data_offset(0),
-                };
-                Some((file.path.clone(), offset))
+                    _ => (file.path.clone(), 0),
+                })
             }
         }
     }
@@ -476,16 +477,10 @@ impl<D: Disk> ReplicaStore<D> {
                 replica.id.0,
                 volume.next_sequence()
             ));
-            match volume.disk.rename(&file.path, &gone).await {
-                // An earlier call was dropped after its rename. The next start removes the file.
-                Err(error) if error.is_not_found() => {}
-                other => {
-                    volume.check(other)?;
-                    path = Some(gone);
-                }
-            }
+            replica_names::rename(volume, &file.path, &gone).await?;
+            path = Some(gone);
             volume.sync_replicas_dir().await?;
-            file_bytes = file.allocated.get();
+            file_bytes = file.bytes();
         }
         replica.volume.shared.free_bytes(file_bytes);
         Ok(self.forget(replica, state, bytes + file_bytes, path))
@@ -524,10 +519,7 @@ impl<D: Disk> ReplicaStore<D> {
             .find(|volume| volume.storage == deleted.storage);
         let volume = volume.ok_or(StoreError::NoStorage(deleted.storage))?;
         volume.alive()?;
-        match volume.disk.remove_file(&path).await {
-            Err(error) if error.is_not_found() => Ok(()),
-            other => volume.check(other),
-        }
+        replica_names::remove(volume, &path).await
     }
 }
 

@@ -93,6 +93,8 @@ struct Inode {
     now: Vec<u8>,
     durable: Vec<u8>,
     pending: Vec<Change>,
+    /// For each page that was written since the last sync, whether that was with direct I/O.
+    written: BTreeMap<u64, bool>,
 }
 
 #[derive(Clone)]
@@ -126,6 +128,8 @@ struct Shared {
     world: RefCell<World>,
     locks: RefCell<BTreeSet<PathBuf>>,
     operations: Cell<u64>,
+    direct_reads: Cell<u64>,
+    direct_writes: Cell<u64>,
     fault: Cell<Option<(u64, Fault)>>,
     crashed: Cell<bool>,
     room: Cell<Option<u64>>,
@@ -193,6 +197,17 @@ impl TestDisk {
     /// Operations so far.
     pub(crate) fn operations(&self) -> u64 {
         self.0.operations.get()
+    }
+
+    /// Reads and writes so far that bypassed the page cache.
+    pub(crate) fn direct_io(&self) -> (u64, u64) {
+        (self.0.direct_reads.get(), self.0.direct_writes.get())
+    }
+
+    /// The content of a file.
+    pub(crate) fn content(&self, path: &Path) -> Vec<u8> {
+        let world = self.0.world.borrow();
+        world.inodes[&world.names[path]].now.clone()
     }
 
     /// Makes the operation after `after` more fail like this.
@@ -265,6 +280,7 @@ impl TestDisk {
                 }
             }
             inode.now = inode.durable.clone();
+            inode.written.clear();
         }
         // Names are journaled in order: a prefix survives.
         for change in std::mem::take(&mut world.pending_names) {
@@ -313,7 +329,7 @@ impl TestDisk {
         let number = world.add_inode(Inode {
             now: content.clone(),
             durable: content,
-            pending: Vec::new(),
+            ..Inode::default()
         });
         world.names.insert(path.to_owned(), number);
         world.durable_names.insert(path.to_owned(), number);
@@ -555,6 +571,28 @@ impl TestFile {
         }
     }
 
+    /// Checks that direct and cached I/O do not meet on an unsynced page.
+    fn access(&self, range: &Range<usize>, offset: u64, op: DiskOp) {
+        let mut world = self.disk.0.world.borrow_mut();
+        let inode = world.inodes.get_mut(&self.inode).expect("open files exist");
+        for page in offset / 4096..(offset + range.len() as u64).div_ceil(4096) {
+            let is_mixed = inode.written.get(&page) == Some(&!self.direct);
+            assert!(
+                !is_mixed,
+                "{op:?} mixes direct and cached I/O on page {page} of {:?}",
+                self.path
+            );
+            if op == DiskOp::Write {
+                inode.written.insert(page, self.direct);
+            }
+        }
+        if self.direct && op == DiskOp::Read {
+            self.disk.0.direct_reads.update(|count| count + 1);
+        } else if self.direct {
+            self.disk.0.direct_writes.update(|count| count + 1);
+        }
+    }
+
     fn change(&self, change: Change) {
         let mut world = self.disk.0.world.borrow_mut();
         let inode = world.inodes.get_mut(&self.inode).expect("open files exist");
@@ -573,6 +611,7 @@ impl File for TestFile {
         offset: u64,
     ) -> (Result<usize, DiskError>, TestBuf) {
         self.check_aligned(&range, offset);
+        self.access(&range, offset, DiskOp::Read);
         if let Err(error) = self.disk.operate(DiskOp::Read, &self.path).await {
             return (Err(error), buf);
         }
@@ -603,6 +642,7 @@ impl File for TestFile {
         offset: u64,
     ) -> (Result<(), DiskError>, TestBuf) {
         self.check_aligned(&range, offset);
+        self.access(&range, offset, DiskOp::Write);
         let data = buf.0[range].to_vec();
         let outcome = self.disk.operate(DiskOp::Write, &self.path).await;
         match &outcome {
@@ -629,6 +669,7 @@ impl File for TestFile {
         let inode = world.inodes.get_mut(&self.inode).expect("open files exist");
         inode.durable = inode.now.clone();
         inode.pending.clear();
+        inode.written.clear();
         Ok(())
     }
 

@@ -11,7 +11,8 @@ use crate::geometry::{PAGE, SlotClass};
 use crate::inspect;
 use crate::map::{Location, Replica};
 use crate::recovery::Decision;
-use crate::replica_file::ReplicaFile;
+use crate::replica_file::{Access, ReplicaFile};
+use crate::replica_names::{self, meta_path};
 use crate::startup::{
     Candidate, Place, SlotFound, SlotVerdict, classify_file, classify_slot, read_headers,
 };
@@ -48,6 +49,7 @@ pub(crate) struct Trashed {
 enum TrashPlace {
     File {
         sequence: u64,
+        data_length: u64,
     },
     Slot {
         /// Class and number of the extent, by which [`Volume::extent`] finds it.
@@ -75,24 +77,27 @@ impl Trashed {
         }
     }
 
-    /// What a file of this name and length is, if it was set aside.
-    pub(crate) fn in_file(name: &str, length: u64) -> Option<Self> {
+    /// What a data file of this name is, if it was set aside.
+    pub(crate) fn in_file(name: &str, data_length: u64, meta_length: u64) -> Option<Self> {
         let mut numbers = name
             .strip_prefix("trash_")?
             .split('_')
             .map(str::parse::<u64>);
         let mut next = || numbers.next()?.ok();
         let (upgrade, id, sequence) = (TxId(next()?), BlockId(next()?), next()?);
-        let trashed = Self::file(upgrade, id, sequence, length);
+        let trashed = Self::file(upgrade, id, sequence, data_length, meta_length);
         (file_name(upgrade, id, sequence) == name).then_some(trashed)
     }
 
-    fn file(upgrade: TxId, id: BlockId, sequence: u64, bytes: u64) -> Self {
+    fn file(upgrade: TxId, id: BlockId, sequence: u64, data_length: u64, meta_length: u64) -> Self {
         Self {
             upgrade,
             id,
-            bytes,
-            place: TrashPlace::File { sequence },
+            bytes: data_length + meta_length,
+            place: TrashPlace::File {
+                sequence,
+                data_length,
+            },
         }
     }
 }
@@ -325,7 +330,7 @@ impl<D: Disk> ReplicaStore<D> {
             }
             Place::File(file) => {
                 let path = volume.replica_path(id);
-                volume.check(volume.disk.rename(&file.path, &path).await)?;
+                replica_names::rename(volume, &file.path, &path).await?;
                 file.path = path;
             }
         }
@@ -370,13 +375,13 @@ async fn move_to_trash<D: Disk>(
             Body::free_stale(replica).await?;
             let sequence = volume.next_sequence();
             let path = file_path(volume, upgrade, replica.id, sequence);
-            match volume.disk.rename(&file.path, &path).await {
+            if !replica_names::rename(volume, &file.path, &path).await? {
                 // An earlier call was dropped after its rename. The next start lists the file.
-                Err(error) if error.is_not_found() => return Ok(false),
-                other => volume.check(other)?,
+                return Ok(false);
             }
             volume.sync_replicas_dir().await?;
-            Trashed::file(upgrade, replica.id, sequence, file.allocated.get())
+            let (data, meta) = (file.data_length.get(), file.meta_length.get());
+            Trashed::file(upgrade, replica.id, sequence, data, meta)
         }
         Location::Slot(_) | Location::Memory => return Ok(false),
     };
@@ -408,36 +413,52 @@ async fn copy_slot<D: Disk>(
     Ok(())
 }
 
-/// Copies a replica file byte by byte.
+/// Copies the files of a replica byte by byte.
 async fn copy_file<D: Disk>(file: &ReplicaFile<D>, upgrade: TxId) -> Result<(), StoreError> {
     let volume = &file.volume;
     let sequence = volume.next_sequence();
     // By this name, the next start removes a copy that is not complete.
     let unfinished = format!("del_{}_{sequence}", file.id.0);
     let unfinished = volume.replicas_dir().join(unfinished);
-    let length = match write_copy(file, &unfinished).await {
-        Ok(length) => length,
+    let copies = async {
+        // After a sync the data may be read with direct I/O.
+        file.sync().await?;
+        let (data, meta) = (
+            file.open_data(Access::Direct).await?,
+            file.open_meta().await?,
+        );
+        let create = OpenOptions::create();
+        let data = write_copy(file, &data, &unfinished, create.direct()).await?;
+        let meta = write_copy(file, &meta, &meta_path(&unfinished), create).await?;
+        Ok::<_, StoreError>((data, meta))
+    };
+    let (data, meta) = match copies.await {
+        Ok(lengths) => lengths,
         Err(error) => {
             // On a full disk the bytes are needed. Any other failure is in `error` already.
-            let _ = volume.disk.remove_file(&unfinished).await;
+            let _ = replica_names::remove(volume, &unfinished).await;
             return Err(error);
         }
     };
     let path = file_path(volume, upgrade, file.id, sequence);
-    volume.check(volume.disk.rename(&unfinished, &path).await)?;
+    replica_names::rename(volume, &unfinished, &path).await?;
     volume.sync_replicas_dir().await?;
-    volume.shared.took(length);
-    volume.shared.use_bytes(length);
-    let trashed = Trashed::file(upgrade, file.id, sequence, length);
+    let trashed = Trashed::file(upgrade, file.id, sequence, data, meta);
+    volume.shared.took(trashed.bytes);
+    volume.shared.use_bytes(trashed.bytes);
     volume.shared.add_trash(trashed);
     Ok(())
 }
 
-/// Returns the length of the file, durable at return.
-async fn write_copy<D: Disk>(file: &ReplicaFile<D>, to: &Path) -> Result<u64, StoreError> {
-    let (volume, from) = (&file.volume, file.open().await?);
+/// Copies one of the files of a replica. Returns its length; the copy is durable then.
+async fn write_copy<D: Disk>(
+    file: &ReplicaFile<D>,
+    from: &D::File,
+    to: &Path,
+    options: OpenOptions,
+) -> Result<u64, StoreError> {
+    let volume = &file.volume;
     let length = volume.check(from.length().await)?;
-    let options = OpenOptions::create().direct();
     let copy = volume.check(volume.disk.open(to, options).await)?;
     volume.check(copy.allocate(0, length).await)?;
     let mut buf = volume.disk.buf(COPY_BYTES).await;
@@ -445,12 +466,14 @@ async fn write_copy<D: Disk>(file: &ReplicaFile<D>, to: &Path) -> Result<u64, St
     while at < length {
         let rest = usize::try_from(length - at).unwrap_or(COPY_BYTES);
         let bytes = rest.min(COPY_BYTES).next_multiple_of(PAGE);
-        buf = volume.read(file.id, &from, buf, 0..bytes, at).await?;
+        buf = volume.read(file.id, from, buf, 0..bytes, at).await?;
         let (result, written) = copy.write_at(buf, 0..bytes, at).await;
         volume.check(result)?;
         buf = written;
         at += bytes as u64;
     }
+    // The last write was padded to a whole page.
+    volume.check(copy.truncate(length).await)?;
     volume.check(copy.sync_data().await)?;
     Ok(length)
 }
@@ -482,18 +505,21 @@ async fn look<D: Disk>(
                 SlotVerdict::Free(..) | SlotVerdict::Unknown(..) => return Ok(None),
             }
         }
-        TrashPlace::File { sequence } => {
-            let Trashed {
-                upgrade, id, bytes, ..
-            } = *trashed;
+        TrashPlace::File {
+            sequence,
+            data_length,
+        } => {
+            let Trashed { upgrade, id, .. } = *trashed;
             let path = file_path(volume, upgrade, id, sequence);
-            let found = unreadable.retry(|| inspect::inspect(volume, id, path.clone(), bytes));
-            match found.await {
-                Ok(Some(found)) => classify_file(found),
-                Ok(None) => return Ok(None),
-                // Somebody needed room and removed it by hand. That must not fail the volume.
-                Err(StoreError::Disk(error)) if error.is_not_found() => return Ok(None),
-                Err(error) => return Err(error),
+            // An operator who needed room may have removed it by hand.
+            if !volume.check(volume.disk.exists(&path).await)? {
+                return Ok(None);
+            }
+            let found =
+                unreadable.retry(|| inspect::inspect(volume, id, path.clone(), data_length));
+            match found.await? {
+                Some(found) => classify_file(found),
+                None => return Ok(None),
             }
         }
     };
@@ -535,12 +561,9 @@ async fn remove<D: Disk>(volume: &Rc<Volume<D>>, trashed: Trashed) -> Result<(),
             let lease = SlotLease::counted(volume, &extent, slot, None);
             lease.detach().await
         }
-        TrashPlace::File { sequence } => {
+        TrashPlace::File { sequence, .. } => {
             let path = file_path(volume, trashed.upgrade, trashed.id, sequence);
-            match volume.disk.remove_file(&path).await {
-                Err(error) if error.is_not_found() => {}
-                other => volume.check(other)?,
-            }
+            replica_names::remove(volume, &path).await?;
             volume.shared.free_bytes(trashed.bytes);
             Ok(())
         }

@@ -5,6 +5,7 @@ use crate::extent::Extent;
 use crate::geometry::{PAGE, SlotClass};
 use crate::group_sync::GroupSync;
 use crate::identity::{self, VolumeIdentity};
+use crate::loans::Loans;
 use crate::shared::Shared;
 use crate::{StoreError, StoreIdentity, StoreOptions, VolumeSpec, VolumeStatus};
 use futures_util::lock::Mutex;
@@ -52,6 +53,7 @@ pub(crate) struct Volume<D: Disk> {
     extents: RefCell<Extents<D>>,
     /// Digest tree of this shard's FINALIZED replicas.
     pub(crate) digest: RefCell<DigestTree>,
+    pub(crate) loans: Loans,
     /// Locked while an extent is added.
     pub(crate) growing: Mutex<()>,
     /// The lock on the directory, which the first shard holds for all.
@@ -121,6 +123,7 @@ impl<D: Disk> Volume<D> {
             extents_sync: GroupSync::default(),
             extents: RefCell::default(),
             digest: RefCell::new(DigestTree::new(parts.digest_key)),
+            loans: Loans::default(),
             growing: Mutex::new(()),
             _lock: lock,
         })

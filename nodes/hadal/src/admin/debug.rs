@@ -70,22 +70,22 @@ pub(crate) enum Debug {
     /// Verify the replicas in a file of a data directory, without a cluster
     #[command(name = "verify-meta", alias = "verifyMeta")]
     VerifyMeta {
-        /// A replica's file, or one with many small replicas: `hadal debug dn-replicas' names them
+        /// A replica's data file, or a file with many small replicas: `hadal debug dn-replicas' names them
         #[arg(long, value_name = "FILE")]
         block: Option<PathBuf>,
-        /// The same: Hadal keeps the checksums beside the data
+        /// A replica's meta file; its data file must be next to it
         #[arg(long, value_name = "FILE")]
         meta: Option<PathBuf>,
     },
-    /// Copy a replica's file with checksums for the data as they are now, right or wrong
+    /// Write a new meta file for a replica, with checksums of its data as they are now
     ///
-    /// A last resort, for data that are surely good. Stop the DataNode before you put the copy in the place of the file.
+    /// A last resort, for data that you know are good. Stop the DataNode before you replace the old meta file.
     #[command(name = "compute-meta", alias = "computeMeta")]
     ComputeMeta {
-        /// The replica's file
+        /// The replica's data file
         #[arg(long, value_name = "FILE")]
         block: Option<PathBuf>,
-        /// Where to write the copy
+        /// Where to write the meta file
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },

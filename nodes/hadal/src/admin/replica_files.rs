@@ -1,5 +1,5 @@
-//! `debug verifyMeta` and `computeMeta`: replicas in the files of a data directory, without a cluster. Hadal keeps checksums and data in
-//! the same file, so `-meta` and `-block` name the same thing.
+//! `debug verifyMeta` and `computeMeta`: replicas in the files of a data directory, without a cluster. The name of a meta file follows
+//! from that of its data file, so either of `-meta` and `-block` is enough.
 
 use crate::console::Console;
 use anyhow::{Context, Result, bail};
@@ -48,7 +48,7 @@ pub(super) fn verify(console: &Console, file: Option<PathBuf>) -> Result<i32> {
     Ok(i32::from(damaged > 0))
 }
 
-/// Copies a replica with new checksums. The exit codes for wrong arguments are HDFS's.
+/// Writes a new meta file for a replica. The exit codes for wrong arguments are HDFS's.
 pub(super) fn compute(
     console: &Console,
     block: Option<PathBuf>,
@@ -82,11 +82,11 @@ pub(super) fn compute(
     let copied = copied.with_context(|| format!("cannot compute checksums for {from}"))?;
     let Some(copied) = copied else {
         bail!(
-            "{from} does not begin with a replica's header; small replicas share files, and cannot be copied"
+            "{from} has no meta file with a readable header; small replicas share files, and have none"
         );
     };
     console.line(format!(
-        "Checksum calculation succeeded on block file {from} saved {copied} with its checksums to {to}"
+        "Checksum calculation succeeded on block file {from} saved metadata of {copied} to meta file {to}"
     ));
     console.flush();
     Ok(0)

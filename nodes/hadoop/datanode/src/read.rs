@@ -6,13 +6,12 @@ use crate::parts::Parts;
 use crate::server::Shared;
 use crate::status::status_of;
 use bytes::{Buf, BufMut, BytesMut};
-use hadal_client::ReplicaFile;
 use hadal_hadoop::transfer::{
     BlockOpResponseProto, ClientReadStatusProto, DataChecksum, OpReadBlockProto, PacketHeaderProto,
     ReadOpChecksumInfoProto, Status, put_packet_head,
 };
 use hadal_proto::frame::FrameKind;
-use hadal_proto::transfer::{LocalReplica, ReadBlock, Request, Response};
+use hadal_proto::transfer::ReadBlock;
 use hadal_proto::{Fault, FaultClass, decode};
 use hadal_types::Block;
 use std::time::Duration;
@@ -20,23 +19,12 @@ use tokio::time::timeout;
 
 /// The most data in one packet, as in HDFS.
 const PACKET_BYTES: usize = 64 << 10;
-/// For shorter reads, opening the replica's file takes longer than it saves.
-const FILE_WORTH_BYTES: u64 = 1 << 20;
-
-/// Where the data come from.
-enum Source<'a> {
-    /// The file of a finished replica. This saves a copy over the network within this process.
-    File(ReplicaFile),
-    /// The DataNode.
-    Stream(Reading<'a>),
-}
 
 /// A range of a replica. Its ends are those of chunks, or the end of the replica.
 struct Opened<'a> {
-    source: Source<'a>,
+    reading: Reading<'a>,
     bytes_per_checksum: u32,
     start: u64,
-    end: u64,
 }
 
 /// Sends a range of a block. Returns whether the connection can be used again.
@@ -46,7 +34,11 @@ pub(crate) async fn read_block(
     asked: &OpReadBlockProto,
 ) -> Result<bool, ClientError> {
     let patience = Duration::from_millis(shared.options.stream_timeout_ms);
-    let opened = timeout(patience, open(shared, asked)).await;
+    let opened = timeout(
+        patience,
+        open_stream(shared, asked, asked.offset, asked.len),
+    )
+    .await;
     let opened = opened.unwrap_or_else(|_| {
         let message = format!("the DataNode did not answer within {patience:?}");
         Err(Fault::new(FaultClass::Retry, message))
@@ -84,28 +76,7 @@ pub(crate) async fn read_block(
         position: opened.start,
         number: 0,
     };
-    if let Source::File(file) = &mut opened.source {
-        match from_file(client, file, &mut packets, opened.end, patience).await? {
-            Ok(()) => {}
-            Err(reason) => {
-                // The DataNode reads the rest, and finds out whether the replica is damaged.
-                client.log(format_args!("gets {block} without its file: {reason}"));
-                let left = opened.end - packets.position;
-                let rest = open_stream(shared, asked, packets.position, left);
-                match timeout(patience, rest).await {
-                    Ok(Ok(rest))
-                        if rest.start == packets.position && rest.bytes_per_checksum == chunk =>
-                    {
-                        opened = rest;
-                    }
-                    _ => return Ok(false),
-                }
-            }
-        }
-    }
-    if let Source::Stream(reading) = &mut opened.source
-        && let Err(reason) = from_stream(client, reading, &mut packets, patience).await?
-    {
+    if let Err(reason) = from_stream(client, &mut opened.reading, &mut packets, patience).await? {
         // The protocol has no message for an error at this point. The client sees the connection end, and reads from
         // another node.
         client.log(format_args!("could not read {block}: {reason}"));
@@ -137,28 +108,6 @@ async fn read_status(
             Ok(true)
         }
     }
-}
-
-/// Sends packets up to byte `end` of the block. The inner error says why the file cannot be read any further.
-async fn from_file(
-    client: &mut Client<'_>,
-    file: &mut ReplicaFile,
-    packets: &mut Packets,
-    end: u64,
-    patience: Duration,
-) -> Result<Result<(), String>, ClientError> {
-    while packets.position < end {
-        let chunks = match timeout(patience, file.chunks(packets.position)).await {
-            Ok(Ok(chunks)) => chunks,
-            Ok(Err(reason)) => return Ok(Err(reason)),
-            Err(_) => return Ok(Err(format!("no data for {patience:?}"))),
-        };
-        let left = usize::try_from(end - packets.position).unwrap_or(usize::MAX);
-        let data = chunks.data.slice(..chunks.data.len().min(left));
-        let parts = packets.of(Parts::from(vec![data]), chunks.checksums());
-        client.output.send(parts).await?;
-    }
-    Ok(Ok(()))
 }
 
 /// Sends packets until the DataNode ends the stream. The inner error says why it ended early.
@@ -203,54 +152,6 @@ fn is_whole_block(length: u64) -> bool {
     i64::try_from(length).is_err()
 }
 
-async fn open<'a>(shared: &'a Shared, asked: &OpReadBlockProto) -> Result<Opened<'a>, Fault> {
-    if asked.len >= FILE_WORTH_BYTES
-        && !is_whole_block(asked.len)
-        && let Some(opened) = open_file(shared, asked).await
-    {
-        return Ok(opened);
-    }
-    open_stream(shared, asked, asked.offset, asked.len).await
-}
-
-/// `None` when there is no such file, or when the DataNode refuses: the answer to [`open_stream`] then says why.
-async fn open_file<'a>(shared: &Shared, asked: &OpReadBlockProto) -> Option<Opened<'a>> {
-    let base = &asked.header.base_header;
-    let block = base.block.block();
-    let request = Request::OpenLocal {
-        pool: base.block.pool(),
-        block,
-        token: base.block_token(),
-    };
-    let Ok(Response::Local { local }) = shared.datanode.call(block.id, &request).await else {
-        return None;
-    };
-    // Programs written for HDFS expect that what they read again is in memory.
-    let local = LocalReplica {
-        cached: true,
-        ..local
-    };
-    let file = match ReplicaFile::open(local, block).await {
-        Ok(file) => file,
-        Err(reason) => {
-            tracing::debug!("{block}: {reason}");
-            return None;
-        }
-    };
-    let length = file.block().length;
-    let end = asked
-        .offset
-        .checked_add(asked.len)
-        .filter(|end| *end <= length)?;
-    let chunk = u64::from(file.bytes_per_checksum());
-    Some(Opened {
-        bytes_per_checksum: file.bytes_per_checksum(),
-        start: asked.offset / chunk * chunk,
-        end: end.next_multiple_of(chunk).min(length),
-        source: Source::File(file),
-    })
-}
-
 async fn open_stream<'a>(
     shared: &'a Shared,
     asked: &OpReadBlockProto,
@@ -284,8 +185,7 @@ async fn open_stream<'a>(
     Ok(Opened {
         bytes_per_checksum: reply.bytes_per_checksum,
         start: reply.start,
-        end: reply.end,
-        source: Source::Stream(reading),
+        reading,
     })
 }
 

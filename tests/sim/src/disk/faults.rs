@@ -50,6 +50,9 @@ pub enum DiskFault {
     Full,
     /// A write writes a part, then fails with an I/O error. Other operations just fail.
     Short,
+    /// A write reaches the page cache, but the kernel fails to write it back. Only the next sync of
+    /// the file reports that. Direct and synchronous writes are not affected.
+    Writeback,
     /// A write is confirmed but never reaches the medium. Other operations are not affected.
     LostWrite,
     /// A write is confirmed but lands some pages away; a read returns the bytes of another page.
@@ -67,7 +70,7 @@ pub enum DiskFault {
 pub struct FaultRates {
     /// Reads that fail.
     pub read_eio: u32,
-    /// Writes that fail, half of them after writing a part.
+    /// Writes that fail after writing a part. As many cached writes fail at their writeback.
     pub write_eio: u32,
     /// Syncs that fail.
     pub sync_eio: u32,
@@ -127,16 +130,18 @@ pub struct DiskCounters {
 }
 
 /// The faults that can hit this kind of operation, with their rates.
-pub(super) fn rolls(rates: &FaultRates, op: DiskOp) -> [(u32, DiskFault); 4] {
+pub(super) fn rolls(rates: &FaultRates, op: DiskOp) -> [(u32, DiskFault); 5] {
     match op {
         DiskOp::Read => [
             (rates.read_eio, DiskFault::Eio),
             (rates.misdirected_read, DiskFault::Misdirected),
             (0, DiskFault::Eio),
             (0, DiskFault::Eio),
+            (0, DiskFault::Eio),
         ],
         DiskOp::Write | DiskOp::Allocate => [
             (rates.write_eio, DiskFault::Short),
+            (rates.write_eio, DiskFault::Writeback),
             (rates.write_full, DiskFault::Full),
             (rates.lost_write, DiskFault::LostWrite),
             (rates.misdirected_write, DiskFault::Misdirected),
@@ -146,7 +151,8 @@ pub(super) fn rolls(rates: &FaultRates, op: DiskOp) -> [(u32, DiskFault); 4] {
             (0, DiskFault::Eio),
             (0, DiskFault::Eio),
             (0, DiskFault::Eio),
+            (0, DiskFault::Eio),
         ],
-        _ => [(0, DiskFault::Eio); 4],
+        _ => [(0, DiskFault::Eio); 5],
     }
 }

@@ -2,7 +2,8 @@
 
 use super::content::{Content, PAGE, SECTOR, WriteOp};
 use crate::rng::Rng;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 /// A change that is not yet durable.
 #[derive(Clone, Debug)]
@@ -95,6 +96,10 @@ pub(crate) struct Inode {
     /// The medium differs from `live` by more than the unsynced changes: a write was confirmed but lost, or a sync
     /// failed.
     apart: bool,
+    /// For each page that was written since the last sync, whether that was with direct I/O.
+    written: BTreeMap<u64, bool>,
+    /// The kernel failed to write a page back, and the next sync will say so.
+    pub(crate) writeback_failed: bool,
     /// Open handles.
     pub(crate) opens: u32,
     /// The file has a name that programs see.
@@ -106,6 +111,10 @@ pub(crate) struct Inode {
 /// Past this many unsynced changes or bytes of a file, the kernel writes the oldest ones back without a sync.
 const WRITEBACK_OPS: usize = 512;
 const WRITEBACK_BYTES: u64 = 4 << 20;
+
+fn pages(bytes: &Range<u64>) -> Range<u64> {
+    bytes.start / PAGE as u64..bytes.end.div_ceil(PAGE as u64)
+}
 
 impl Inode {
     /// A new, empty file that has a name.
@@ -124,6 +133,17 @@ impl Inode {
             durable: content.clone(),
             ..Self::default()
         }
+    }
+
+    /// Whether this access meets a page that was written the other way since the last sync.
+    pub(crate) fn is_mixed(&self, bytes: &Range<u64>, direct: bool) -> bool {
+        self.written
+            .range(pages(bytes))
+            .any(|(_, was_direct)| *was_direct != direct)
+    }
+
+    pub(crate) fn begin_write(&mut self, bytes: &Range<u64>, direct: bool) {
+        self.written.extend(pages(bytes).map(|page| (page, direct)));
     }
 
     pub(crate) fn write(&mut self, write: WriteOp) {
@@ -184,6 +204,11 @@ impl Inode {
         }
     }
 
+    /// A sync begins. Whether it succeeds or not, no page is dirty afterwards.
+    pub(crate) fn forget_writes(&mut self) {
+        self.written.clear();
+    }
+
     pub(crate) fn sync(&mut self) {
         while !self.unsynced.is_empty() {
             self.write_back_oldest();
@@ -238,6 +263,8 @@ impl Inode {
             self.apart = false;
         }
         self.opens = 0;
+        self.written.clear();
+        self.writeback_failed = false;
     }
 
     fn tear(&mut self, write: &WriteOp, rng: &mut Rng) {

@@ -264,6 +264,13 @@ impl DiskState {
                     eio("the write did a part")
                 });
             }
+            Some(DiskFault::Writeback) if !direct && !dsync => {
+                self.charge_write(inode, &write)?;
+                let entry = self.inode(inode)?;
+                entry.write_lost(&write, true);
+                entry.writeback_failed = true;
+                return Ok(());
+            }
             Some(DiskFault::LostWrite) => {
                 self.counters.lies += 1;
                 if !direct {
@@ -318,10 +325,13 @@ impl DiskState {
         let mut rng = self.rng.fork();
         let omitted = self.omissions.file_sync;
         let entry = self.inode(inode)?;
-        if matches!(
-            fault,
-            Some(DiskFault::Eio | DiskFault::Short | DiskFault::Full)
-        ) {
+        entry.forget_writes();
+        if std::mem::take(&mut entry.writeback_failed)
+            || matches!(
+                fault,
+                Some(DiskFault::Eio | DiskFault::Short | DiskFault::Full)
+            )
+        {
             entry.sync_failed(&mut rng);
             return Err(eio("the sync failed"));
         }

@@ -468,10 +468,10 @@ fn a_reader_overtaken_by_a_deletion_is_not_told_of_corruption() {
 #[test]
 fn a_writer_that_ends_in_an_error_keeps_no_buffer() {
     block_on(async {
-        let disk = TestDisk::default();
-        disk.set_room(100 << 10);
-        let (store, _) = open(&disk, small()).await;
         for n in 1..3 {
+            let disk = TestDisk::default();
+            disk.set_room(100 << 10);
+            let (store, _) = open(&disk, small()).await;
             let mut writer = store.create_rbw(id(n), gs(1), chunk(512)).await.unwrap();
             let filled = send(&mut writer, &content(n, 300 << 10), 0, 300 << 10).await;
             assert!(filled.is_err());

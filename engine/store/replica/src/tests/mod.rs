@@ -1,8 +1,10 @@
 //! Tests of the store on a disk in memory that fails and crashes.
 
+mod caching;
 mod crash;
 mod directory;
 mod flow;
+mod loans;
 mod matrix;
 mod offline;
 mod restart;

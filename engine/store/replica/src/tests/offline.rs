@@ -3,7 +3,7 @@
 use super::rot::file_with;
 use super::*;
 use crate::testing::{Keep, block_on};
-use crate::{VerifyOutcome, compute_checksums, verify_file};
+use crate::{VerifyOutcome, compute_checksums, meta_path, verify_file};
 use hadal_env::Disk;
 use std::path::{Path, PathBuf};
 
@@ -41,7 +41,7 @@ fn damage_is_found_without_a_store() {
     }
 }
 
-/// The copy counts as good with the bytes as they are, those of the tail record included.
+/// With the new meta file, the bytes count as good as they are.
 #[test]
 fn checksums_are_computed_for_what_is_there() {
     block_on(async {
@@ -52,12 +52,12 @@ fn checksums_are_computed_for_what_is_there() {
         let out = Path::new("/d1/replicas/copy");
         let copied = compute_checksums(&disk, &path, out).await.expect("copied");
         assert_eq!(copied, Some(block(1, 10, 50_000)));
-        let found = verify_file(&disk, out).await.expect("readable");
-        assert_eq!(found[0].outcome, VerifyOutcome::Ok { bytes: 50_000 });
         let again = compute_checksums(&disk, &path, out).await;
         assert!(again.is_err(), "the file exists");
-        // In the place of the damaged file it is a replica like any other.
-        disk.rename(out, &path).await.expect("renamed");
+        let meta = meta_path(&path);
+        disk.rename(out, &meta).await.expect("renamed");
+        let found = verify_file(&disk, &meta).await.expect("readable");
+        assert_eq!(found[0].outcome, VerifyOutcome::Ok { bytes: 50_000 });
         let (store, _) = open(&disk, files_only()).await;
         assert_eq!(read_all(&store, 1).await, Ok(data));
     });

@@ -151,7 +151,7 @@ fn an_rbw_with_a_bad_tail_ends_at_its_last_verified_chunk() {
             let path = if options.small_bytes > 0 {
                 file_of(&disk, "x")
             } else {
-                file_of(&disk, "blk_1")
+                file_of(&disk, "blk_1.meta")
             };
             disk.edit(&path, |bytes| {
                 let at = bytes
@@ -176,8 +176,8 @@ fn a_chunk_without_its_checksum_does_not_count() {
         let data = content(1, 32_768);
         let disk = killed(files_only(), &data, 4096).await;
         let geometry = crate::Geometry::new(4096, small().group_bytes).unwrap();
-        disk.edit(&file_of(&disk, "blk_1"), |bytes| {
-            let entry = geometry.group_offset(1) as usize + 3 * 4;
+        disk.edit(&file_of(&disk, "blk_1.meta"), |bytes| {
+            let entry = geometry.head_offset(1) as usize + 3 * 4;
             bytes[entry..entry + 4].fill(0);
         });
         let (store, _) = open(&disk, files_only()).await;
@@ -222,7 +222,7 @@ fn leftovers_are_removed_and_finalized_replicas_stay() {
             .iter()
             .filter(|path| path.parent() == Some(Path::new("/d1/replicas")))
             .count();
-        assert_eq!(left, 3, "files of 2, 3 and 4");
+        assert_eq!(left, 6, "two files each for 2, 3 and 4");
     });
 }
 
@@ -280,10 +280,7 @@ fn an_rbw_below_its_synced_length_is_corrupt() {
         send(&mut writer, &data, 20_000, 30_000).await.unwrap();
         writer.flush().await.unwrap();
         let disk = disk.after_crash(Keep::All);
-        let geometry = crate::Geometry::new(512, small().group_bytes).unwrap();
-        disk.edit(&file_of(&disk, "blk_1"), |bytes| {
-            bytes[geometry.data_offset(5000) as usize] ^= 1
-        });
+        disk.edit(&file_of(&disk, "blk_1"), |bytes| bytes[5000] ^= 1);
         let (store, report) = open(&disk, files_only()).await;
         assert_eq!((report.waiting, report.corrupt.len()), (0, 1));
         assert_eq!(report.corrupt[0].id, id(1));

@@ -1,8 +1,8 @@
 //! No flipped bit, cut or misplaced sector makes a reader see wrong bytes.
 
 use super::*;
-use crate::VerifyOutcome;
 use crate::testing::{Keep, block_on};
+use crate::{VerifyOutcome, meta_path};
 use std::path::PathBuf;
 
 pub(super) fn file_with(disk: &TestDisk, n: u64, options: StoreOptions) -> PathBuf {
@@ -13,6 +13,22 @@ pub(super) fn file_with(disk: &TestDisk, n: u64, options: StoreOptions) -> PathB
         .into_iter()
         .find(|path| path.starts_with("/d1/extents"))
         .expect("an extent")
+}
+
+/// Every file that holds a part of block 1.
+fn files_of(disk: &TestDisk, options: StoreOptions) -> Vec<PathBuf> {
+    let path = file_with(disk, 1, options);
+    let meta = (options.small_bytes == 0).then(|| meta_path(&path));
+    meta.into_iter().chain([path]).collect()
+}
+
+/// Every byte of these files, as its file and its offset.
+fn bytes_of(disk: &TestDisk, options: StoreOptions) -> Vec<(PathBuf, usize)> {
+    let of_file = |path: PathBuf| (0..disk.content(&path).len()).map(move |at| (path.clone(), at));
+    files_of(disk, options)
+        .into_iter()
+        .flat_map(of_file)
+        .collect()
 }
 
 /// A disk with one FINALIZED replica of these bytes.
@@ -38,10 +54,8 @@ fn every_flipped_bit_of_a_replica_is_noticed_when_read() {
             let data = content(1, 65_536 - 100);
             let disk = with_replica(options, &data, 4096).await;
             let (store, _) = open(&disk, options).await;
-            let path = file_with(&disk, 1, options);
-            let length = disk.edit(&path, |bytes| bytes.len());
             let (mut noticed, mut unchanged) = (0, 0);
-            for byte in 0..length {
+            for (path, byte) in bytes_of(&disk, options) {
                 for bit in 0..8 {
                     // Every bit where bits differ in meaning, one of eight inside the data.
                     if bit != byte % 8 && byte % 4096 >= 512 {
@@ -75,9 +89,7 @@ fn every_flipped_bit_is_noticed_after_a_restart() {
         block_on(async {
             let data = content(1, 9000);
             let disk = with_replica(options, &data, 512).await;
-            let path = file_with(&disk, 1, options);
-            let length = disk.edit(&path, |bytes| bytes.len());
-            for byte in 0..length {
+            for (path, byte) in bytes_of(&disk, options) {
                 let bits = if byte % 4096 < 512 {
                     0..8
                 } else {
@@ -110,14 +122,28 @@ fn a_cut_file_is_never_a_shorter_replica() {
     block_on(async {
         let data = content(1, 40_000);
         let disk = with_replica(files_only(), &data, 512).await;
-        let path = file_with(&disk, 1, files_only());
-        let length = disk.edit(&path, |bytes| bytes.len());
-        for cut in (0..length).step_by(97).chain(length - 3..length) {
+        let geometry = crate::geometry::Geometry::new(512, files_only().group_bytes).unwrap();
+        // The meta file ends with padding, and the data file with a copy of the tail record.
+        let is_needed = |path: &PathBuf, at: usize| match path.extension() {
+            Some(_) => (at as u64) < geometry.checksums_end(40_000),
+            None => (at as u64) < geometry.whole(40_000),
+        };
+        let cuts = bytes_of(&disk, files_only()).into_iter();
+        let cuts = cuts.filter(|(_, at)| at % 97 == 0 || at % 4096 == 4095);
+        for (path, cut) in cuts {
             let copy = disk.after_crash(Keep::All);
             copy.edit(&path, |bytes| bytes.truncate(cut));
             let (store, report) = open(&copy, files_only()).await;
+            if !is_needed(&path, cut) {
+                assert_eq!(
+                    read_recovered(&store, 1).await.as_deref(),
+                    Ok(&data[..]),
+                    "cut at {cut}"
+                );
+                continue;
+            }
             assert_eq!(store.get(id(1)), None, "cut at {cut}");
-            let empty = cut == 0;
+            let empty = cut == 0 && path.extension().is_some();
             assert_eq!(
                 (report.corrupt.len(), report.removed),
                 (usize::from(!empty), usize::from(empty)),
@@ -137,10 +163,12 @@ fn lost_and_misdirected_sectors_are_noticed() {
                 with_replica(options, &data, 512).await,
                 with_replica(options, &content(2, 15_000), 512).await,
             );
-            let path = file_with(&first, 1, options);
-            let foreign = other.edit(&path, |bytes| bytes.clone());
-            let length = first.edit(&path, |bytes| bytes.len());
-            for sector in 0..length / 512 {
+            let sector_ends = bytes_of(&first, options)
+                .into_iter()
+                .filter(|(_, at)| at % 512 == 511);
+            for (path, end) in sector_ends {
+                let (sector, foreign) = (end / 512, other.content(&path));
+                let length = foreign.len();
                 for kind in 0..3 {
                     let disk = first.after_crash(Keep::All);
                     disk.edit(&path, |bytes| {
@@ -179,13 +207,20 @@ fn a_misdirected_group_does_not_verify() {
         drop(store);
         let disk = disk.after_crash(Keep::All);
         let geometry = crate::Geometry::new(512, small().group_bytes).unwrap();
-        let range = geometry.group_offset(0) as usize..geometry.group_offset(1) as usize;
-        let group = disk.edit(&file_with(&disk, 2, files_only()), |bytes| {
-            bytes[range.clone()].to_vec()
-        });
-        disk.edit(&file_with(&disk, 1, files_only()), |bytes| {
-            bytes[range].copy_from_slice(&group)
-        });
+        let (from, to) = (
+            file_with(&disk, 2, files_only()),
+            file_with(&disk, 1, files_only()),
+        );
+        let head = geometry.head_offset(0) as usize..geometry.head_offset(1) as usize;
+        for (from, to, range) in [
+            (meta_path(&from), meta_path(&to), head),
+            (from, to, 0..geometry.group),
+        ] {
+            let foreign = disk.content(&from);
+            disk.edit(&to, |bytes| {
+                bytes[range.clone()].copy_from_slice(&foreign[range])
+            });
+        }
         let (store, report) = open(&disk, files_only()).await;
         assert_eq!(report.finalized, 2);
         assert!(read_all(&store, 1).await.is_err());

@@ -6,7 +6,7 @@ use crate::unreadable::UNREADABLE_MAX;
 use std::path::{Path, PathBuf};
 
 fn file_of(n: u64) -> PathBuf {
-    format!("/d1/replicas/blk_{n}").into()
+    format!("/d1/replicas/blk_{n}.meta").into()
 }
 
 /// A disk with `count` FINALIZED replicas, as found after the process ended.

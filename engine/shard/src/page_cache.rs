@@ -1,0 +1,69 @@
+//! System calls that use the kernel's caches. For cached data they cost a fraction of a round trip
+//! through the ring, so shards try them first.
+
+use hadal_env::ALIGN;
+use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
+use nix::unistd::{SysconfVar, sysconf};
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
+use rustix::io::{ReadWriteFlags, preadv2};
+use std::io::IoSliceMut;
+use std::num::NonZeroUsize;
+use std::ops::Range;
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::path::Path;
+
+/// Opens an existing file if the kernel has cached every component of its path.
+pub(crate) fn open(path: &Path, flags: OFlags) -> Option<OwnedFd> {
+    let flags = flags | OFlags::CLOEXEC;
+    openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok()
+}
+
+/// Reads up to the first byte that is not cached, and returns how many bytes that were.
+pub(crate) fn read(file: BorrowedFd<'_>, into: &mut [u8], offset: u64) -> usize {
+    let into = &mut [IoSliceMut::new(into)];
+    // The caller reads the rest through the ring, which also reports any real error.
+    preadv2(file, into, offset, ReadWriteFlags::NOWAIT).unwrap_or(0)
+}
+
+/// Whether every page of `range` is cached.
+pub(crate) fn holds(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
+    let page = sysconf(SysconfVar::PAGE_SIZE)
+        .ok()
+        .flatten()
+        .map_or(ALIGN, |bytes| bytes as usize);
+    let start = range.start - range.start % page as u64;
+    let length = usize::try_from(range.end - start).ok();
+    let (Some(length), Ok(start)) = (length.and_then(NonZeroUsize::new), start.try_into()) else {
+        return false;
+    };
+    // `cachestat` would need no mapping, but it also counts pages that are still being read.
+    // SAFETY: a new mapping at an address of the kernel's choice, which is never dereferenced.
+    let mapped = unsafe {
+        mmap(
+            None,
+            length,
+            ProtFlags::PROT_NONE,
+            MapFlags::MAP_SHARED,
+            file,
+            start,
+        )
+    };
+    let Ok(address) = mapped else { return false };
+    let mut pages = vec![0; length.get().div_ceil(page)];
+    // SAFETY: the range is mapped, and `pages` has one byte for each of its pages.
+    let status = unsafe { libc::mincore(address.as_ptr(), length.get(), pages.as_mut_ptr()) };
+    // SAFETY: this is the mapping from above, and nothing refers to it.
+    unsafe { munmap(address, length.get()) }.expect("the range is mapped");
+    status == 0 && pages.iter().all(|flags| flags & 1 == 1)
+}
+
+/// Starts writing the dirty pages of `range`. This can block while the device's queue is full.
+pub(crate) fn start_writeback(file: &OwnedFd, range: Range<u64>) {
+    let (Ok(start), Ok(length)) = (range.start.try_into(), (range.end - range.start).try_into())
+    else {
+        return;
+    };
+    // Without the flags for waiting, this leaves write errors for the next sync to report.
+    // SAFETY: the call takes no pointers, and `file` keeps the descriptor open.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), start, length, libc::SYNC_FILE_RANGE_WRITE) };
+}

@@ -1,0 +1,93 @@
+//! Renames and removes the two files of a replica.
+//!
+//! Two names cannot change atomically, so the name of the data file decides: `blk_`, `trash_`, `del_`
+//! or `bad_`. The meta file has the same name with `.meta` added. If a crash separates the two,
+//! [`reunite`] gives the meta file the right name at the next start.
+
+use crate::StoreError;
+use crate::volume::Volume;
+use hadal_env::{DirEntry, Disk, DiskError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+pub(crate) const META_SUFFIX: &str = ".meta";
+
+/// The meta file that belongs to this data file.
+#[must_use]
+pub fn meta_path(data: &Path) -> PathBuf {
+    let mut path = data.as_os_str().to_owned();
+    path.push(META_SUFFIX);
+    path.into()
+}
+
+/// Whether the file was there. It is missing if an operator removed it, or if an earlier call was
+/// dropped after this step.
+fn existed<D: Disk>(volume: &Volume<D>, result: Result<(), DiskError>) -> Result<bool, StoreError> {
+    match result {
+        Err(error) if error.is_not_found() => Ok(false),
+        other => volume.check(other).map(|()| true),
+    }
+}
+
+/// Renames a data file and its meta file. Returns whether the data file existed. The caller syncs
+/// the directory.
+pub(crate) async fn rename<D: Disk>(
+    volume: &Volume<D>,
+    from: &Path,
+    to: &Path,
+) -> Result<bool, StoreError> {
+    let renamed = existed(volume, volume.disk.rename(from, to).await)?;
+    let (from, to) = (meta_path(from), meta_path(to));
+    existed(volume, volume.disk.rename(&from, &to).await)?;
+    Ok(renamed)
+}
+
+/// Removes a data file and its meta file.
+pub(crate) async fn remove<D: Disk>(volume: &Volume<D>, data: &Path) -> Result<(), StoreError> {
+    existed(volume, volume.disk.remove_file(data).await)?;
+    existed(volume, volume.disk.remove_file(&meta_path(data)).await)?;
+    Ok(())
+}
+
+/// The block in the name of a data file that is or may again become a replica.
+fn block_of(name: &str) -> Option<&str> {
+    let in_trash = || name.strip_prefix("trash_")?.split('_').nth(1);
+    name.strip_prefix("blk_").or_else(in_trash)
+}
+
+/// Finishes interrupted moves into and out of the trash, and removes meta files without data.
+/// Returns the directory's listing after that.
+pub(crate) async fn reunite<D: Disk>(volume: &Volume<D>) -> Result<Vec<DirEntry>, StoreError> {
+    let dir = volume.replicas_dir();
+    let listing = volume.check(volume.disk.read_dir(&dir).await)?;
+    let files = listing.iter().filter(|entry| !entry.is_dir);
+    let (mut data, mut metas) = (BTreeSet::new(), BTreeSet::new());
+    for name in files.map(|entry| entry.name.as_str()) {
+        match name.strip_suffix(META_SUFFIX) {
+            Some(name) => metas.insert(name),
+            None => data.insert(name),
+        };
+    }
+    let with_block = |name: &&'_ str| Some((block_of(name)?.to_owned(), dir.join(name)));
+    let mut lone_data: BTreeMap<_, _> = data.difference(&metas).filter_map(with_block).collect();
+    let lone_metas: Vec<_> = metas.difference(&data).filter_map(with_block).collect();
+    if lone_metas.is_empty() {
+        return Ok(listing);
+    }
+    for (block, old) in lone_metas {
+        let meta = meta_path(&old);
+        volume.check(match lone_data.remove(&block) {
+            Some(data) => volume.disk.rename(&meta, &meta_path(&data)).await,
+            None => volume.disk.remove_file(&meta).await,
+        })?;
+    }
+    volume.sync_replicas_dir().await?;
+    volume.check(volume.disk.read_dir(&dir).await)
+}
+
+/// The length of the file with this path in a listing of its directory, which is sorted.
+pub(crate) fn length_in(listing: &[DirEntry], path: &Path) -> Option<u64> {
+    let name = path.file_name()?.to_str()?;
+    let index = listing.binary_search_by(|entry| entry.name.as_str().cmp(name));
+    index.ok().map(|index| listing[index].length)
+}

@@ -1,0 +1,81 @@
+//! What goes through the page cache, and what goes straight to the device.
+
+use super::*;
+use crate::CachePolicy;
+use crate::testing::block_on;
+
+const LONG: usize = 400_000;
+
+#[test]
+fn flushes_do_not_touch_the_device() {
+    block_on(async {
+        let disk = TestDisk::default();
+        let (store, _) = open(&disk, small()).await;
+        let data = content(1, 70_000);
+        let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
+        // The first one creates an extent.
+        writer.flush().await.unwrap();
+        let before = store.counters();
+        for end in (700..=data.len()).step_by(700) {
+            send(&mut writer, &data, end - 700, end).await.unwrap();
+            writer.flush().await.unwrap();
+        }
+        assert_eq!(read_all(&store, 1).await, Ok(data));
+        assert_eq!(disk.direct_io(), (0, 0));
+        let after = store.counters();
+        assert_eq!(
+            (after.syncs, after.dir_syncs),
+            (before.syncs, before.dir_syncs)
+        );
+    });
+}
+
+#[test]
+fn only_bulk_transfers_and_scans_bypass_the_cache() {
+    block_on(async {
+        let disk = TestDisk::default();
+        let (store, _) = open(&disk, small()).await;
+        put(&store, 1, 10, &content(1, LONG), chunk(512)).await;
+        assert_eq!(disk.direct_io().1, LONG as u64 / (16 << 10));
+        let is_direct = async |length: usize, policy| {
+            let before = disk.direct_io();
+            let reader = store.open_reader_with(id(1), gs(10), 0, length as u64, policy);
+            let mut reader = reader.await.unwrap();
+            while reader.next_verified().await.unwrap().is_some() {}
+            disk.direct_io() != before
+        };
+        assert!(!is_direct(4096, CachePolicy::ShortReads).await);
+        assert!(!is_direct(4096, CachePolicy::HotData).await);
+        assert!(is_direct(4096, CachePolicy::Never).await);
+        assert!(is_direct(LONG, CachePolicy::ShortReads).await);
+        assert!(is_direct(LONG, CachePolicy::HotData).await);
+        assert!(
+            !is_direct(LONG, CachePolicy::HotData).await,
+            "it is hot now"
+        );
+    });
+}
+
+/// The test disk panics if the two meet on an unsynced page.
+#[test]
+fn readers_never_mix_direct_and_cached_io_with_a_writer() {
+    block_on(async {
+        let disk = TestDisk::default();
+        let (store, _) = open(&disk, small()).await;
+        let data = content(1, 2 * LONG);
+        let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
+        let read_every_way = async |visible: usize| {
+            assert_eq!(read_all(&store, 1).await.as_deref(), Ok(&data[..visible]));
+            for at in (0..visible - 100).step_by(33_333) {
+                let got = read(&store, 1, at as u64, 100).await;
+                assert_eq!(got.as_deref(), Ok(&data[at..at + 100]));
+            }
+        };
+        send(&mut writer, &data, 0, LONG).await.unwrap();
+        writer.flush().await.unwrap();
+        read_every_way(LONG).await;
+        send(&mut writer, &data, LONG, 2 * LONG).await.unwrap();
+        writer.finish(false).await.unwrap();
+        read_every_way(2 * LONG).await;
+    });
+}

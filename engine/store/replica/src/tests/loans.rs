@@ -1,0 +1,127 @@
+//! Replicas that are lent to programs on the same host.
+
+use super::*;
+use crate::testing::{Keep, block_on};
+use crate::{Borrower, LentData, Recall, meta_path};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+#[derive(Default)]
+struct Recorder(Mutex<Vec<Recall>>);
+
+impl Borrower for Recorder {
+    fn recall(&self, reason: Recall) {
+        self.0.lock().unwrap().push(reason);
+    }
+}
+
+const DATA_FILE: &str = "/d1/replicas/blk_1";
+
+/// Borrows block 1, and checks that the loan is exactly `data`.
+async fn borrow(disk: &TestDisk, store: &Store, data: &[u8]) -> Arc<Recorder> {
+    let recorder = Arc::new(Recorder::default());
+    let borrower: Arc<dyn Borrower> = recorder.clone();
+    let loan = store.lend(id(1), gs(10), &borrower).await.unwrap();
+    let lent = match loan.data {
+        LentData::File(path) => disk.content(&path),
+        LentData::Copy(bytes) => bytes.to_vec(),
+    };
+    assert!(lent == data, "{} bytes lent of {}", lent.len(), data.len());
+    assert_eq!(
+        loan.checksums,
+        data.chunks(512).map(crc32c).collect::<Vec<_>>()
+    );
+    recorder
+}
+
+#[test]
+fn a_loan_is_the_block_and_ends_when_the_block_changes() {
+    for options in [small(), files_only()] {
+        for length in [0, 700, 8192, 16_384, 40_001] {
+            block_on(async {
+                let disk = TestDisk::default();
+                let (store, _) = open(&disk, options).await;
+                let (data, more) = (content(1, length + 5000), length + 5000);
+                let closed = put(&store, 1, 10, &data[..length], chunk(512)).await;
+                let first = borrow(&disk, &store, &data[..length]).await;
+
+                let mut writer = store.append(closed, gs(11), 1 << 20).await.unwrap();
+                assert_eq!(*first.0.lock().unwrap(), [Recall::Changed]);
+                let refused = store.lend(id(1), gs(10), &(first.clone() as _)).await;
+                assert!(matches!(refused, Err(StoreError::Unfinalized { .. })));
+                send(&mut writer, &data, length, more).await.unwrap();
+                writer.finish(false).await.unwrap();
+                let second = borrow(&disk, &store, &data).await;
+
+                store.init_recovery(id(1), gs(11), gs(12)).await.unwrap();
+                assert_eq!(*second.0.lock().unwrap(), [Recall::Changed]);
+                let cut = length + 33;
+                store
+                    .update_recovered(id(1), gs(12), more as u64, cut as u64)
+                    .await
+                    .unwrap();
+                let third = borrow(&disk, &store, &data[..cut]).await;
+
+                let _deleted = store.delete(id(1), gs(12)).await.unwrap();
+                assert_eq!(*third.0.lock().unwrap(), [Recall::Removed]);
+                assert_eq!(first.0.lock().unwrap().len(), 1);
+            });
+        }
+    }
+}
+
+#[test]
+fn a_data_file_is_the_bare_block_and_its_end_is_repaired() {
+    block_on(async {
+        let disk = TestDisk::default();
+        let (store, _) = open(&disk, files_only()).await;
+        let data = content(1, 40_001);
+        put(&store, 1, 10, &data, chunk(512)).await;
+        assert!(disk.content(Path::new(DATA_FILE)) == data);
+        let damages: [fn(&mut Vec<u8>); 3] = [
+            |bytes| bytes.truncate(39_000),
+            |bytes| bytes.resize(50_000, 7),
+            |bytes| bytes[40_000] ^= 1,
+        ];
+        for damage in damages {
+            let disk = disk.after_crash(Keep::All);
+            disk.edit(Path::new(DATA_FILE), damage);
+            let (store, _) = open(&disk, files_only()).await;
+            borrow(&disk, &store, &data).await;
+        }
+    });
+}
+
+/// Checksums that were computed from the data would hide damage from the borrower.
+#[test]
+fn a_loan_has_the_stored_checksums() {
+    block_on(async {
+        let disk = TestDisk::default();
+        let (store, _) = open(&disk, files_only()).await;
+        let data = content(1, 40_001);
+        put(&store, 1, 10, &data, chunk(512)).await;
+        disk.flip(Path::new(DATA_FILE), 5, 1);
+        let borrower: Arc<dyn Borrower> = Arc::new(Recorder::default());
+        let loan = store.lend(id(1), gs(10), &borrower).await.unwrap();
+        assert_eq!(loan.checksums[0], crc32c(&data[..512]));
+    });
+}
+
+#[test]
+fn data_that_lost_their_meta_file_are_reported_and_kept() {
+    block_on(async {
+        let disk = TestDisk::default();
+        let (store, _) = open(&disk, files_only()).await;
+        let data = content(1, 40_001);
+        put(&store, 1, 10, &data, chunk(512)).await;
+        disk.remove(&meta_path(Path::new(DATA_FILE)));
+        let found = store
+            .compare_directories(StorageUuid(1), async |_| {})
+            .await;
+        assert_eq!(found.unwrap().short, [id(1)]);
+        let disk = disk.after_crash(Keep::All);
+        let (store, report) = open(&disk, files_only()).await;
+        assert_eq!(store.get(id(1)), None);
+        assert!(disk.content(report.corrupt[0].kept.as_ref().unwrap()) == data);
+    });
+}
