@@ -7,6 +7,9 @@ use hadal_proto::FaultClass;
 use hadal_proto::client::{FileStatus, LocatedBlock, Request, Response, ServerDefaults};
 use hadal_types::{Block, BlockPoolId, DatanodeUuid, InodeId};
 
+/// Once more nodes than this have failed for one block, none of them is tried again.
+const BAD_NODES_FORGIVEN: usize = 3;
+
 /// An open file, as calls about its blocks need it.
 #[derive(Clone)]
 pub(crate) struct FileHandle {
@@ -30,8 +33,8 @@ impl FileHandle {
         }
     }
 
-    /// Allocates a block on none of the `bad` nodes, and commits the block `previous`. The nodes to `avoid` are used
-    /// only if there are no others.
+    /// Allocates a block, and commits the block `previous`. The nodes to `avoid` are used only if there are no others,
+    /// and after those the `bad` ones that failed for this block, except the last.
     pub(crate) async fn allocate<R: Runtime>(
         &self,
         dfs: &DistributedFileSystem<R>,
@@ -58,6 +61,14 @@ impl FileHandle {
                     if fault.class == FaultClass::NoDatanodes && exclude.len() > bad.len() =>
                 {
                     exclude = bad.to_vec();
+                }
+                // A rolling restart can fail every node of a small cluster in turn. The earlier ones are back by now.
+                Err(ClientError::Fault(fault))
+                    if fault.class == FaultClass::NoDatanodes
+                        && exclude.len() > 1
+                        && bad.len() <= BAD_NODES_FORGIVEN =>
+                {
+                    exclude.drain(..exclude.len() - 1);
                 }
                 Err(error) => return Err(error),
             }
