@@ -25,6 +25,7 @@ mod region;
 mod ring;
 mod start;
 mod systemd;
+mod tcp;
 mod thread;
 pub mod udp;
 mod watchdog;
@@ -37,6 +38,7 @@ pub use file::ShardFile;
 pub use panic::PANIC_EXIT_CODE;
 pub use pool::{Pool, ShardBuf, pool_bytes_for};
 pub use start::StartError;
+pub use tcp::{DetachedStream, ShardListener, ShardStream};
 pub use thread::{
     DEFAULT_BUFFER_POOL_BYTES, Shard, ShardHandle, ShardOptions, machine_memory_bytes,
     run_on_this_thread,

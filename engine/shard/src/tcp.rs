@@ -1,0 +1,229 @@
+//! TCP on a shard. Like QUIC's sockets, these are driven by the shard's epoll instance.
+
+use crate::directory::blocking;
+use crate::{ShardEnv, ShardFile};
+use bytes::{Buf, Bytes, BytesMut};
+use hadal_env::{Net, Sockets, TcpStream};
+use rustix::net::SendFlags;
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
+use std::cell::{OnceCell, RefCell};
+use std::future::poll_fn;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, ToSocketAddrs};
+use std::ops::Range;
+use std::pin::pin;
+use std::task::{Poll, ready};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::net::UdpSocket;
+
+/// Connections that may wait to be accepted. The kernel caps this at `net.core.somaxconn`.
+const BACKLOG: i32 = 4096;
+/// How often TCP checks whether a silent peer still exists.
+const KEEPALIVE: Duration = Duration::from_secs(60);
+/// How long a probe waits for an ICMP error.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// A listening socket. It can be made on any thread, and belongs to the first shard that accepts on it.
+#[derive(Debug)]
+pub struct ShardListener {
+    socket: std::net::TcpListener,
+    registered: OnceCell<tokio::net::TcpListener>,
+}
+
+impl ShardListener {
+    /// Starts to listen.
+    ///
+    /// # Errors
+    /// Those of the system, usually because the port is taken.
+    pub fn bind(address: SocketAddr) -> io::Result<Self> {
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        socket.set_nonblocking(true)?;
+        // Accepted connections inherit these two.
+        socket.set_tcp_nodelay(true)?;
+        socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
+        socket.bind(&address.into())?;
+        socket.listen(BACKLOG)?;
+        Ok(Self {
+            socket: socket.into(),
+            registered: OnceCell::new(),
+        })
+    }
+}
+
+/// A connection of a shard.
+#[derive(Debug)]
+pub struct ShardStream {
+    /// Borrowed only during a poll. tokio's own `&self` methods would need one more system call to
+    /// learn that the socket is drained, and would never yield to other tasks.
+    socket: RefCell<tokio::net::TcpStream>,
+    peer: SocketAddr,
+    local: SocketAddr,
+}
+
+/// A connection between two shards.
+#[derive(Debug)]
+pub struct DetachedStream {
+    socket: std::net::TcpStream,
+    peer: SocketAddr,
+    local: SocketAddr,
+}
+
+impl ShardStream {
+    /// Runs a system call that sends, once the socket has room. Returns how many bytes it sent.
+    async fn send_with(
+        &self,
+        mut send: impl FnMut(&tokio::net::TcpStream) -> rustix::io::Result<usize>,
+    ) -> io::Result<usize> {
+        poll_fn(|cx| {
+            let socket = self.socket.borrow();
+            loop {
+                ready!(socket.poll_write_ready(cx))?;
+                match socket.try_io(Interest::WRITABLE, || Ok(send(&socket)?)) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                    outcome => return Poll::Ready(outcome),
+                }
+            }
+        })
+        .await
+    }
+}
+
+impl TcpStream for ShardStream {
+    async fn read(&self, buffer: &mut BytesMut) -> io::Result<usize> {
+        poll_fn(|cx| pin!(self.socket.borrow_mut().read_buf(buffer)).poll(cx)).await
+    }
+
+    async fn write(&self, bytes: &mut impl Buf) -> io::Result<()> {
+        match poll_fn(|cx| pin!(self.socket.borrow_mut().write_buf(bytes)).poll(cx)).await? {
+            0 => Err(io::ErrorKind::WriteZero.into()),
+            _ => Ok(()),
+        }
+    }
+
+    fn shutdown(&self) {
+        // This fails only if the connection has ended already.
+        drop(SockRef::from(&*self.socket.borrow()).shutdown(Shutdown::Write));
+    }
+
+    fn peer_addr(&self) -> SocketAddr {
+        self.peer
+    }
+
+    fn local_addr(&self) -> SocketAddr {
+        self.local
+    }
+}
+
+impl<N: Net> Sockets for ShardEnv<N> {
+    type Listener = ShardListener;
+    type Stream = ShardStream;
+    type Detached = DetachedStream;
+
+    async fn accept(&self, listener: &ShardListener) -> io::Result<ShardStream> {
+        let registered = match listener.registered.get() {
+            Some(registered) => registered,
+            None => {
+                let new = tokio::net::TcpListener::from_std(listener.socket.try_clone()?)?;
+                listener.registered.get_or_init(|| new)
+            }
+        };
+        let (socket, peer) = registered.accept().await?;
+        let local = socket.local_addr()?;
+        Ok(ShardStream {
+            socket: RefCell::new(socket),
+            peer,
+            local,
+        })
+    }
+
+    fn detach(&self, stream: ShardStream) -> io::Result<DetachedStream> {
+        let ShardStream {
+            socket,
+            peer,
+            local,
+        } = stream;
+        let socket = socket.into_inner().into_std()?;
+        Ok(DetachedStream {
+            socket,
+            peer,
+            local,
+        })
+    }
+
+    fn attach(&self, detached: DetachedStream) -> io::Result<ShardStream> {
+        let DetachedStream {
+            socket,
+            peer,
+            local,
+        } = detached;
+        let socket = RefCell::new(tokio::net::TcpStream::from_std(socket)?);
+        Ok(ShardStream {
+            socket,
+            peer,
+            local,
+        })
+    }
+
+    async fn send_file(
+        &self,
+        stream: &ShardStream,
+        mut head: Bytes,
+        file: &ShardFile,
+        range: Range<u64>,
+    ) -> io::Result<()> {
+        while !head.is_empty() {
+            let flags = SendFlags::MORE | SendFlags::NOSIGNAL;
+            let sent = stream
+                .send_with(|socket| rustix::net::send(socket, &head, flags))
+                .await?;
+            head.advance(sent);
+        }
+        let mut offset = range.start;
+        while offset < range.end {
+            let sent = stream.send_with(|socket| {
+                let count = usize::try_from(range.end - offset).unwrap_or(usize::MAX);
+                rustix::fs::sendfile(socket, file.fd(), Some(&mut offset), count)
+            });
+            if sent.await? == 0 {
+                return Err(io::Error::new(
+                    io::ErrorKind::UnexpectedEof,
+                    "the file was truncated",
+                ));
+            }
+        }
+        // A fast reader never makes this task wait, and the shard has other work.
+        tokio::task::yield_now().await;
+        Ok(())
+    }
+
+    async fn resolve(&self, host_and_port: &str) -> io::Result<Vec<SocketAddr>> {
+        if let Ok(address) = host_and_port.parse() {
+            return Ok(vec![address]);
+        }
+        let name = host_and_port.to_owned();
+        blocking(move || name.to_socket_addrs().map(Iterator::collect)).await
+    }
+
+    async fn is_udp_port_closed(&self, address: SocketAddr) -> bool {
+        let probe = async {
+            let any: IpAddr = match address {
+                SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+                SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+            };
+            let socket = UdpSocket::bind((any, 0)).await?;
+            socket.connect(address).await?;
+            // Too short for a QUIC packet, so a running node ignores it.
+            socket.send(&[0]).await?;
+            socket.ready(Interest::ERROR).await?;
+            socket.take_error()
+        };
+        let outcome = tokio::time::timeout(PROBE_TIMEOUT, probe).await;
+        matches!(outcome, Ok(Ok(Some(error))) if error.kind() == io::ErrorKind::ConnectionRefused)
+    }
+
+    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        blocking(work).await
+    }
+}
