@@ -16,6 +16,7 @@ use std::marker::PhantomData;
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+use tokio::sync::oneshot;
 
 /// A call stream that a peer opened, before it is split into requests and answers.
 pub struct CallStream<C: Conn> {
@@ -109,9 +110,8 @@ impl<P: Protocol, C: Conn> CallRequests<P, C> {
             self.read_bytes = self.read_bytes.saturating_add(body.len());
             self.shared.lock().unanswered += 1;
             let responder = Responder {
-                shared: Some(Arc::clone(&self.shared)),
+                caller: Some(Caller::Stream(Arc::clone(&self.shared))),
                 id,
-                protocol: PhantomData,
             };
             match hadal_proto::decode(body, self.shared.version) {
                 Ok(request) => return Some((request, responder)),
@@ -146,12 +146,30 @@ impl<P: Protocol, C: Conn> Drop for CallRequests<P, C> {
 
 /// Answers one request, now or later, from any thread. If it is dropped unanswered, it answers [`FaultClass::Retry`].
 pub struct Responder<P: Protocol> {
-    shared: Option<Arc<Shared>>,
+    caller: Option<Caller<P>>,
     id: u64,
-    protocol: PhantomData<fn() -> P>,
+}
+
+enum Caller<P: Protocol> {
+    Stream(Arc<Shared>),
+    /// A task of this process, which takes the outcome without any encoding.
+    Local(oneshot::Sender<Result<P::Response, Fault>>),
+}
+
+fn given_up() -> Fault {
+    let message = "the node gave the call up before its outcome was known; try again";
+    Fault::new(FaultClass::Retry, message)
 }
 
 impl<P: Protocol> Responder<P> {
+    /// A responder for a call from within this process, and the future of its outcome.
+    pub fn local() -> (Self, impl Future<Output = Result<P::Response, Fault>>) {
+        let (tx, rx) = oneshot::channel();
+        let caller = Some(Caller::Local(tx));
+        let outcome = async move { rx.await.unwrap_or_else(|_| Err(given_up())) };
+        (Self { caller, id: 0 }, outcome)
+    }
+
     /// Queues the answer, which is sent together with all others queued since the last write. An answer over the size
     /// limit of a call frame becomes a fault, because the caller could not read it.
     pub fn answer(self, outcome: Result<P::Response, Fault>) {
@@ -161,7 +179,7 @@ impl<P: Protocol> Responder<P> {
     /// As [`Responder::answer`], but the sending thread is woken only when the returned value is dropped. A caller
     /// that answers many requests at once wakes it once.
     pub fn answer_deferred(mut self, outcome: Result<P::Response, Fault>) -> PendingWake {
-        self.put(&outcome)
+        self.put(outcome)
     }
 
     /// The caller's number of this call on its stream, for logs.
@@ -170,18 +188,24 @@ impl<P: Protocol> Responder<P> {
         self.id
     }
 
-    fn put(&mut self, outcome: &Result<P::Response, Fault>) -> PendingWake {
-        let Some(shared) = self.shared.take() else {
-            return PendingWake([None, None]);
+    fn put(&mut self, outcome: Result<P::Response, Fault>) -> PendingWake {
+        let shared = match self.caller.take() {
+            Some(Caller::Stream(shared)) => shared,
+            Some(Caller::Local(tx)) => {
+                // The caller may have left.
+                drop(tx.send(outcome));
+                return PendingWake([None, None]);
+            }
+            None => return PendingWake([None, None]),
         };
-        if let Err(fault) = outcome {
+        if let Err(fault) = &outcome {
             shared.refusals.log(fault);
         }
         let mut state = shared.lock();
         state.unanswered -= 1;
         if !state.dead {
             let start = state.out.len();
-            let put = put_answer(&mut state.out, shared.version, self.id, outcome);
+            let put = put_answer(&mut state.out, shared.version, self.id, &outcome);
             // The frame without its first field, the length.
             let length = state.out.len() - start - 4;
             let unfit = match put {
@@ -229,11 +253,8 @@ impl Drop for PendingWake {
 
 impl<P: Protocol> Drop for Responder<P> {
     fn drop(&mut self) {
-        if self.shared.is_some() {
-            drop(self.put(&Err(Fault::new(
-                FaultClass::Retry,
-                "the node gave the call up before its outcome was known; try again",
-            ))));
+        if self.caller.is_some() {
+            drop(self.put(Err(given_up())));
         }
     }
 }

@@ -21,9 +21,8 @@ const CRYPTO_ERRORS: std::ops::Range<u64> = 0x100..0x200;
 /// others, and pipelines that cross the same DataNodes in different orders could wait for each other for ever.
 const NODE_WINDOW: u64 = 1 << 40;
 
-/// A connection between two verified peers. It closes when its last clone and its last stream are dropped.
 #[derive(Clone, Debug)]
-pub struct QuicConn(Arc<ConnectionInner>);
+pub(crate) struct NetworkConn(Arc<ConnectionInner>);
 
 /// What a connection's clones and streams share.
 pub(crate) struct ConnectionInner {
@@ -157,7 +156,7 @@ pub(crate) fn var_int(code: u64) -> VarInt {
     VarInt::from_u64(code).unwrap_or(VarInt::MAX)
 }
 
-impl QuicConn {
+impl NetworkConn {
     pub(crate) fn new(
         connection: Connection,
         peer: Holder,
@@ -185,16 +184,16 @@ impl QuicConn {
         Arc::downgrade(&self.0)
     }
 
-    fn streams(&self, pair: (quinn::SendStream, quinn::RecvStream)) -> (QuicSend, QuicRecv) {
+    fn streams(&self, pair: (quinn::SendStream, quinn::RecvStream)) -> (NetworkSend, NetworkRecv) {
         let (send, recv) = pair;
         let peer = &self.0;
         (
-            QuicSend {
+            NetworkSend {
                 stream: send,
                 peer: Arc::clone(peer),
                 ended: false,
             },
-            QuicRecv {
+            NetworkRecv {
                 stream: recv,
                 peer: Arc::clone(peer),
                 stopped: None,
@@ -202,16 +201,14 @@ impl QuicConn {
         )
     }
 
-    /// The connection's statistics: path, losses, MTU. For metrics and benches.
-    #[must_use]
-    pub fn stats(&self) -> quinn::ConnectionStats {
+    pub(crate) fn stats(&self) -> quinn::ConnectionStats {
         self.0.connection.stats()
     }
 }
 
-impl Conn for QuicConn {
-    type Send = QuicSend;
-    type Recv = QuicRecv;
+impl Conn for NetworkConn {
+    type Send = NetworkSend;
+    type Recv = NetworkRecv;
 
     fn peer(&self) -> &Principal {
         &self.0.principal
@@ -225,14 +222,14 @@ impl Conn for QuicConn {
         self.0.version
     }
 
-    async fn open(&self) -> Result<(QuicSend, QuicRecv), NetError> {
+    async fn open(&self) -> Result<(NetworkSend, NetworkRecv), NetError> {
         match self.0.connection.open_bi().await {
             Ok(pair) => Ok(self.streams(pair)),
             Err(error) => Err(self.0.lost(&error)),
         }
     }
 
-    async fn accept(&self) -> Result<(QuicSend, QuicRecv), NetError> {
+    async fn accept(&self) -> Result<(NetworkSend, NetworkRecv), NetError> {
         match self.0.connection.accept_bi().await {
             Ok(pair) => Ok(self.streams(pair)),
             Err(error) => Err(self.0.lost(&error)),
@@ -261,16 +258,14 @@ impl Conn for QuicConn {
     }
 }
 
-/// Sending half of a QUIC stream. Dropped without [`SendStream::finish`], it resets the stream with
-/// [`code::DROPPED`].
 #[derive(Debug)]
-pub struct QuicSend {
+pub(crate) struct NetworkSend {
     stream: quinn::SendStream,
     peer: Arc<ConnectionInner>,
     ended: bool,
 }
 
-impl QuicSend {
+impl NetworkSend {
     fn failed(&self, error: WriteError) -> NetError {
         match error {
             WriteError::Stopped(code) => self.peer.error(
@@ -285,7 +280,7 @@ impl QuicSend {
     }
 }
 
-impl SendStream for QuicSend {
+impl SendStream for NetworkSend {
     async fn write_chunk(&mut self, chunk: Bytes) -> Result<(), NetError> {
         match self.stream.write_chunk(chunk).await {
             Ok(()) => Ok(()),
@@ -312,7 +307,7 @@ impl SendStream for QuicSend {
     }
 }
 
-impl Drop for QuicSend {
+impl Drop for NetworkSend {
     fn drop(&mut self) {
         if !self.ended {
             self.reset(code::DROPPED);
@@ -320,15 +315,14 @@ impl Drop for QuicSend {
     }
 }
 
-/// Receiving half of a QUIC stream.
 #[derive(Debug)]
-pub struct QuicRecv {
+pub(crate) struct NetworkRecv {
     stream: quinn::RecvStream,
     peer: Arc<ConnectionInner>,
     stopped: Option<u64>,
 }
 
-impl QuicRecv {
+impl NetworkRecv {
     fn failed(&self, error: ReadError) -> NetError {
         match error {
             ReadError::Reset(code) => self.peer.error(
@@ -346,7 +340,7 @@ impl QuicRecv {
     }
 }
 
-impl RecvStream for QuicRecv {
+impl RecvStream for NetworkRecv {
     async fn read_chunk(&mut self, max: usize) -> Result<Option<Bytes>, NetError> {
         match self.stream.read_chunk(max, true).await {
             Ok(chunk) => Ok(chunk.map(|chunk| chunk.bytes)),
@@ -369,7 +363,7 @@ impl RecvStream for QuicRecv {
     }
 }
 
-impl Drop for QuicRecv {
+impl Drop for NetworkRecv {
     fn drop(&mut self) {
         // quinn itself would stop an unfinished stream with code 0. This code gives the reason.
         if self.stopped.is_none() {

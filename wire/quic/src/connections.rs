@@ -1,7 +1,7 @@
 //! The open connections of an identity. TLS looks at a certificate only when a connection is made, and nodes stay connected
 //! for months. So it is looked at again here.
 
-use crate::conn::{ConnectionInner, QuicConn};
+use crate::conn::{ConnectionInner, NetworkConn};
 use crate::credentials::Credentials;
 use rustls::{CertificateError, Error};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -17,7 +17,7 @@ const LONGEST: Duration = Duration::from_secs(60);
 pub(crate) struct Connections(Mutex<Vec<Weak<ConnectionInner>>>);
 
 impl Connections {
-    pub(crate) fn add(&self, conn: &QuicConn) {
+    pub(crate) fn add(&self, conn: &NetworkConn) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() == all.capacity() {
             all.retain(|connection| connection.strong_count() > 0);

@@ -3,11 +3,16 @@
 //! Certificates end, so an identity can change while endpoints use it. They take what it holds at the moment for each new
 //! connection, and [`Identity::refresh`] ends the open ones whose peers would be refused by now.
 
-use crate::conn::QuicConn;
+use crate::conn::NetworkConn;
 use crate::connections::Connections;
 use crate::credentials::{Credentials, Files, Texts, seconds};
+use crate::in_process::InProcessConn;
 use crate::reloader;
+use crate::route::{QuicConn, Route};
+use async_channel::WeakSender;
+use hadal_types::FormatVersion;
 use hadal_types::Principal;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 use std::thread::Thread;
@@ -23,7 +28,11 @@ const DAY_S: i64 = 24 * 3600;
 /// The certificates of this process, checked against each other. Clones share them, and so do the endpoints that are made
 /// with it.
 #[derive(Clone)]
-pub struct Identity(Arc<Shared>);
+pub struct Identity {
+    shared: Arc<Shared>,
+    /// See [`Identity::in_process`].
+    stays_in_process: bool,
+}
 
 pub(crate) struct Shared {
     principal: Principal,
@@ -31,6 +40,8 @@ pub(crate) struct Shared {
     files: Option<Files>,
     credentials: RwLock<Arc<Credentials>>,
     connections: Connections,
+    /// The endpoints that listen, with their queues of accepted connections.
+    listeners: RwLock<Vec<(SocketAddr, WeakSender<QuicConn>)>>,
     /// Reads the files again; `None` if it could not be started.
     reloader: OnceLock<Option<Thread>>,
 }
@@ -47,7 +58,7 @@ impl Drop for Shared {
 impl std::fmt::Debug for Identity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Identity")
-            .field("principal", &self.0.principal)
+            .field("principal", &self.shared.principal)
             .field("not_after_s", &self.not_after_s())
             .finish_non_exhaustive()
     }
@@ -98,19 +109,35 @@ impl Identity {
     }
 
     fn new(credentials: Credentials, files: Option<Files>) -> Self {
-        Self(Arc::new(Shared {
+        let shared = Arc::new(Shared {
             principal: credentials.principal.clone(),
             files,
             credentials: RwLock::new(Arc::new(credentials)),
             connections: Connections::default(),
+            listeners: RwLock::default(),
             reloader: OnceLock::new(),
-        }))
+        });
+        Self {
+            shared,
+            stays_in_process: false,
+        }
+    }
+
+    /// The handle through which other threads of a node reach it. An endpoint made with it connects
+    /// to the node's own listeners through memory, without packets or encryption, and to all other
+    /// addresses as usual.
+    #[must_use]
+    pub fn in_process(&self) -> Self {
+        Self {
+            stays_in_process: true,
+            ..self.clone()
+        }
     }
 
     /// Role and name of this process.
     #[must_use]
     pub fn principal(&self) -> &Principal {
-        &self.0.principal
+        &self.shared.principal
     }
 
     /// When the certificate expires, in seconds since 1970.
@@ -159,7 +186,7 @@ impl Identity {
     }
 
     fn read_again(&self, now: SystemTime) -> Result<bool, IdentityError> {
-        let Some(files) = &self.0.files else {
+        let Some(files) = &self.shared.files else {
             return Ok(false);
         };
         if files.read()?.digest() == self.credentials().digest {
@@ -170,41 +197,73 @@ impl Identity {
     }
 
     fn take(&self, credentials: Arc<Credentials>) -> Result<(), IdentityError> {
-        if credentials.principal != self.0.principal {
+        if credentials.principal != self.shared.principal {
             return Err(IdentityError::OtherHolder {
                 found: credentials.principal.clone(),
-                wanted: self.0.principal.clone(),
+                wanted: self.shared.principal.clone(),
             });
         }
-        let current = self.0.credentials.write();
+        let current = self.shared.credentials.write();
         *current.unwrap_or_else(PoisonError::into_inner) = credentials;
         Ok(())
     }
 
     fn end_refused(&self, now: SystemTime) {
         let credentials = self.credentials();
-        self.0.connections.end_refused(&credentials, now);
+        self.shared.connections.end_refused(&credentials, now);
     }
 
     /// From now on the files are read again once a minute, on a thread of its own, until nobody uses this identity any more.
     pub(crate) fn start_reloader(&self) -> Option<&Thread> {
-        self.0.files.as_ref()?;
-        let start = || reloader::start(Arc::downgrade(&self.0));
-        self.0.reloader.get_or_init(start).as_ref()
+        self.shared.files.as_ref()?;
+        let start = || reloader::start(Arc::downgrade(&self.shared));
+        self.shared.reloader.get_or_init(start).as_ref()
     }
 
     pub(crate) fn alive(shared: &Weak<Shared>) -> Option<Self> {
-        shared.upgrade().map(Self)
+        Some(Self {
+            shared: shared.upgrade()?,
+            stays_in_process: false,
+        })
     }
 
     pub(crate) fn credentials(&self) -> Arc<Credentials> {
-        let current = self.0.credentials.read();
+        let current = self.shared.credentials.read();
         Arc::clone(&current.unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Looks after a connection that was made with this identity.
-    pub(crate) fn connected(&self, conn: QuicConn) -> QuicConn {
-        self.0.connections.add(&conn);
-        conn
+    pub(crate) fn connected(&self, conn: NetworkConn) -> QuicConn {
+        self.shared.connections.add(&conn);
+        QuicConn(Route::Network(conn))
+    }
+
+    pub(crate) fn add_listener(&self, address: SocketAddr, accepted: WeakSender<QuicConn>) {
+        let mut listeners = self
+            .shared
+            .listeners
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        listeners.retain(|(_, accepted)| accepted.upgrade().is_some());
+        listeners.push((address, accepted));
+    }
+
+    /// Connects to a listener of this process, if this is [the handle for that](Self::in_process) and there is one at `address`.
+    pub(crate) fn connect_in_process(
+        &self,
+        address: SocketAddr,
+        version: FormatVersion,
+    ) -> Option<QuicConn> {
+        let listeners = self
+            .shared
+            .listeners
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        let (_, accepted) = listeners
+            .iter()
+            .find(|(own, _)| self.stays_in_process && *own == address)?;
+        let [ours, theirs] = InProcessConn::pair(self.principal().clone(), address, version)
+            .map(|end| QuicConn(Route::InProcess(end)));
+        accepted.upgrade()?.try_send(theirs).ok().map(|()| ours)
     }
 }

@@ -1,7 +1,8 @@
 //! The listener, which handles the hand-shakes of many peers concurrently.
 
 use crate::code;
-use crate::conn::{QuicConn, classify, var_int};
+use crate::conn::{NetworkConn, classify, var_int};
+use crate::route::QuicConn;
 use crate::tls;
 use crate::transport::{GREETING, Shared, is_loopback, verified};
 use hadal_env::{NetErrorKind, uptime};
@@ -125,7 +126,7 @@ async fn receive(incoming: Incoming, shared: &Shared) -> Option<QuicConn> {
         greet(&connection).await?;
         let accepted_by = Arc::clone(&configs.credentials);
         let limit = Arc::clone(&shared.refusal_limit);
-        let conn = QuicConn::new(connection, peer, accepted_by, version, limit, counted);
+        let conn = NetworkConn::new(connection, peer, accepted_by, version, limit, counted);
         Ok(Some(shared.identity.connected(conn)))
     };
     match shared.in_time(handshake).await {

@@ -173,7 +173,7 @@ impl TransportOptions {
             .enable_segmentation_offload(2 * usize::from(initial) <= MAX_SEND_BYTES)
             .initial_rtt(Duration::from_millis(INITIAL_RTT_MS))
             .stream_receive_window(VarInt::from_u32(self.stream_window))
-            // `QuicConn` lifts this limit once the peer has shown that it is a node.
+            // `NetworkConn` lifts this limit once the peer has shown that it is a node.
             .receive_window(VarInt::from_u32(self.user_window))
             .send_window(u64::from(self.send_window))
             .max_concurrent_bidi_streams(VarInt::from_u32(self.concurrent_streams))

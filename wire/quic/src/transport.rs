@@ -6,12 +6,13 @@
 
 use crate::certificate::{Holder, holder, role_name};
 use crate::code;
-use crate::conn::{QuicConn, certificates, classify, var_int};
+use crate::conn::{NetworkConn, certificates, classify, var_int};
 use crate::connection_counts::ConnectionCounts;
 use crate::credentials::Credentials;
 use crate::identity::Identity;
 use crate::lane::{self, Lane};
 use crate::listen::accept_all;
+use crate::route::QuicConn;
 use crate::socket::LimitedSocket;
 use crate::stateless_reset;
 use crate::tls;
@@ -295,6 +296,7 @@ impl QuicNet {
         let (accepting, accepted) = async_channel::bounded(options.backlog);
         let (alive, gone) = async_channel::bounded(1);
         if listen {
+            identity.add_listener(local_addr, accepting.downgrade());
             let listener = accept_all(endpoint.clone(), Arc::clone(&shared), accepting, gone);
             runtime.spawn(Box::pin(listener));
         }
@@ -333,6 +335,13 @@ impl Net for QuicNet {
         let Inner {
             shared, endpoint, ..
         } = &*self.0;
+        if expect.is_met_by(shared.identity.principal())
+            && let Some(conn) = shared
+                .identity
+                .connect_in_process(addr, shared.options.formats.newest)
+        {
+            return Ok(conn);
+        }
         let attempt = dial(endpoint, shared, addr, expect);
         match shared.in_time(attempt).await {
             Some(Ok(conn)) => Ok(conn),
@@ -423,7 +432,7 @@ async fn dial(
         Ok(Some(chunk)) if *chunk.bytes == [GREETING] => {
             let accepted_by = Arc::clone(&configs.credentials);
             let limit = Arc::clone(&shared.refusal_limit);
-            let conn = QuicConn::new(connection, peer, accepted_by, version, limit, None);
+            let conn = NetworkConn::new(connection, peer, accepted_by, version, limit, None);
             Ok(shared.identity.connected(conn))
         }
         Err(quinn::ReadError::ConnectionLost(error)) => Err(failed(&error)),

@@ -475,3 +475,22 @@ async fn connects_to(dialling: &QuicNet, address: SocketAddr) -> hadal_quic::Qui
     let expect = Expect::node(Role::Namenode, "nn1");
     dialling.connect(address, &expect).await.unwrap()
 }
+
+#[tokio::test]
+async fn a_node_reaches_itself_through_memory_and_others_over_the_network() {
+    let cluster = Cluster::new();
+    let (own, other) = (
+        cluster.identity(Role::Datanode, "dn1"),
+        cluster.identity(Role::Datanode, "dn2"),
+    );
+    let web = endpoint(&own.in_process(), false);
+    for (node, is_over_network) in [(&own, false), (&other, true)] {
+        let listener = endpoint(node, true);
+        let expect = Expect::node(Role::Datanode, node.principal().name.clone());
+        let conn = web.connect(listener.local_addr(), &expect).await.unwrap();
+        assert_eq!(conn.stats().udp_tx.datagrams > 0, is_over_network);
+        assert_eq!(listener.accept().await.unwrap().peer(), own.principal());
+        let impostor = Expect::node(Role::Datanode, "dn3");
+        assert!(web.connect(listener.local_addr(), &impostor).await.is_err());
+    }
+}

@@ -1,0 +1,369 @@
+//! Connections between two threads of one node. They behave like QUIC's, but their streams are
+//! queues in memory.
+
+use crate::code;
+use async_channel::{Receiver, Sender};
+use bytes::Bytes;
+use futures_util::future::{Either, select};
+use hadal_env::{Conn, NetError, NetErrorKind, RecvStream, SendStream};
+use hadal_types::{FormatVersion, Principal};
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The bytes that one direction of a stream holds before the sender has to wait.
+const WINDOW: usize = 1 << 20;
+/// Longer chunks are split, so that the receiver can begin while the sender continues.
+const CHUNK_MAX: usize = WINDOW / 4;
+/// Streams that may wait to be accepted.
+const BACKLOG: usize = 1024;
+
+/// What both ends of a connection share.
+#[derive(Debug)]
+struct Link {
+    node: Principal,
+    address: SocketAddr,
+    version: FormatVersion,
+    reason: OnceLock<String>,
+    /// Closed when the connection is.
+    open: (Sender<Infallible>, Receiver<Infallible>),
+}
+
+impl Link {
+    fn close(&self, reason: &str) {
+        self.reason.get_or_init(|| reason.into());
+        self.open.0.close();
+    }
+
+    async fn closed(&self) -> NetError {
+        let Err(_closed) = self.open.1.recv().await;
+        self.error(
+            NetErrorKind::Closed,
+            self.reason.get().expect("set before closing"),
+        )
+    }
+
+    fn error(&self, kind: NetErrorKind, what: &str) -> NetError {
+        NetError::new(kind, format!("{} in this process: {what}", self.node))
+    }
+
+    /// The value of `future`, unless the connection closes first.
+    async fn while_open<T>(&self, future: impl Future<Output = T>) -> Result<T, NetError> {
+        match select(pin!(future), pin!(self.closed())).await {
+            Either::Left((value, _)) => Ok(value),
+            Either::Right((error, _)) => Err(error),
+        }
+    }
+}
+
+/// The two directions of a stream, as one end sees them.
+type Halves = (Outgoing, Incoming);
+
+#[derive(Debug)]
+struct End {
+    link: Arc<Link>,
+    opened: Sender<Halves>,
+    accepted: Receiver<Halves>,
+}
+
+impl Drop for End {
+    fn drop(&mut self) {
+        self.link.close("the connection was dropped");
+    }
+}
+
+/// One end of a connection, which closes when its last clone and its last stream are dropped.
+#[derive(Clone, Debug)]
+pub(crate) struct InProcessConn(Arc<End>);
+
+impl InProcessConn {
+    /// Both ends of a connection of `node`, which listens at `address`, with itself.
+    pub(crate) fn pair(node: Principal, address: SocketAddr, version: FormatVersion) -> [Self; 2] {
+        let link = Arc::new(Link {
+            node,
+            address,
+            version,
+            reason: OnceLock::new(),
+            open: async_channel::bounded(1),
+        });
+        let ((to_first, at_first), (to_second, at_second)) = (
+            async_channel::bounded(BACKLOG),
+            async_channel::bounded(BACKLOG),
+        );
+        [(to_second, at_first), (to_first, at_second)].map(|(opened, accepted)| {
+            Self(Arc::new(End {
+                link: Arc::clone(&link),
+                opened,
+                accepted,
+            }))
+        })
+    }
+
+    fn streams(&self, (outgoing, incoming): Halves) -> (InProcessSend, InProcessRecv) {
+        let send = InProcessSend {
+            outgoing,
+            end: Arc::clone(&self.0),
+        };
+        (
+            send,
+            InProcessRecv {
+                incoming,
+                rest: Bytes::new(),
+                end: Arc::clone(&self.0),
+            },
+        )
+    }
+}
+
+impl Conn for InProcessConn {
+    type Send = InProcessSend;
+    type Recv = InProcessRecv;
+
+    fn peer(&self) -> &Principal {
+        &self.0.link.node
+    }
+
+    fn remote_addr(&self) -> SocketAddr {
+        self.0.link.address
+    }
+
+    fn version(&self) -> FormatVersion {
+        self.0.link.version
+    }
+
+    async fn open(&self) -> Result<(InProcessSend, InProcessRecv), NetError> {
+        let ((our_send, their_recv), (their_send, our_recv)) = (pipe(), pipe());
+        match self
+            .0
+            .link
+            .while_open(self.0.opened.send((their_send, their_recv)))
+            .await?
+        {
+            Ok(()) if !self.is_closed() => Ok(self.streams((our_send, our_recv))),
+            _ => Err(self.closed().await),
+        }
+    }
+
+    async fn accept(&self) -> Result<(InProcessSend, InProcessRecv), NetError> {
+        match self.0.link.while_open(self.0.accepted.recv()).await? {
+            Ok(halves) => Ok(self.streams(halves)),
+            Err(_) => Err(self.closed().await),
+        }
+    }
+
+    fn close(&self, code: u64, reason: &str) {
+        self.0
+            .link
+            .close(&format!("closed with code {code}: {reason}"));
+    }
+
+    async fn closed(&self) -> NetError {
+        self.0.link.closed().await
+    }
+
+    fn is_closed(&self) -> bool {
+        self.0.link.open.0.is_closed()
+    }
+}
+
+/// The state of one direction of a stream.
+#[derive(Debug)]
+struct Pipe {
+    /// One permit per byte of [`WINDOW`]. It is what bounds the queue of chunks.
+    window: Arc<Semaphore>,
+    /// The codes with which the sender has reset it, and the receiver has stopped it.
+    reset: OnceLock<u64>,
+    stopped: OnceLock<u64>,
+}
+
+type Chunk = (Bytes, OwnedSemaphorePermit);
+
+#[derive(Debug)]
+struct Outgoing(Arc<Pipe>, Sender<Chunk>);
+
+#[derive(Debug)]
+struct Incoming(Arc<Pipe>, Receiver<Chunk>);
+
+fn pipe() -> (Outgoing, Incoming) {
+    let window = Arc::new(Semaphore::new(WINDOW));
+    let pipe = Arc::new(Pipe {
+        window,
+        reset: OnceLock::new(),
+        stopped: OnceLock::new(),
+    });
+    let (tx, rx) = async_channel::unbounded();
+    (Outgoing(Arc::clone(&pipe), tx), Incoming(pipe, rx))
+}
+
+impl Outgoing {
+    fn reset(&self, code: u64) {
+        self.0.reset.get_or_init(|| code);
+        self.1.close();
+    }
+}
+
+impl Drop for Outgoing {
+    fn drop(&mut self) {
+        if !self.1.is_closed() {
+            self.reset(code::DROPPED);
+        }
+    }
+}
+
+impl Incoming {
+    fn stop(&self, code: u64) {
+        self.0.stopped.get_or_init(|| code);
+        self.0.window.close();
+    }
+}
+
+impl Drop for Incoming {
+    fn drop(&mut self) {
+        self.stop(code::DROPPED);
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct InProcessSend {
+    outgoing: Outgoing,
+    end: Arc<End>,
+}
+
+impl SendStream for InProcessSend {
+    async fn write_chunk(&mut self, chunk: Bytes) -> Result<(), NetError> {
+        let (Outgoing(pipe, chunks), link) = (&self.outgoing, &self.end.link);
+        for part in chunk.chunks(CHUNK_MAX) {
+            if link.open.0.is_closed() {
+                return Err(link.closed().await);
+            }
+            let permit = link
+                .while_open(Arc::clone(&pipe.window).acquire_many_owned(part.len() as u32))
+                .await?;
+            // A copy, because the chunk may be part of a shard's disk buffer, which a slow HTTP client must not pin.
+            let is_sent = permit.is_ok_and(|permit| {
+                chunks
+                    .try_send((Bytes::copy_from_slice(part), permit))
+                    .is_ok()
+            });
+            if !is_sent {
+                return Err(match pipe.stopped.get() {
+                    Some(code) => link.error(NetErrorKind::Reset(*code), "stopped by the receiver"),
+                    None => link.error(NetErrorKind::Closed, "the stream has ended"),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_chunks(&mut self, chunks: &mut [Bytes]) -> Result<(), NetError> {
+        for chunk in chunks {
+            self.write_chunk(std::mem::take(chunk)).await?;
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self) {
+        self.outgoing.1.close();
+    }
+
+    fn reset(&mut self, code: u64) {
+        self.outgoing.reset(code);
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct InProcessRecv {
+    incoming: Incoming,
+    /// What is left of the last chunk.
+    rest: Bytes,
+    end: Arc<End>,
+}
+
+impl RecvStream for InProcessRecv {
+    async fn read_chunk(&mut self, max: usize) -> Result<Option<Bytes>, NetError> {
+        let (Incoming(pipe, chunks), link) = (&self.incoming, &self.end.link);
+        if let Some(code) = pipe.stopped.get() {
+            return Err(link.error(NetErrorKind::Reset(*code), "stopped by this side"));
+        }
+        if self.rest.is_empty() {
+            self.rest = link
+                .while_open(chunks.recv())
+                .await?
+                .map(|(bytes, _permit)| bytes)
+                .unwrap_or_default();
+        }
+        if let Some(code) = pipe.reset.get() {
+            return Err(link.error(NetErrorKind::Reset(*code), "reset by the sender"));
+        }
+        Ok((!self.rest.is_empty()).then(|| self.rest.split_to(max.min(self.rest.len()))))
+    }
+
+    fn stop(&mut self, code: u64) {
+        self.incoming.stop(code);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use hadal_types::Role;
+
+    fn pair() -> [InProcessConn; 2] {
+        let node = Principal {
+            role: Role::Datanode,
+            name: "dn1".into(),
+        };
+        InProcessConn::pair(node, ([10, 0, 0, 1], 9866).into(), FormatVersion::default())
+    }
+
+    #[tokio::test]
+    async fn a_sender_waits_for_a_slow_receiver_and_nothing_is_lost() {
+        let [client, server] = pair();
+        let (mut send, _answers) = client.open().await.unwrap();
+        let (_answering, mut recv) = server.accept().await.unwrap();
+        let sent: Bytes = (0..3 * WINDOW).map(|at| (at % 251) as u8).collect();
+        let mut sending = pin!(async {
+            send.write_chunk(sent.clone()).await.unwrap();
+            send.finish();
+        });
+        assert!((&mut sending).now_or_never().is_none());
+        let receiving = async {
+            let mut received = Vec::new();
+            while let Some(bytes) = recv.read_chunk(100_000).await.unwrap() {
+                assert!(bytes.len() <= 100_000);
+                received.extend(bytes);
+            }
+            received
+        };
+        assert!(tokio::join!(sending, receiving).1 == sent);
+    }
+
+    #[tokio::test]
+    async fn no_abrupt_end_looks_like_the_end_of_the_data() {
+        let [client, server] = pair();
+        let (mut send, mut recv) = client.open().await.unwrap();
+        drop(server.accept().await.unwrap());
+        let dropped = NetErrorKind::Reset(code::DROPPED);
+        assert_eq!(recv.read_chunk(1).await.unwrap_err().kind, dropped);
+        assert_eq!(
+            send.write_chunk("x".into()).await.unwrap_err().kind,
+            dropped
+        );
+
+        let (mut send, mut recv) = client.open().await.unwrap();
+        let _held = server.accept().await.unwrap();
+        server.close(0, "shutting down");
+        assert_eq!(
+            recv.read_chunk(1).await.unwrap_err().kind,
+            NetErrorKind::Closed
+        );
+        assert_eq!(
+            send.write_chunk("x".into()).await.unwrap_err().kind,
+            NetErrorKind::Closed
+        );
+        assert!(client.is_closed() && client.open().await.is_err());
+    }
+}

@@ -1,0 +1,147 @@
+//! The connections of an endpoint, which run over the network or stay within the process.
+
+use crate::conn::{NetworkConn, NetworkRecv, NetworkSend};
+use crate::in_process::{InProcessConn, InProcessRecv, InProcessSend};
+use bytes::Bytes;
+use hadal_env::{Conn, NetError, RecvStream, SendStream};
+use hadal_types::{FormatVersion, LogLimit, Principal};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+#[derive(Clone, Debug)]
+pub(crate) enum Route<N, P> {
+    Network(N),
+    InProcess(P),
+}
+
+/// Evaluates the same expression on either route.
+macro_rules! either {
+    ($route:expr, $it:ident => $value:expr) => {
+        match $route {
+            Route::Network($it) => $value,
+            Route::InProcess($it) => $value,
+        }
+    };
+}
+
+/// A connection between two verified peers. It closes when its last clone and its last stream are dropped.
+#[derive(Clone, Debug)]
+pub struct QuicConn(pub(crate) Route<NetworkConn, InProcessConn>);
+
+/// The sending half of a stream. Dropped without [`SendStream::finish`], it resets the stream with
+/// [`code::DROPPED`](crate::code::DROPPED).
+#[derive(Debug)]
+pub struct QuicSend(Route<NetworkSend, InProcessSend>);
+
+/// The receiving half of a stream.
+#[derive(Debug)]
+pub struct QuicRecv(Route<NetworkRecv, Box<InProcessRecv>>);
+
+fn network((send, recv): (NetworkSend, NetworkRecv)) -> (QuicSend, QuicRecv) {
+    (
+        QuicSend(Route::Network(send)),
+        QuicRecv(Route::Network(recv)),
+    )
+}
+
+fn in_process((send, recv): (InProcessSend, InProcessRecv)) -> (QuicSend, QuicRecv) {
+    (
+        QuicSend(Route::InProcess(send)),
+        QuicRecv(Route::InProcess(Box::new(recv))),
+    )
+}
+
+impl QuicConn {
+    /// The connection's statistics: path, losses, MTU. All zero within a process.
+    #[must_use]
+    pub fn stats(&self) -> quinn::ConnectionStats {
+        match &self.0 {
+            Route::Network(conn) => conn.stats(),
+            Route::InProcess(_) => quinn::ConnectionStats::default(),
+        }
+    }
+}
+
+impl Conn for QuicConn {
+    type Send = QuicSend;
+    type Recv = QuicRecv;
+
+    fn peer(&self) -> &Principal {
+        either!(&self.0, conn => conn.peer())
+    }
+
+    fn remote_addr(&self) -> SocketAddr {
+        either!(&self.0, conn => conn.remote_addr())
+    }
+
+    fn version(&self) -> FormatVersion {
+        either!(&self.0, conn => conn.version())
+    }
+
+    async fn open(&self) -> Result<(QuicSend, QuicRecv), NetError> {
+        match &self.0 {
+            Route::Network(conn) => conn.open().await.map(network),
+            Route::InProcess(conn) => conn.open().await.map(in_process),
+        }
+    }
+
+    async fn accept(&self) -> Result<(QuicSend, QuicRecv), NetError> {
+        match &self.0 {
+            Route::Network(conn) => conn.accept().await.map(network),
+            Route::InProcess(conn) => conn.accept().await.map(in_process),
+        }
+    }
+
+    fn close(&self, code: u64, reason: &str) {
+        either!(&self.0, conn => conn.close(code, reason));
+    }
+
+    async fn closed(&self) -> NetError {
+        either!(&self.0, conn => conn.closed().await)
+    }
+
+    fn is_closed(&self) -> bool {
+        either!(&self.0, conn => conn.is_closed())
+    }
+
+    fn round_trip(&self) -> Option<Duration> {
+        either!(&self.0, conn => conn.round_trip())
+    }
+
+    fn refusal_limit(&self) -> Option<Arc<LogLimit>> {
+        either!(&self.0, conn => conn.refusal_limit())
+    }
+}
+
+impl SendStream for QuicSend {
+    async fn write_chunk(&mut self, chunk: Bytes) -> Result<(), NetError> {
+        either!(&mut self.0, stream => stream.write_chunk(chunk).await)
+    }
+
+    async fn write_chunks(&mut self, chunks: &mut [Bytes]) -> Result<(), NetError> {
+        either!(&mut self.0, stream => stream.write_chunks(chunks).await)
+    }
+
+    fn finish(&mut self) {
+        either!(&mut self.0, stream => stream.finish());
+    }
+
+    fn reset(&mut self, code: u64) {
+        either!(&mut self.0, stream => stream.reset(code));
+    }
+}
+
+impl RecvStream for QuicRecv {
+    async fn read_chunk(&mut self, max: usize) -> Result<Option<Bytes>, NetError> {
+        either!(&mut self.0, stream => stream.read_chunk(max).await)
+    }
+
+    async fn read_pieces(&mut self, pieces: &mut [Bytes]) -> Result<Option<usize>, NetError> {
+        either!(&mut self.0, stream => stream.read_pieces(pieces).await)
+    }
+
+    fn stop(&mut self, code: u64) {
+        either!(&mut self.0, stream => stream.stop(code));
+    }
+}
