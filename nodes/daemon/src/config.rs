@@ -125,8 +125,9 @@ section! {
         pub dir: PathBuf = "/var/lib/hadal/namenode".into(),
         /// Threads: one for the namespace, and up to 15 more that accept clients and DataNodes for it. With 1, a single
         /// thread does both and writes the journal, which has a thread of its own otherwise. With more, as many threads again help
-        /// with large block reports. With peers, the lease of the active role always has one.
-        pub shards: u16 = 1,
+        /// with large block reports. With peers, the lease of the active role always has one. 0: one per processor that this
+        /// process may use, at most 8.
+        pub shards: u16 = 0,
         /// Whether permissions are checked.
         pub permissions_enabled: bool = true,
         /// Directories that not even the superuser can delete or rename while they have entries
@@ -134,8 +135,8 @@ section! {
         pub protected_directories: Vec<String> = Vec::new(),
         /// Also protect every directory below those (`dfs.protected.subdirectories.enable`).
         pub protect_subdirectories: bool = false,
-        /// Most entries in one page of a listing. Other calls wait while a page is made (`dfs.ls.limit`; HDFS: 1000).
-        pub listing_limit: u32 = 250,
+        /// Most entries in one page of a listing. Other calls wait while a page is made (`dfs.ls.limit`).
+        pub listing_limit: u32 = 1_000,
         /// Opening a file updates its access time if that is older than this; 0: never
         /// (`dfs.namenode.accesstime.precision`).
         pub access_time_precision: Duration = Duration(3_600_000),
@@ -320,6 +321,18 @@ section! {
         pub proxy_users: Vec<ProxyUser> = Vec::new(),
         /// WebHDFS on NameNodes transfers the data itself, for clients that cannot reach DataNodes (HttpFS).
         pub proxy: bool = false,
+        /// The Unix socket on which a DataNode hands replicas to Hadoop's clients on its host (short-circuit reads; HDFS
+        /// `dfs.domain.socket.path`). `_PORT` stands for the DataNode's port. Empty: those clients read over TCP.
+        pub domain_socket: String = "/run/hadal/dn._PORT".into(),
+    }
+}
+
+impl Hadoop {
+    /// The socket for short-circuit reads of the DataNode with this port, unless they are turned off.
+    #[must_use]
+    pub fn domain_socket_at(&self, port: u16) -> Option<PathBuf> {
+        let path = self.domain_socket.replace("_PORT", &port.to_string());
+        (!path.is_empty()).then(|| path.into())
     }
 }
 

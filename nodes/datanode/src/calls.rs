@@ -7,7 +7,7 @@ use crate::notice::Notice;
 use crate::pools::Pools;
 use crate::recovery;
 use crate::shard::Shard;
-use crate::tokens::{only_datanodes, only_itself, only_operators};
+use crate::tokens::{only_datanodes, only_operators};
 use hadal_env::{Conn, Env};
 use hadal_proto::client::BlockToken;
 use hadal_proto::transfer::{Request, Response, TransferProtocol, WriteStage};
@@ -37,7 +37,7 @@ pub(crate) async fn serve_transfer<E: Env, C: Conn>(
 }
 
 /// Refuses a request for a block that is not served here, or that the caller's token does not open.
-async fn check<E: Env>(
+pub(crate) async fn check<E: Env>(
     shard: &Shard<E>,
     caller: &Principal,
     pool: &BlockPoolId,
@@ -49,16 +49,15 @@ async fn check<E: Env>(
     shard.check_token(caller, token, block.id, access).await
 }
 
-fn visible_length<E: Env>(shard: &Shard<E>, block: Block) -> Result<Response, Fault> {
+pub(crate) fn visible_length<E: Env>(shard: &Shard<E>, block: Block) -> Result<u64, Fault> {
     let length = shard
         .store()?
         .visible_length(block.id, block.generation_stamp);
-    let length = length.map_err(|error| fault_of(&error))?;
-    Ok(Response::VisibleLength { length })
+    length.map_err(|error| fault_of(&error))
 }
 
 /// Sends a notice to the service on the first shard, and waits for its answer.
-async fn ask_service<E: Env, T>(
+pub(crate) async fn ask_service<E: Env, T>(
     shard: &Shard<E>,
     notice: impl FnOnce(async_channel::Sender<Result<T, Fault>>) -> Notice,
 ) -> Result<T, Fault> {
@@ -68,7 +67,7 @@ async fn ask_service<E: Env, T>(
     rx.recv().await.map_err(ends)?
 }
 
-async fn transfer<E: Env>(
+pub(crate) async fn transfer<E: Env>(
     shard: &Rc<Shard<E>>,
     caller: &Principal,
     request: Request,
@@ -77,12 +76,8 @@ async fn transfer<E: Env>(
     match request {
         Request::GetVisibleLength { pool, block, token } => {
             check(shard, caller, &pool, block, &token, Access::Read).await?;
-            visible_length(shard, block)
-        }
-        Request::PeekVisibleLength { pool, block } => {
-            only_itself(caller, &shard.config.name, "PeekVisibleLength")?;
-            shard.check_block(&pool, block.id)?;
-            visible_length(shard, block)
+            let length = visible_length(shard, block)?;
+            Ok(Response::VisibleLength { length })
         }
         Request::GetBlockChecksum {
             pool,
@@ -135,12 +130,6 @@ async fn transfer<E: Env>(
         Request::GetDatanodeInfo => {
             let info = ask_service(shard, |answer| Notice::Describe { answer }).await?;
             Ok(Response::DatanodeInfo { info })
-        }
-        Request::Operate { request } => {
-            only_itself(caller, &shard.config.name, "Operate")?;
-            let response = ask_service(shard, |answer| Notice::Operate { request, answer });
-            let response = Box::new(response.await?);
-            Ok(Response::Operated { response })
         }
         Request::TransferReplica {
             pool,

@@ -3,23 +3,23 @@
 use crate::downstream::open_downstream;
 use crate::error::fault_of;
 use crate::shard::Shard;
+use crate::upstream::AckSink;
 use hadal_blockpool::PipelineError;
-use hadal_env::{Conn, Env};
+use hadal_env::Env;
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::frame::Ack;
 use hadal_proto::transfer::{WriteBlock, ack_timeout_ms};
-use hadal_quic::AckSender;
 use hadal_types::{Block, GenerationStamp};
 use std::rc::Rc;
 
 /// Closing the block failed at some node, so the client closes it at all remaining ones again: finalises the replica under the new
 /// generation stamp. No bytes are sent.
-pub(crate) async fn close_recovery<E: Env, C: Conn>(
+pub(crate) async fn close_recovery<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
     old: GenerationStamp,
     length: u64,
-    acks: &mut AckSender<C>,
+    acks: &mut impl AckSink,
 ) -> Result<(), PipelineError> {
     let store = shard.store().map_err(PipelineError::here)?;
     let Block {
@@ -60,7 +60,5 @@ pub(crate) async fn close_recovery<E: Env, C: Conn>(
     };
     let (here, downstream) = futures_util::future::join(finish, downstream).await;
     here.and(downstream)?;
-    acks.send(&Ack::of_stream(0))
-        .await
-        .map_err(|error| PipelineError::upstream(error.to_string()))
+    acks.send_ack(&Ack::of_stream(0)).await
 }

@@ -2,7 +2,7 @@
 
 use crate::shard::{NetConn, Shard};
 use hadal_blockpool::PipelineError;
-use hadal_env::{Env, Expect, NetErrorKind};
+use hadal_env::{Clock, Env, Expect, NetError, NetErrorKind};
 use hadal_proto::transfer::{WriteBlock, ack_timeout_ms};
 use hadal_quic::{AckReceiver, AppendSender};
 use hadal_types::Role;
@@ -45,18 +45,10 @@ pub(crate) async fn open_downstream<E: Env>(
         may_pause: header.tolerates_pauses,
         ..Expect::node(Role::Datanode, next.name.clone())
     };
-    let open = async {
-        let peers = shard.peers_for(header);
-        loop {
-            let next_dial = shard.env.now().after_ms(REDIAL_MS);
-            match peers.open_pipeline(address, &expect, &forwarded).await {
-                Err(error) if expect.may_pause && error.kind == NetErrorKind::Unreachable => {
-                    shard.env.sleep_until(next_dial).await;
-                }
-                outcome => return outcome,
-            }
-        }
-    };
+    let peers = shard.peers_for(header);
+    let open = redial(&shard.env, &expect, || {
+        peers.open_pipeline(address, &expect, &forwarded)
+    });
     let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
     let opened = shard.within(timeout_ms, open).await;
     let opened = opened
@@ -71,6 +63,23 @@ pub(crate) async fn open_downstream<E: Env>(
         address,
         established: opened.first_ack.is_some(),
     }))
+}
+
+/// Repeats `dial` while a peer that may be paused does not answer. The caller limits the time.
+pub(crate) async fn redial<T, F: Future<Output = Result<T, NetError>>>(
+    clock: &impl Clock,
+    expect: &Expect,
+    dial: impl Fn() -> F,
+) -> Result<T, NetError> {
+    loop {
+        let next_dial = clock.now().after_ms(REDIAL_MS);
+        match dial().await {
+            Err(error) if expect.may_pause && error.kind == NetErrorKind::Unreachable => {
+                clock.sleep_until(next_dial).await;
+            }
+            outcome => return outcome,
+        }
+    }
 }
 
 /// Drops the connection to the next node after a pipeline broke. If that node was killed, a

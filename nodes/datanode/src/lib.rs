@@ -4,6 +4,7 @@
 //! A shard is a thread that owns a part of the blocks, and serves them from its own port to the disk:
 //!
 //! * `serve` accepts streams. `receive`, `read` or `calls` serves each of them.
+//! * Front ends for other protocols run on the same thread, and reach these through `local_shard`.
 //! * `shard` has what they share, and the replica store.
 //!
 //! The first shard also has the `block_pool_service`: the connections to the NameNodes (`actors`, `answers`), and the volumes. It sends
@@ -38,6 +39,7 @@ mod jobs;
 mod kept_stamp;
 mod known_volumes;
 mod local;
+mod local_shard;
 mod notice;
 mod pools;
 mod read;
@@ -53,13 +55,18 @@ mod start;
 mod timeouts;
 mod tokens;
 mod trash;
+mod upstream;
 mod volumes;
 
 pub use config::{DatanodeConfig, NamenodeList, NamenodePeer};
 pub use error::RunError;
+pub use hadal_blockpool::PipelineError;
 pub use known_volumes::accept_volume;
 pub use local::LocalReads;
+pub use local_shard::LocalShard;
+pub use read::BlockRead;
 pub use start::{FirstShard, OtherShard, federated_shards, run, shards};
+pub use upstream::{AckSink, FrameSource};
 
 /// Exit code when the record of the acknowledged epoch cannot be made durable.
 pub const EXIT_EPOCH_RECORD: i32 = 74;

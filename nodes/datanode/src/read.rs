@@ -11,9 +11,9 @@ use hadal_proto::transfer::{ReadBlock, ReadReply};
 use hadal_proto::{Fault, FaultClass, encode};
 use hadal_quic::ReadResponder;
 use hadal_token::Access;
-use hadal_types::Principal;
+use hadal_types::{Block, Principal};
 use std::rc::Rc;
-use store_replica::{ReplicaReader, StoreError};
+use store_replica::{CachePolicy, CachedPart, ReadPart, ReplicaReader, StoreError};
 
 pub(crate) async fn serve_read<E: Env, C: Conn>(
     shard: Rc<Shard<E>>,
@@ -29,14 +29,14 @@ pub(crate) async fn serve_read<E: Env, C: Conn>(
             return;
         }
     };
-    let (reply, mut reader, _count) = match open(&shard, &caller, &header).await {
+    let mut read = match open(&shard, &caller, &header, CachePolicy::ShortReads).await {
         Ok(opened) => opened,
         Err(fault) => {
             stream.refuse(fault).await;
             return;
         }
     };
-    let mut sender = match stream.accept(&reply).await {
+    let mut sender = match stream.accept(&read.reply).await {
         Ok(sender) => sender,
         Err(error) => {
             tracing::debug!("the reader of {} left: {error}", header.block);
@@ -44,25 +44,20 @@ pub(crate) async fn serve_read<E: Env, C: Conn>(
         }
     };
     loop {
-        shard.common.background.handle_client(shard.env.now());
-        let part = shard.within(shard.work_timeout_ms(), reader.next()).await;
-        let (kind, offset, aux, data) = match part {
-            Some(Ok(Some(part))) => (FrameKind::Data, part.offset, part.checksums, part.data),
-            Some(Ok(None)) => (FrameKind::Finish, reply.end, Bytes::new(), Bytes::new()),
-            Some(Err(error)) => {
-                if let Some(left_out) = shard.may_log() {
-                    tracing::warn!("reading {}: {error}{left_out}", header.block);
-                }
-                if matches!(error, StoreError::Corrupt { .. } | StoreError::Disk(_)) {
-                    scanner::suspect(&shard, header.block.id);
-                }
-                let fault = encode(&fault_of(&error), sender.version());
-                (FrameKind::Abort, 0, fault, Bytes::new())
-            }
-            None => {
-                let fault = encode(&shard.busy(header.block), sender.version());
-                (FrameKind::Abort, 0, fault, Bytes::new())
-            }
+        let (kind, offset, aux, data) = match read.next().await {
+            Ok(Some(part)) => (FrameKind::Data, part.offset, part.checksums, part.data),
+            Ok(None) => (
+                FrameKind::Finish,
+                read.reply.end,
+                Bytes::new(),
+                Bytes::new(),
+            ),
+            Err(fault) => (
+                FrameKind::Abort,
+                0,
+                encode(&fault, sender.version()),
+                Bytes::new(),
+            ),
         };
         let mut data = [data];
         let payload = match kind {
@@ -91,20 +86,77 @@ pub(crate) async fn serve_read<E: Env, C: Conn>(
     }
 }
 
-type Opened<E> = (ReadReply, ReplicaReader<<E as Env>::Disk>, Counted);
+/// A range of a replica that is being read. It counts against `datanode.streams_max`.
+pub struct BlockRead<E: Env> {
+    /// What will be read.
+    pub reply: ReadReply,
+    shard: Rc<Shard<E>>,
+    block: Block,
+    reader: ReplicaReader<E::Disk>,
+    _counted: Counted,
+}
 
-async fn open<E: Env>(
+impl<E: Env> BlockRead<E> {
+    /// The next part, in memory; `None` at the end. The client verifies it.
+    ///
+    /// # Errors
+    /// The replica is damaged or has changed, or the disk does not answer in time.
+    pub async fn next(&mut self) -> Result<Option<ReadPart>, Fault> {
+        step(&self.shard, self.block, self.reader.next()).await
+    }
+
+    /// Frees the buffer of the part that was read ahead.
+    pub fn rest(&mut self) {
+        self.reader.rest();
+    }
+
+    /// The next part, if it can be sent from the page cache. After `None`, call [`Self::next`].
+    ///
+    /// # Errors
+    /// As [`Self::next`].
+    pub async fn next_cached(&mut self) -> Result<Option<CachedPart<E::Disk>>, Fault> {
+        step(&self.shard, self.block, self.reader.next_cached()).await
+    }
+
+    /// Whether all parts were returned.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.reader.range().is_empty()
+    }
+}
+
+/// Limits the time of a read from the store, and has the scanner check a replica that fails.
+pub(crate) async fn step<E: Env, T>(
+    shard: &Rc<Shard<E>>,
+    block: Block,
+    read: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, Fault> {
+    shard.common.background.handle_client(shard.env.now());
+    let outcome = shard.within(shard.work_timeout_ms(), read).await;
+    outcome.ok_or_else(|| shard.busy(block))?.map_err(|error| {
+        if matches!(error, StoreError::Corrupt { .. } | StoreError::Disk(_)) {
+            if let Some(left_out) = shard.may_log() {
+                tracing::warn!("reading {block}: {error}{left_out}");
+            }
+            scanner::suspect(shard, block.id);
+        }
+        fault_of(&error)
+    })
+}
+
+pub(crate) async fn open<E: Env>(
     shard: &Rc<Shard<E>>,
     caller: &Principal,
     header: &ReadBlock,
-) -> Result<Opened<E>, Fault> {
+    policy: CachePolicy,
+) -> Result<BlockRead<E>, Fault> {
     let store = shard.store()?;
     let id = header.block.id;
     shard.check_block(&header.pool, id)?;
     shard
         .check_token(caller, &header.token, id, Access::Read)
         .await?;
-    // Whoever may not read takes no place from others.
+    // Only after the token, so that unauthorized readers do not use up stream slots.
     let count = shard.count_stream()?;
     let info = store.get(id).ok_or_else(|| {
         Fault::new(
@@ -114,10 +166,14 @@ async fn open<E: Env>(
     })?;
     let visible = info.visible_length;
     let length = header.length.min(visible.saturating_sub(header.offset));
-    let reader = store
-        .open_reader(id, header.block.generation_stamp, header.offset, length)
-        .await
-        .map_err(|error| fault_of(&error))?;
+    let reader = store.open_reader_with(
+        id,
+        header.block.generation_stamp,
+        header.offset,
+        length,
+        policy,
+    );
+    let reader = step(shard, header.block, reader).await?;
     let chunk = u64::from(info.bytes_per_checksum);
     let reply = ReadReply {
         bytes_per_checksum: info.bytes_per_checksum,
@@ -127,5 +183,11 @@ async fn open<E: Env>(
             .min(visible),
         visible_length: visible,
     };
-    Ok((reply, reader, count))
+    Ok(BlockRead {
+        reply,
+        shard: Rc::clone(shard),
+        block: header.block,
+        reader,
+        _counted: count,
+    })
 }

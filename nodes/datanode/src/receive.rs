@@ -15,6 +15,7 @@ use crate::kept_stamp;
 use crate::shard::{NetConn, Shard};
 use crate::timeouts::{IDLE_MS, LAST_WORD_MS};
 use crate::tokens::only_datanodes;
+use crate::upstream::{AckSink, FrameSource};
 use futures_util::future::{Either, select};
 use futures_util::{FutureExt, select_biased};
 use hadal_blockpool::receiver::{Downstream, Durability, Work};
@@ -25,7 +26,7 @@ use hadal_proto::datanode::ChangeKind;
 use hadal_proto::frame::Ack;
 use hadal_proto::transfer::{WriteBlock, WriteStage, ack_timeout_ms};
 use hadal_proto::{Fault, FaultClass};
-use hadal_quic::{AckReceiver, AckSender, AppendReceiver, AppendSender, FrameReceiver};
+use hadal_quic::{AckReceiver, AppendReceiver, AppendSender};
 use hadal_token::Access;
 use hadal_types::{Block, DatanodeUuid, Planted, Principal};
 use std::cell::RefCell;
@@ -42,8 +43,7 @@ struct Progress {
     changed: Notify,
 }
 
-/// Serves a stream on which a client, or the DataNode before this one, writes a block. If that fails, the last acknowledgement says
-/// why, and which node is to blame.
+/// Serves a stream on which a client, or the DataNode before this one, writes a block.
 pub(crate) async fn receive<E: Env, C: Conn>(
     shard: Rc<Shard<E>>,
     caller: Principal,
@@ -51,50 +51,58 @@ pub(crate) async fn receive<E: Env, C: Conn>(
 ) {
     let header: Result<WriteBlock, _> = stream.header();
     let (frames, mut acks) = stream.into_parts();
-    let _writer = shard.common.writers.count();
-    let outcome = match header {
-        Ok(header) => {
-            let span =
-                tracing::debug_span!("write", client = %header.client, block = %header.block);
-            receive_block(&shard, &caller, &header, frames, &mut acks)
-                .inspect(|outcome| match outcome {
-                    Ok(()) => tracing::debug!("finished"),
-                    Err(broken) => {
-                        tracing::debug!("{}", broken.fault);
-                        // This node's own refusals say nothing about the connection.
-                        if broken.fault.class == FaultClass::Retry {
-                            forget_downstream(&shard, &header);
-                        }
-                    }
-                })
-                .instrument(span)
-                .await
+    match header {
+        Ok(header) => receive_from(&shard, &caller, &header, frames, &mut acks).await,
+        Err(error) => {
+            let fault = Fault::new(FaultClass::BadRequest, error.to_string());
+            report(&mut acks, PipelineError::here(fault)).await;
         }
-        Err(error) => Err(PipelineError::here(Fault::new(
-            FaultClass::BadRequest,
-            error.to_string(),
-        ))),
-    };
-    if let Err(PipelineError { bad_node, fault }) = outcome {
-        if fault.class == FaultClass::DiskFailed {
-            shard.suspect_volumes();
-        }
-        let ack = Ack {
-            bad_node,
-            ..Ack::of_stream(0).with_fault(fault)
-        };
-        // This fails if the writer is gone. Then nobody is left to be told.
-        drop(acks.send(&ack).await);
     }
     acks.finish();
 }
 
-async fn receive_block<E: Env, C: Conn>(
+/// Receives a block from any kind of writer. If that fails, the last acknowledgment says why, and
+/// which node is to blame.
+pub(crate) async fn receive_from<E: Env>(
     shard: &Rc<Shard<E>>,
     caller: &Principal,
     header: &WriteBlock,
-    mut frames: FrameReceiver<C>,
-    acks: &mut AckSender<C>,
+    frames: impl FrameSource,
+    acks: &mut impl AckSink,
+) {
+    let _writer = shard.common.writers.count();
+    let span = tracing::debug_span!("write", client = %header.client, block = %header.block);
+    let outcome = receive_block(shard, caller, header, frames, acks)
+        .inspect(|outcome| match outcome {
+            Ok(()) => tracing::debug!("finished"),
+            Err(broken) => tracing::debug!("{}", broken.fault),
+        })
+        .instrument(span);
+    let Err(broken) = outcome.await else { return };
+    match broken.fault.class {
+        // This node's own refusals say nothing about the connection.
+        FaultClass::Retry => forget_downstream(shard, header),
+        FaultClass::DiskFailed => shard.suspect_volumes(),
+        _ => {}
+    }
+    report(acks, broken).await;
+}
+
+async fn report(acks: &mut impl AckSink, PipelineError { bad_node, fault }: PipelineError) {
+    let ack = Ack {
+        bad_node,
+        ..Ack::of_stream(0).with_fault(fault)
+    };
+    // This fails only if the writer is gone.
+    drop(acks.send_ack(&ack).await);
+}
+
+async fn receive_block<E: Env>(
+    shard: &Rc<Shard<E>>,
+    caller: &Principal,
+    header: &WriteBlock,
+    mut frames: impl FrameSource,
+    acks: &mut impl AckSink,
 ) -> Result<(), PipelineError> {
     let mark = shard.eviction.mark();
     let _counted = admit(shard, caller, header)
@@ -152,7 +160,7 @@ async fn receive_block<E: Env, C: Conn>(
     progress.receiver.borrow_mut().handle_finalised();
     loop {
         let mark = progress.changed.mark();
-        send_acks::<E::Disk, _>(acks, &progress, None).await?;
+        send_acks::<E::Disk>(acks, &progress, None).await?;
         if progress.receiver.borrow().is_complete() {
             return Ok(());
         }
@@ -191,11 +199,11 @@ async fn admit<E: Env>(
 
 /// Opens the replica, and the stream to the next node, if there is one. `kept` is the block as the
 /// writer names it, if this node took the generation stamp in `header` on the writer's behalf.
-async fn set_up<E: Env, C: Conn>(
+async fn set_up<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
     kept: Option<Block>,
-    frames: &mut FrameReceiver<C>,
+    frames: &mut impl FrameSource,
 ) -> Result<(ReplicaWriter<E::Disk>, Option<NextNode<E>>), PipelineError> {
     let (writer, downstream) = {
         // Side by side: the next node is set up while this one opens its replica.
@@ -206,7 +214,7 @@ async fn set_up<E: Env, C: Conn>(
                 return dial.await;
             }
             // Such a writer sends no frame yet. It ends the stream if it finds the next node dead.
-            match select(dial, pin!(frames.next())).await {
+            match select(dial, pin!(frames.next_frame())).await {
                 Either::Left((downstream, _)) => downstream,
                 Either::Right(_) => Err(PipelineError::upstream("the writer gave up the setup")),
             }
@@ -293,11 +301,11 @@ async fn evicted<E: Env>(shard: &Shard<E>, header: &WriteBlock, mark: u64) -> Pi
 
 /// Takes frames until the end of the block, and sends the acknowledgements that become due. Returns once the replica may be
 /// finalised, which the caller does.
-async fn frame_loop<E: Env, C: Conn>(
+async fn frame_loop<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
-    frames: &mut FrameReceiver<C>,
-    acks: &mut AckSender<C>,
+    frames: &mut impl FrameSource,
+    acks: &mut impl AckSink,
     downstream: &mut Option<AppendSender<NetConn<E>>>,
     writer: &mut ReplicaWriter<E::Disk>,
     progress: &Progress,
@@ -321,24 +329,15 @@ async fn frame_loop<E: Env, C: Conn>(
         let frame = {
             let mut timeout = pin!(shard.env.sleep_until(deadline).fuse());
             let mut changed = pin!(progress.changed.changed(mark).fuse());
-            let mut next = pin!(frames.next().fuse());
+            let mut next = pin!(frames.next_frame().fuse());
             select_biased! {
                 () = changed => continue,
-                frame = next => frame,
+                frame = next => frame?,
                 () = timeout => {
                     rest(shard, writer, progress).await?;
                     continue;
                 }
             }
-        };
-        let frame = match frame {
-            Ok(Some(frame)) => frame,
-            Ok(None) => {
-                return Err(PipelineError::upstream(
-                    "the writer ended the stream before the end of the block",
-                ));
-            }
-            Err(error) => return Err(PipelineError::upstream(error.to_string())),
         };
         let (head, length) = (frame.head, writer.info().block.length);
         let arrived = shard.env.now();
@@ -427,8 +426,8 @@ async fn rest<E: Env>(
 }
 
 /// Sends the acknowledgements that are due. Their bytes become visible to readers first.
-async fn send_acks<D: Disk, C: Conn>(
-    acks: &mut AckSender<C>,
+async fn send_acks<D: Disk>(
+    acks: &mut impl AckSink,
     progress: &Progress,
     writer: Option<&ReplicaWriter<D>>,
 ) -> Result<(), PipelineError> {
@@ -443,8 +442,7 @@ async fn send_acks<D: Disk, C: Conn>(
                 ack.offset
             });
         }
-        let sent = acks.send(&ack).await;
-        sent.map_err(|error| PipelineError::upstream(error.to_string()))?;
+        acks.send_ack(&ack).await?;
     }
 }
 

@@ -61,7 +61,7 @@ pub(crate) struct Shard<E: Env> {
     pub(crate) deletions: RefCell<BTreeMap<BlockId, GenerationStamp>>,
     pub(crate) peers: ConnectionPool<E>,
     /// Connections with a longer idle timeout, for [`WriteBlock::tolerates_pauses`].
-    pausing_peers: ConnectionPool<E>,
+    pub(crate) pausing_peers: ConnectionPool<E>,
     /// How long it takes to close a replica durably, by storage.
     syncs: RefCell<BTreeMap<StorageUuid, RecentMean>>,
     log_limit: LogLimit,

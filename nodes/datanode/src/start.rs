@@ -9,6 +9,7 @@ use crate::failed_volumes;
 use crate::handle_notices;
 use crate::jobs::{JobReceiver, JobSender, jobs};
 use crate::local::LocalReads;
+use crate::local_shard::LocalShard;
 use crate::notice::{NoticeReceiver, NoticeSender, notices};
 use crate::pools::Pools;
 use crate::scanner;
@@ -148,6 +149,20 @@ impl<E: Env> FirstShard<E> {
         namenodes: Option<NamenodeList>,
         local: Option<LocalReads>,
     ) -> Result<(), RunError> {
+        self.run_with(env, namenodes, local, drop).await
+    }
+
+    /// As [`Self::run`], and calls `front_end` once the shard can take requests.
+    ///
+    /// # Errors
+    /// As [`Self::run`].
+    pub async fn run_with(
+        self,
+        env: E,
+        namenodes: Option<NamenodeList>,
+        local: Option<LocalReads>,
+        front_end: impl FnOnce(LocalShard<E>),
+    ) -> Result<(), RunError> {
         let configs: Vec<&DatanodeConfig> = self.parts.iter().map(|part| &part.config).collect();
         configs.iter().try_for_each(|config| check(config))?;
         let found = volumes::find(env.disk(), &configs).await?;
@@ -186,7 +201,9 @@ impl<E: Env> FirstShard<E> {
                 scanner::start_when_reported(Rc::clone(service)),
             );
         }
-        serve::accept_connections(Pools::new(shards), services.into_iter().next()).await;
+        let pools = Pools::new(shards);
+        front_end(LocalShard::new(pools.clone()));
+        serve::accept_connections(pools, services.into_iter().next()).await;
         drop(locks);
         Ok(())
     }
@@ -201,6 +218,11 @@ impl<E: Env> OtherShard<E> {
 
     /// Runs until the process ends. It serves its blocks once the first shard has opened the volumes.
     pub async fn run(self, env: E) {
+        self.run_with(env, drop).await;
+    }
+
+    /// As [`Self::run`], and calls `front_end` once the shard can take requests.
+    pub async fn run_with(self, env: E, front_end: impl FnOnce(LocalShard<E>)) {
         let mut shards = Vec::new();
         for part in self.parts {
             let shard = Shard::new(
@@ -213,6 +235,8 @@ impl<E: Env> OtherShard<E> {
             env.spawn("datanode jobs", part.jobs.run(Rc::clone(&shard)));
             shards.push(shard);
         }
-        serve::accept_connections(Pools::new(shards), None).await;
+        let pools = Pools::new(shards);
+        front_end(LocalShard::new(pools.clone()));
+        serve::accept_connections(pools, None).await;
     }
 }

@@ -104,15 +104,6 @@ pub(crate) fn only_operators(caller: Role, what: &str) -> Result<(), Fault> {
     Err(Fault::new(FaultClass::Forbidden, message))
 }
 
-/// Refuses a caller other than the DataNode `name` itself, as which its Hadoop front end calls.
-pub(crate) fn only_itself(caller: &Principal, name: &str, what: &str) -> Result<(), Fault> {
-    if caller.role == Role::Datanode && caller.name == name {
-        return Ok(());
-    }
-    let message = format!("{what} is for {name} itself; the caller's certificate says {caller}");
-    Err(Fault::new(FaultClass::Forbidden, message))
-}
-
 /// Refuses a caller that is not a DataNode. Block recovery stops writers, and copies can replace replicas, so clients may do
 /// neither.
 pub(crate) fn only_datanodes(caller: Role, what: &str) -> Result<(), Fault> {

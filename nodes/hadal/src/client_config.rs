@@ -61,6 +61,13 @@ fn hdfs_site(config: &Config) -> Properties {
         ("dfs.replication".into(), namenode.replication.to_string()),
         ("dfs.blocksize".into(), namenode.block_size.0.to_string()),
     ];
+    let socket = &config.hadoop.domain_socket;
+    if !socket.is_empty() {
+        properties.extend([
+            ("dfs.client.read.shortcircuit".into(), "true".into()),
+            ("dfs.domain.socket.path".into(), socket.clone()),
+        ]);
+    }
     if cluster.nameservice.is_empty() {
         return properties;
     }

@@ -27,6 +27,18 @@ impl ClientPeer {
         Self { principal, user }
     }
 
+    /// A front end in the NameNode's own process.
+    pub(crate) fn front_end() -> Self {
+        let principal = Principal {
+            role: Role::Namenode,
+            name: "front end".into(),
+        };
+        Self {
+            principal,
+            user: None,
+        }
+    }
+
     /// The user who makes a call: the peer itself, or the user for whom a node makes it.
     fn asker(&self, proxied: Option<&ProxiedUser>) -> Result<Cow<'_, Asker>, Fault> {
         let peer = &self.principal;

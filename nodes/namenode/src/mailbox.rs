@@ -51,6 +51,21 @@ struct Gathering<T> {
 }
 
 impl<T> Gathering<T> {
+    /// Adds a call once the batch has room. `false` if the namespace is gone.
+    async fn add(&self, posted: Posted<T>) -> bool {
+        while self.calls.borrow().len() == BATCH {
+            self.room.listen().await;
+        }
+        if self.to.is_closed() {
+            return false;
+        }
+        if self.calls.borrow().is_empty() {
+            self.begun.notify();
+        }
+        self.calls.borrow_mut().push(posted);
+        true
+    }
+
     async fn carry(self: Rc<Self>) {
         loop {
             let mark = self.begun.mark();
@@ -88,11 +103,26 @@ impl<T> Mailbox<T> {
         (Self { gathering, streams }, batches, carrying)
     }
 
-    /// Adds a stream.
+    pub(crate) fn add_stream(&self) -> StreamNumber {
+        StreamNumber(self.streams.replace(self.streams.get() + 1))
+    }
+
+    /// Posts a call of a stream that limits its calls by itself. It is dropped if the namespace is gone.
+    pub(crate) async fn post(&self, stream: StreamNumber, call: T) {
+        self.gathering
+            .add(Posted {
+                stream,
+                call,
+                receipt: None,
+            })
+            .await;
+    }
+
+    /// Adds a stream that the mailbox slows down while its calls wait.
     pub(crate) fn poster(&self) -> Poster<T> {
         Poster {
             gathering: Rc::clone(&self.gathering),
-            stream: StreamNumber(self.streams.replace(self.streams.get() + 1)),
+            stream: self.add_stream(),
             bytes: 0,
             outstanding: None,
         }
@@ -119,21 +149,18 @@ impl<T> Poster<T> {
             (receipt, earlier) = (Some(sender), self.outstanding.replace(receiver));
             self.bytes = 0;
         }
-        let gathering = &*self.gathering;
-        while gathering.calls.borrow().len() == BATCH {
-            gathering.room.listen().await;
-        }
-        if gathering.to.is_closed() {
+        let stream = self.stream;
+        if !self
+            .gathering
+            .add(Posted {
+                stream,
+                call,
+                receipt,
+            })
+            .await
+        {
             return false;
         }
-        if gathering.calls.borrow().is_empty() {
-            gathering.begun.notify();
-        }
-        gathering.calls.borrow_mut().push(Posted {
-            stream: self.stream,
-            call,
-            receipt,
-        });
         if let Some(earlier) = earlier {
             let Err(_closed) = earlier.recv().await;
         }

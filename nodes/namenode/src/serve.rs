@@ -8,6 +8,7 @@ use crate::client_calls::{self, ClientStream, Opened};
 use crate::connection::NetConn;
 use crate::election;
 use crate::fetch;
+use crate::local_calls::{AdminCall, LocalCalls, StartFrontEnd};
 use crate::mailbox::{Batches, Mailbox};
 use crate::metasave;
 use crate::node::Node;
@@ -38,7 +39,12 @@ pub struct Arrival<C: Conn> {
 
 enum Arrived<C: Conn> {
     /// The calls of all its clients. This comes first, and once.
-    Mailbox(Batches<Opened>),
+    Mailbox {
+        batches: Batches<Opened>,
+        admin_calls: async_channel::Receiver<AdminCall>,
+        /// Tells the network shard that its calls are served from now on.
+        taken: async_channel::Sender<()>,
+    },
     /// Any other stream.
     Stream(Box<PeerStream<C>>),
 }
@@ -83,6 +89,31 @@ pub(crate) async fn accept_connections<E: Env>(node: Rc<Node<E>>) {
     }
 }
 
+/// Starts a front end on the shard of the namespace.
+pub(crate) fn start_front_end<E: Env>(node: &Rc<Node<E>>, start: StartFrontEnd) {
+    let (mailbox, batches, carrying) = Mailbox::new();
+    node.env.spawn("namenode mailbox", carrying);
+    let (local, admin_calls) = LocalCalls::new(Rc::new(mailbox));
+    serve_mailbox(node, 0, batches, admin_calls);
+    start(local);
+}
+
+fn serve_mailbox<E: Env>(
+    node: &Rc<Node<E>>,
+    shard: u16,
+    batches: Batches<Opened>,
+    admin_calls: async_channel::Receiver<AdminCall>,
+) {
+    let calls = client_calls::serve_posted(Rc::clone(node), shard, batches);
+    node.env.spawn("namenode client calls", calls);
+    let serving = Rc::clone(node);
+    node.env.spawn("namenode admin calls", async move {
+        while let Ok((request, responder)) = admin_calls.recv().await {
+            admin_call(&serving, shard, request, responder);
+        }
+    });
+}
+
 /// Serves what other shards accepted, until all of those shards have ended.
 pub(crate) async fn take_arrivals<E: Env>(
     node: &Rc<Node<E>>,
@@ -90,10 +121,15 @@ pub(crate) async fn take_arrivals<E: Env>(
 ) {
     while let Ok(Arrival { by, what }) = arrivals.recv().await {
         match what {
-            Arrived::Mailbox(batches) => {
+            Arrived::Mailbox {
+                batches,
+                admin_calls,
+                taken,
+            } => {
                 node.calls.add_shard(&by, &node.edit_log.writer.outboxes);
-                let calls = client_calls::serve_posted(Rc::clone(node), by.number, batches);
-                node.env.spawn("namenode client calls", calls);
+                serve_mailbox(node, by.number, batches, admin_calls);
+                // A shard without a front end does not listen.
+                let _ = taken.try_send(());
             }
             Arrived::Stream(stream) => serve(node, by.number, *stream),
         }
@@ -106,6 +142,7 @@ pub async fn receive<E: Env>(
     env: E,
     shard: u16,
     arrivals: async_channel::Sender<Arrival<NetConn<E>>>,
+    front_end: Option<StartFrontEnd>,
 ) {
     let shard = Arc::new(NetworkShard::new(shard));
     let sending = send_answers(env.clone(), Arc::clone(&shard));
@@ -113,9 +150,22 @@ pub async fn receive<E: Env>(
     let (mailbox, batches, carrying) = Mailbox::new();
     env.spawn("namenode mailbox", carrying);
     let (mailbox, by) = (Rc::new(mailbox), Arc::clone(&shard));
+    let (local, admin_calls) = LocalCalls::new(Rc::clone(&mailbox));
+    let (taken, is_taken) = async_channel::bounded(1);
+    if let Some(start) = front_end {
+        env.spawn("namenode front end", async move {
+            if is_taken.recv().await.is_ok() {
+                start(local);
+            }
+        });
+    }
     let mailbox_arrival = Arrival {
         by: Arc::clone(&by),
-        what: Arrived::Mailbox(batches),
+        what: Arrived::Mailbox {
+            batches,
+            admin_calls,
+            taken,
+        },
     };
     if arrivals.send(mailbox_arrival).await.is_err() {
         return shard.outbox.end();

@@ -9,6 +9,7 @@ use crate::identity::{self, Identity};
 use crate::journal_keeper::JournalKeeper;
 use crate::lease_keeper::LeaseKeeper;
 use crate::links;
+use crate::local_calls::StartFrontEnd;
 use crate::node::Node;
 use crate::role::run_roles;
 use crate::rollback::require_finished;
@@ -37,6 +38,8 @@ pub struct Threads<C: Conn> {
     pub journal: Option<Start<JournalKeeper>>,
     /// Streams accepted by the threads that run [`crate::receive`].
     pub arrivals: Option<async_channel::Receiver<Arrival<C>>>,
+    /// Starts a front end on the thread of the namespace, for a NameNode without network shards.
+    pub front_end: Option<StartFrontEnd>,
 }
 
 impl<C: Conn> Default for Threads<C> {
@@ -45,6 +48,7 @@ impl<C: Conn> Default for Threads<C> {
             lease: None,
             journal: None,
             arrivals: None,
+            front_end: None,
         }
     }
 }
@@ -86,6 +90,9 @@ pub async fn run_with<E: Env>(
             "namenode host lists",
             watch_hosts(Rc::clone(&node), changed),
         );
+    }
+    if let Some(start) = threads.front_end {
+        serve::start_front_end(&node, start);
     }
     let accepting = async {
         match threads.arrivals {

@@ -71,7 +71,7 @@ pub struct NamesystemConfig {
     pub min_replication: u16,
     /// Most copies a file may ask for (`dfs.replication.max`).
     pub max_replication: u16,
-    /// Most entries per listing page (`dfs.ls.limit`, 1 000 in HDFS). All other callers wait while one page is made.
+    /// Most entries per listing page (`dfs.ls.limit`). All other callers wait while one page is made.
     pub listing_limit: u32,
     /// Default bytes per block of new files.
     pub block_size: u64,
@@ -117,7 +117,7 @@ impl Default for NamesystemConfig {
             max_blocks_per_file: 10_000,
             min_replication: 1,
             max_replication: 512,
-            listing_limit: 250,
+            listing_limit: 1_000,
             block_size: 128 << 20,
             bytes_per_checksum: 4_096,
             packet_size: 64 << 10,

@@ -3,7 +3,7 @@
 use crate::process::{
     Endpoints, SideShard, identity, load, run_beside, run_daemon, transport, warn_of_strangers,
 };
-use crate::{NodeArgs, domain_socket, hadoop};
+use crate::{NodeArgs, domain_socket, hadoop, http};
 use anyhow::{Context, Result, bail};
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_daemon::config::{Config, Datanode, Member};
@@ -259,13 +259,17 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         },
     };
     let (first, others) = hadal_datanode::federated_shards(settings);
+    let mut front_ends = hadoop::of_datanode(&config, shards)?.into_iter();
+    let mut next_front_end = || front_ends.next().unwrap_or_else(|| Box::new(drop));
+    let first_front_end = next_front_end();
     let mut beside: Vec<SideShard> = Vec::new();
     for other in others {
         let (shard, endpoints) = (other.index(), endpoints.clone());
+        let front_end = next_front_end();
         beside.push(run_beside(
             options(shard, format!("{id}/{shard}")),
             move || endpoints.listening(shard),
-            move |env| other.run(env),
+            move |env| other.run_with(env, front_end),
         )?);
     }
     run_daemon(
@@ -274,13 +278,15 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         || endpoints.listening(0),
         first.is_shutting_down(),
         |env| async {
-            hadoop::beside_datanode(&config, &id, shards, &endpoints.identity)?;
+            http::beside_datanode(&config, &id, &endpoints.identity)?;
             let local = if local_reads {
                 domain_socket::open(&env)
             } else {
                 None
             };
-            Ok(first.run(env, Some(namenodes), local).await?)
+            Ok(first
+                .run_with(env, Some(namenodes), local, first_front_end)
+                .await?)
         },
     )
 }

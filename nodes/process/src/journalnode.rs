@@ -4,7 +4,7 @@ use crate::process::{
     Endpoints, SideShard, identity, load, member, run_beside, run_daemon, transport_of_calls,
     warn_of_strangers,
 };
-use crate::{NodeArgs, hadoop};
+use crate::{NodeArgs, http};
 use anyhow::{Context, Result};
 use hadal_daemon::config::{Config, Member};
 use hadal_env::Env;
@@ -51,7 +51,7 @@ impl Journal {
 
     /// Serves browsers and monitoring, if the configuration says so.
     fn show(&self) -> Result<()> {
-        hadoop::beside_journalnode(&self.config, &self.member, &self.endpoints.identity)
+        http::beside_journalnode(&self.config, &self.member, &self.endpoints.identity)
     }
 
     /// Serves it on a thread of its own.

@@ -12,6 +12,7 @@ mod hadoop;
 mod helpers;
 mod host_names;
 mod hosts;
+mod http;
 mod journalnode;
 mod namenode;
 mod process;

@@ -1,21 +1,22 @@
 //! `hadal namenode`: its settings, and the threads that it runs on.
 
+use crate::hadoop::NamenodeFrontEnd;
 use crate::process::{
     Endpoints, SideShard, identity, load_of_namenode, member, run_beside, run_daemon,
     transport_of_calls,
 };
-use crate::{NodeArgs, audit, groups, hadoop, helpers, hosts, proxy_users};
+use crate::{NodeArgs, audit, groups, hadoop, helpers, hosts, http, proxy_users};
 use anyhow::{Result, bail};
 use hadal_blocks::BlockConfig;
 use hadal_daemon::config::{Config, Member};
-use hadal_env::Net;
+use hadal_env::{Compute, Net};
 use hadal_namenode::{
     Arrival, HaSettings, JournalKeeper, JournalnodePeer, LeaseKeeper, NamenodeConfig, Refreshes,
-    Start, Threads,
+    Start, StartFrontEnd, Threads,
 };
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
 use hadal_quic::QuicNet;
-use hadal_shard::{ShardEnv, ShardOptions};
+use hadal_shard::{Cores, ShardEnv, ShardOptions};
 use hadal_types::Role;
 use std::cell::RefCell;
 use std::num::NonZeroU8;
@@ -198,6 +199,8 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
 
 /// Most threads that accept clients and DataNodes.
 const NETWORK_SHARDS_MAX: u8 = 15;
+/// Most shards by default. The namespace has one thread, which more than these cannot keep busier.
+const SHARDS_USUAL: usize = 8;
 /// Streams that may wait for the shard of the namespace.
 const ARRIVALS_MAX: usize = 1024;
 /// Size of the buffer pool of shards that use no disk, in bytes.
@@ -205,18 +208,28 @@ const NO_DISK: usize = 1 << 20;
 
 type Arrivals = async_channel::Receiver<Arrival<<QuicNet as Net>::Conn>>;
 
+fn on_shard(front_end: NamenodeFrontEnd, env: &ShardEnv<QuicNet>) -> StartFrontEnd {
+    let env = env.clone();
+    Box::new(move |calls| front_end(env, calls))
+}
+
 /// Starts `shards` network shards, which share one port.
 fn start_network_shards(
     endpoints: &Endpoints,
     name: &str,
     shards: NonZeroU8,
+    front_ends: &mut Vec<NamenodeFrontEnd>,
 ) -> Result<(Vec<SideShard>, Arrivals)> {
     let (sender, arrivals) = async_channel::bounded(ARRIVALS_MAX);
     let mut running = Vec::new();
     for (shard, lane) in (1..).zip(endpoints.lanes(shards)?) {
         let options = ShardOptions::new(format!("{name} net{shard}")).buffer_pool_bytes(NO_DISK);
         let (endpoint, to) = (move || Ok(lane.listen()?), sender.clone());
-        let receive = move |env| hadal_namenode::receive(env, shard, to);
+        let front_end = front_ends.pop();
+        let receive = move |env| {
+            let front_end = front_end.map(|front_end| on_shard(front_end, &env));
+            hadal_namenode::receive(env, shard, to, front_end)
+        };
         running.push(run_beside(options, endpoint, receive)?);
     }
     Ok((running, arrivals))
@@ -261,13 +274,20 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         identity,
         transport: transport_of_calls(&config.cluster),
     };
-    let shards = config.namenode.shards;
-    let further = u8::try_from(shards.saturating_sub(1)).unwrap_or(u8::MAX);
-    let (network, arrivals) = match NonZeroU8::new(further.min(NETWORK_SHARDS_MAX)) {
+    let shards = match config.namenode.shards {
+        0 => Cores.parallelism().clamp(1, SHARDS_USUAL) as u16,
+        shards => shards,
+    };
+    let further = u8::try_from(shards.saturating_sub(1))
+        .unwrap_or(u8::MAX)
+        .min(NETWORK_SHARDS_MAX);
+    let mut front_ends = hadoop::of_namenode(&config, member, groups, further.max(1).into())?;
+    let (network, arrivals) = match NonZeroU8::new(further) {
         None => (Vec::new(), None),
         Some(network_shards) => {
             settings.helpers = Some(helpers::start(&member.id, usize::from(shards))?);
-            let (running, arrivals) = start_network_shards(&endpoints, &member.id, network_shards)?;
+            let (running, arrivals) =
+                start_network_shards(&endpoints, &member.id, network_shards, &mut front_ends)?;
             (running, Some(arrivals))
         }
     };
@@ -284,11 +304,12 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     };
     let lease = thread("lease").start(|keeper: LeaseKeeper, env| keeper.run(env));
     let journal = thread("journal").start(|keeper: JournalKeeper, env| keeper.run(env));
-    let threads = Threads {
+    let mut threads = Threads {
         // A single NameNode has no lease to renew.
         lease: Some(lease).filter(|_| !settings.peers.is_empty()),
         journal: Some(journal).filter(|_| arrivals.is_some()),
         arrivals: arrivals.clone(),
+        front_end: None,
     };
     let (shard, known_as) = (ShardOptions::new(&member.id), &endpoints.identity);
     let ended = run_daemon(
@@ -297,7 +318,9 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         own,
         || false,
         |env| async {
-            hadoop::beside_namenode(&config, member, &endpoints.identity, groups)?;
+            http::beside_namenode(&config, member, &endpoints.identity)?;
+            // One is left if there are no network shards.
+            threads.front_end = front_ends.pop().map(|front_end| on_shard(front_end, &env));
             Ok(hadal_namenode::run_with(env, settings, threads).await?)
         },
     );

@@ -9,7 +9,8 @@ use hadal_datanode::{DatanodeConfig, NamenodePeer};
 use hadal_env::Env;
 use hadal_journalnode::JournalnodeConfig;
 use hadal_namenode::{
-    FormatError, FormatOptions, HaSettings, JournalnodePeer, NamenodeConfig, RunError, Threads,
+    FormatError, FormatOptions, HaSettings, JournalnodePeer, NamenodeConfig, RunError,
+    StartFrontEnd, Threads,
 };
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
 use std::future::poll_fn;
@@ -190,19 +191,33 @@ pub async fn only_journalnode<E: Env>(env: E) {
 /// # Errors
 /// As [`hadal_namenode::run`].
 pub async fn run_namenode<E: Env>(env: E, config: NamenodeConfig) -> Result<(), RunError> {
-    let network_shards = match env.random_u64() % 4 {
-        1 => 1,
-        3 => 2,
-        _ => return hadal_namenode::run(env, config).await,
-    };
+    run_namenode_with(env, config, |_| Vec::new()).await
+}
+
+/// As [`run_namenode`]. `front_ends` gets the number of shards that serve clients.
+pub(crate) async fn run_namenode_with<E: Env>(
+    env: E,
+    config: NamenodeConfig,
+    front_ends: impl FnOnce(u16) -> Vec<StartFrontEnd>,
+) -> Result<(), RunError> {
+    let network_shards = [0, 1, 0, 2][env.random_u64() as usize % 4];
+    let mut front_ends = front_ends(network_shards.max(1));
+    let mut threads = Threads::default();
+    if network_shards == 0 {
+        threads.front_end = front_ends.pop();
+        return hadal_namenode::run_with(env, config, threads).await;
+    }
     let (sender, arrivals) = async_channel::bounded(16);
-    let threads = Threads {
-        arrivals: Some(arrivals),
-        ..Threads::default()
-    };
+    threads.arrivals = Some(arrivals);
     let serving = pin!(hadal_namenode::run_with(env.clone(), config, threads));
-    let receive =
-        move |shard| Box::pin(hadal_namenode::receive(env.clone(), shard, sender.clone()));
+    let receive = move |shard| {
+        Box::pin(hadal_namenode::receive(
+            env.clone(),
+            shard,
+            sender.clone(),
+            front_ends.pop(),
+        ))
+    };
     let mut shards: Vec<_> = (1..=network_shards).map(receive).collect();
     let receiving = poll_fn(move |context| {
         // Whichever is polled first gets the new connections, so they take turns.
@@ -231,8 +246,20 @@ pub async fn only_namenode<E: Env>(env: E, block_size: u64) {
 
 /// Runs the only NameNode, which formats the namespace when there is none.
 pub async fn only_namenode_with<E: Env>(env: E, config: NamenodeConfig) {
+    format_until_it_runs(&env, &config, async || {
+        run_namenode(env.clone(), config.clone()).await
+    })
+    .await;
+}
+
+/// Calls `run` for the only NameNode, and formats the namespace whenever it finds none.
+pub async fn format_until_it_runs<E: Env>(
+    env: &E,
+    config: &NamenodeConfig,
+    run: impl AsyncFn() -> Result<(), RunError>,
+) {
     loop {
-        match run_namenode(env.clone(), config.clone()).await {
+        match run().await {
             Err(RunError::NotFormatted { .. }) => {}
             ended => return env.stop(1, &format!("{ended:?}")),
         }
@@ -240,7 +267,7 @@ pub async fn only_namenode_with<E: Env>(env: E, config: NamenodeConfig) {
             cluster_id: "CID-sim".into(),
             force: true,
         };
-        match hadal_namenode::format(env.clone(), &config, &options).await {
+        match hadal_namenode::format(env.clone(), config, &options).await {
             Ok(_) | Err(FormatError::Exists { .. }) => {}
             Err(_) => env.sleep_until(env.now().after_ms(100)).await,
         }

@@ -215,7 +215,7 @@ fn a_call_that_reached_a_namenode_whose_start_failed_is_retried() {
     world.add_node("nn1", Role::Namenode, address, |env: SimEnv| {
         Box::pin(async move {
             let (sender, arrivals) = async_channel::bounded(16);
-            let shard = Box::pin(hadal_namenode::receive(env.clone(), 1, sender));
+            let shard = Box::pin(hadal_namenode::receive(env.clone(), 1, sender, None));
             select(shard, pin!(env.sleep_until(env.now().after_ms(100)))).await;
             drop(arrivals);
             Fake::new(Behaviour::Active).serve(env).await;

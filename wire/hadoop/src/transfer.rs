@@ -14,6 +14,7 @@ mod error;
 mod messages;
 mod operation;
 mod packet;
+pub mod short_circuit;
 
 pub use checksum::DataChecksum;
 pub use error::TransferError;
@@ -21,8 +22,7 @@ pub use messages::{
     BaseHeaderProto, BlockChecksumOptionsProto, BlockChecksumTypeProto, BlockConstructionStage,
     BlockOpResponseProto, ChecksumProto, ClientOperationHeaderProto, ClientReadStatusProto,
     OpBlockChecksumProto, OpBlockChecksumResponseProto, OpReadBlockProto, OpTransferBlockProto,
-    OpWriteBlockProto, PacketHeaderProto, PipelineAckProto, ReadOpChecksumInfoProto,
-    ShortCircuitRefusalProto, Status,
+    OpWriteBlockProto, PacketHeaderProto, PipelineAckProto, ReadOpChecksumInfoProto, Status,
 };
 pub use operation::{
     OPERATION_LEN_MAX, Operation, VERSION, put_message, put_operation, take_message, take_operation,

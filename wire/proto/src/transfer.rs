@@ -1,12 +1,10 @@
 //! The protocol of DataNodes: headers of block streams, and the small calls beside them.
 
-use crate::admin;
 use crate::client::{BlockToken, ReplicaTarget};
 use crate::datanode::StorageReport;
 use crate::frame::STREAM_HEADER_CAP;
 use crate::protocol::{Protocol, ProtocolId};
 use crate::{wire_enum, wire_struct};
-use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -176,12 +174,6 @@ wire_enum! {
         6 => OpenLocal { pool: BlockPoolId, block: Block, token: BlockToken },
         /// State of the DataNode and its volumes (HDFS's getDatanodeInfo and getVolumeReport).
         7 => GetDatanodeInfo,
-        /// From the DataNode's own Hadoop front end: as `GetVisibleLength`, for a client that has
-        /// no way to present its token.
-        8 => PeekVisibleLength { pool: BlockPoolId, block: Block },
-        /// From the DataNode's own Hadoop front end, which has checked the caller's privileges: an
-        /// operator's request.
-        9 => Operate { request: Box<admin::Request> },
     }
 }
 
@@ -191,14 +183,13 @@ impl Request {
     pub fn pool(&self) -> Option<&BlockPoolId> {
         match self {
             Self::GetVisibleLength { pool, .. }
-            | Self::PeekVisibleLength { pool, .. }
             | Self::InitReplicaRecovery { pool, .. }
             | Self::UpdateReplica { pool, .. }
             | Self::GetBlockChecksum { pool, .. }
             | Self::TransferReplica { pool, .. }
             | Self::ReplaceBlock { pool, .. }
             | Self::OpenLocal { pool, .. } => Some(pool),
-            Self::GetDatanodeInfo | Self::Operate { .. } => None,
+            Self::GetDatanodeInfo => None,
         }
     }
 }
@@ -206,7 +197,7 @@ impl Request {
 wire_enum! {
     /// Answers of a DataNode.
     pub enum Response {
-        /// To GetVisibleLength and PeekVisibleLength.
+        /// To GetVisibleLength.
         0 => VisibleLength { length: u64 },
         /// To InitReplicaRecovery; `None` when there is no such replica.
         1 => ReplicaInfo { info: Option<ReplicaInfo> },
@@ -220,8 +211,6 @@ wire_enum! {
         5 => Local { local: LocalReplica },
         /// To GetDatanodeInfo.
         6 => DatanodeInfo { info: DatanodeInfo },
-        /// To Operate.
-        7 => Operated { response: Box<admin::Response> },
     }
 }
 

@@ -122,6 +122,8 @@ faults! {
     SkipHsync,
     /// `hflush` is acknowledged while the bytes are in memory.
     SkipHflush,
+    /// Packets of Hadoop's clients are acknowledged while their bytes are in memory.
+    AckUnflushedPackets,
     /// Readers of an open replica do not see the last, partial chunk.
     HideTail,
     /// Readers of an open replica see what was received, acknowledged downstream or not.

@@ -15,6 +15,8 @@ const VALIDITY_DAYS: u32 = 3650;
 const PORTS: u16 = 100;
 /// First HTTP port, relative to the base.
 const HTTP_OFFSET: u16 = 70;
+/// The longest path of a Unix socket, in bytes.
+const SOCKET_PATH_MAX: usize = 107;
 /// Most shards of a DataNode. There are enough ports for them as long as there are few DataNodes.
 const SHARDS_MAX: u16 = 4;
 
@@ -320,9 +322,16 @@ impl Layout {
         common.audit.dir = self.dir.join("logs");
         common.tls.dir = self.tls_dir();
         common.tls.name = user;
+        let socket = self.dir.join("run").join("dn._PORT").display().to_string();
+        common.hadoop.domain_socket = if socket.len() <= SOCKET_PATH_MAX {
+            socket
+        } else {
+            String::new()
+        };
         // A development cluster notices a dead node in seconds and takes small blocks.
         common.cluster.connection_timeout = Duration(3_000);
         // Many nodes share the machine.
+        common.namenode.shards = 1;
         common.datanode.shards = self.shape.shards;
         common.datanode.heartbeat_interval = Duration(500);
         common.datanode.handshake_retry = Duration(500);

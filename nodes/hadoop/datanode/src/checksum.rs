@@ -1,8 +1,9 @@
 //! Serves BLOCK_CHECKSUM.
 
 use crate::client::{Client, ClientError};
-use crate::server::Shared;
 use crate::status::status_of;
+use hadal_datanode::LocalShard;
+use hadal_env::Sockets;
 use hadal_hadoop::hdfs::ChecksumTypeProto;
 use hadal_hadoop::transfer::{
     BlockChecksumTypeProto, BlockOpResponseProto, OpBlockChecksumProto,
@@ -12,23 +13,22 @@ use hadal_proto::transfer::{BlockChecksumKind, Request, Response};
 use hadal_proto::{Fault, FaultClass};
 
 /// Returns the checksum that HDFS would have for the same bytes, so that files in both systems can be compared.
-pub(crate) async fn block_checksum(
-    client: &mut Client<'_>,
-    shared: &Shared,
+pub(crate) async fn block_checksum<E: Sockets>(
+    client: &Client<E>,
     asked: &OpBlockChecksumProto,
 ) -> Result<(), ClientError> {
-    let response = match ask(shared, asked).await {
+    let response = match compute(&client.front_end.shard, asked).await {
         Ok(checksum) => BlockOpResponseProto {
             checksum_response: Some(checksum),
             ..BlockOpResponseProto::new(Status::Success, "")
         },
         Err(fault) => client.failed(status_of(fault.class), fault.message),
     };
-    client.output.message(&response).await
+    client.send_message(&response).await
 }
 
-async fn ask(
-    shared: &Shared,
+async fn compute<E: Sockets>(
+    shard: &LocalShard<E>,
     asked: &OpBlockChecksumProto,
 ) -> Result<OpBlockChecksumResponseProto, Fault> {
     let (base, options) = (
@@ -49,7 +49,7 @@ async fn ask(
         },
         token: base.block_token(),
     };
-    match shared.datanode.call(block.id, &request).await? {
+    match shard.call(request).await? {
         Response::Checksum { checksum } => Ok(OpBlockChecksumResponseProto {
             bytes_per_crc: checksum.bytes_per_crc,
             crc_per_block: checksum.crcs_per_block,

@@ -1,24 +1,20 @@
 //! The TCP connection of one client.
 
-use crate::server::Shared;
+use crate::front_end::{Admission, FrontEnd};
 use bytes::{Buf, BytesMut};
-use hadal_hadoop::access::Origin;
+use hadal_env::{Sockets, TcpStream, until, within, write_all};
 use hadal_hadoop::rpc::RpcError;
 use hadal_hadoop::transfer::{
-    BlockOpResponseProto, Packet, Status, TransferError, packet_length, put_message, take_message,
-    take_packet,
+    BlockOpResponseProto, Packet, Status, TransferError, packet_length, put_message, take_packet,
 };
+use hadal_types::Tick;
 use prost::Message;
 use std::fmt::Display;
-use std::net::SocketAddr;
+use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 use thiserror::Error;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::timeout;
 
 /// Read size while waiting for operations.
 const SMALL_READ: usize = 4 << 10;
@@ -26,79 +22,33 @@ const SMALL_READ: usize = 4 << 10;
 const LARGE_READ: usize = 256 << 10;
 /// Larger packets need a permit, as all clients share the memory for them.
 const LARGE_PACKET: usize = 1 << 20;
-/// How long, and how many bytes, a refused client may continue to send before it reads the answer.
-const LINGER: Duration = Duration::from_secs(10);
-const LINGER_BYTES: usize = 64 << 20;
-/// How often TCP checks whether a silent client still exists.
-const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// Why a connection ends.
 #[derive(Debug, Error)]
 pub(crate) enum ClientError {
     #[error("{0}")]
-    Io(#[from] std::io::Error),
+    Io(#[from] io::Error),
     #[error("the client left")]
     Left,
-    #[error("the client neither took nor sent a byte for {0:?}")]
-    Slow(Duration),
     #[error(transparent)]
     Format(#[from] TransferError),
     #[error(transparent)]
     Rpc(#[from] RpcError),
 }
 
-pub(crate) struct Client<'a> {
-    pub(crate) address: SocketAddr,
-    pub(crate) origin: Origin,
-    pub(crate) input: Input<'a>,
-    pub(crate) output: Output,
+/// A connection on the shard that currently serves it.
+pub(crate) struct Client<E: Sockets> {
+    pub(crate) front_end: Rc<FrontEnd<E>>,
+    pub(crate) stream: E::Stream,
+    pub(crate) admission: Admission,
 }
 
-/// The receiving side of the connection.
-pub(crate) struct Input<'a> {
-    shared: &'a Shared,
-    reader: OwnedReadHalf,
-    buffer: BytesMut,
-    /// The permit for a large packet. It is kept until the next packet is requested.
-    room: Option<OwnedSemaphorePermit>,
-    handed_out: bool,
-}
-
-/// The sending side of the connection.
-pub(crate) struct Output {
-    writer: OwnedWriteHalf,
-    patience: Duration,
-}
-
-impl<'a> Client<'a> {
-    pub(crate) fn new(
-        stream: TcpStream,
-        address: SocketAddr,
-        shared: &'a Shared,
-    ) -> std::io::Result<Self> {
-        stream.set_nodelay(true)?;
-        let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE);
-        socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
-        let origin = Origin::of(address.ip(), stream.local_addr()?.ip());
-        let (reader, writer) = stream.into_split();
-        Ok(Self {
-            address,
-            origin,
-            input: Input {
-                shared,
-                reader,
-                buffer: BytesMut::new(),
-                room: None,
-                handed_out: false,
-            },
-            output: Output {
-                writer,
-                patience: Duration::from_millis(shared.options.client_timeout_ms),
-            },
-        })
+impl<E: Sockets> Client<E> {
+    pub(crate) fn env(&self) -> &E {
+        self.front_end.env()
     }
 
-    /// The answer to an operation that failed. Who had no right to it is named in the log: the DataNode knows only this server.
+    /// The response to an operation that failed. Token errors are also logged.
     pub(crate) fn failed(&self, status: Status, reason: String) -> BlockOpResponseProto {
         if status == Status::ErrorAccessToken {
             self.log(format_args!("is refused: {reason}"));
@@ -106,143 +56,137 @@ impl<'a> Client<'a> {
         BlockOpResponseProto::new(status, reason)
     }
 
-    /// Writes a line about this client to the log, unless there were many lately. `what` goes on after "a client from ...".
+    /// Logs "a client from ADDRESS", followed by `what`.
     pub(crate) fn log(&self, what: impl Display) {
-        if let Some(left_out) = self.input.shared.may_log() {
-            tracing::info!("a client from {} {what}{left_out}", self.address);
-        }
+        let address = self.stream.peer_addr();
+        self.front_end
+            .log(format_args!("a client from {address} {what}"));
     }
 
-    /// Ends a connection on which the client may still be sending. If it were closed at once, TCP would reset it, and
-    /// the client might never see the last answer.
-    pub(crate) async fn linger(mut self) {
-        let drain = async {
-            self.output.writer.shutdown().await?;
-            let mut left = LINGER_BYTES;
-            while left > 0 {
-                self.input.buffer.clear();
-                self.input.more(LARGE_READ).await?;
-                left = left.saturating_sub(self.input.buffer.len());
-            }
-            Ok::<_, ClientError>(())
-        };
-        // The result does not matter, as the connection ends anyway.
-        drop(timeout(LINGER, drain).await);
+    /// Sends everything. Fails when the client stops reading for too long.
+    pub(crate) async fn send(&self, bytes: impl Buf) -> Result<(), ClientError> {
+        let timeout_ms = self.front_end.options().client_timeout_ms;
+        Ok(write_all(self.env(), &self.stream, bytes, timeout_ms).await?)
+    }
+
+    /// Sends a message, preceded by its length.
+    pub(crate) async fn send_message(&self, message: &impl Message) -> Result<(), ClientError> {
+        let mut out = BytesMut::new();
+        put_message(&mut out, message);
+        self.send(out).await
     }
 }
 
-impl Input<'_> {
-    /// Reads at least one byte, and makes room for `room` more. Cancel-safe.
-    async fn more(&mut self, room: usize) -> Result<(), ClientError> {
-        if self.buffer.capacity() - self.buffer.len() < room {
-            self.buffer.reserve(room);
+/// What was received from a client and not used yet.
+#[derive(Default)]
+pub(crate) struct Input {
+    pub(crate) buffer: BytesMut,
+    /// The permit for a large packet. It is kept until the next packet is requested.
+    permit: Option<OwnedSemaphorePermit>,
+    /// When the rest of the current packet must have arrived.
+    deadline: Option<Tick>,
+}
+
+impl From<BytesMut> for Input {
+    fn from(buffer: BytesMut) -> Self {
+        Self {
+            buffer,
+            ..Self::default()
         }
-        match self.reader.read_buf(&mut self.buffer).await? {
+    }
+}
+
+impl Input {
+    /// Reads at least one byte. Cancel-safe.
+    async fn fill(&mut self, stream: &impl TcpStream) -> Result<(), ClientError> {
+        match stream.read(&mut self.buffer).await? {
             0 => Err(ClientError::Left),
             _ => Ok(()),
         }
     }
 
-    /// Returns the next thing that `take` finds in the buffer; `None` when the client disconnected before it.
-    async fn next<T, E>(
+    /// Returns the next message that `take` finds in the buffer. `None` if the client disconnects or
+    /// sends none in time, or if too many other connections are waiting.
+    pub(crate) async fn next<E: Sockets, T, Malformed>(
         &mut self,
-        take: impl Fn(&mut BytesMut) -> Result<Option<T>, E>,
+        client: &Client<E>,
+        timeout_ms: u64,
+        take: impl Fn(&mut BytesMut) -> Result<Option<T>, Malformed>,
     ) -> Result<Option<T>, ClientError>
     where
-        ClientError: From<E>,
+        ClientError: From<Malformed>,
     {
-        loop {
-            if let Some(taken) = take(&mut self.buffer)? {
-                return Ok(Some(taken));
-            }
-            match self.more(SMALL_READ).await {
-                Err(ClientError::Left) if self.buffer.is_empty() => return Ok(None),
-                other => other?,
-            }
+        if let Some(message) = take(&mut self.buffer)? {
+            return Ok(Some(message));
         }
-    }
-
-    /// The next request. `None` when none arrives in time, the client disconnected, or others need this place.
-    pub(crate) async fn request<T, E>(
-        &mut self,
-        within: Duration,
-        take: impl Fn(&mut BytesMut) -> Result<Option<T>, E>,
-    ) -> Result<Option<T>, ClientError>
-    where
-        ClientError: From<E>,
-    {
-        let mut place = self.shared.waiting.enter();
+        let next = async {
+            loop {
+                if self.buffer.capacity() - self.buffer.len() < SMALL_READ / 4 {
+                    self.buffer.reserve(SMALL_READ);
+                }
+                match self.fill(&client.stream).await {
+                    Err(ClientError::Left) if self.buffer.is_empty() => return Ok(None),
+                    other => other?,
+                }
+                if let Some(message) = take(&mut self.buffer)? {
+                    return Ok(Some(message));
+                }
+            }
+        };
+        let mut place = client.front_end.shared.waiting.enter();
         tokio::select! {
-            next = timeout(within, self.next(take)) => next.unwrap_or(Ok(None)),
+            biased;
+            next = within(client.env(), timeout_ms, next) => next.unwrap_or(Ok(None)),
             () = place.needed() => Ok(None),
         }
     }
 
-    /// A message from a client that must send one now; `None` when it disconnected instead.
-    pub(crate) async fn message<M: Message + Default>(
-        &mut self,
-        what: &'static str,
-        within: Duration,
-    ) -> Result<Option<M>, ClientError> {
-        let next = self.next(|buffer| take_message(buffer, what));
-        let slow = Err(ClientError::Slow(within));
-        timeout(within, next).await.unwrap_or(slow)
+    /// Whether [`Self::packet`] would return without waiting.
+    pub(crate) fn has_packet(&self) -> bool {
+        matches!(packet_length(&self.buffer), Ok(Some(length)) if length <= self.buffer.len())
     }
 
-    /// The next packet of data. A writer may pause between packets for any time; TCP notices when its machine is gone.
-    /// Cancel-safe.
-    pub(crate) async fn packet(&mut self) -> Result<Packet, ClientError> {
-        if std::mem::take(&mut self.handed_out) {
-            self.room = None;
+    /// The next packet of data. A writer may pause between packets for any time; TCP notices when its
+    /// machine is gone. Cancel-safe.
+    pub(crate) async fn packet<E: Sockets>(
+        &mut self,
+        client: &Client<E>,
+    ) -> Result<Packet, ClientError> {
+        let (env, shared) = (client.env(), &client.front_end.shared);
+        if self.deadline.is_none() && self.permit.take().is_some() {
+            // The buffer would otherwise keep the large allocation that the permit paid for.
+            self.buffer = BytesMut::from(&self.buffer[..]);
         }
         loop {
-            let length = packet_length(&self.buffer)?;
-            if let Some(length) = length.filter(|length| *length > LARGE_PACKET)
-                && self.room.is_none()
-            {
-                let semaphore = Arc::clone(&self.shared.large_packets);
-                let room = semaphore.acquire_many_owned((length >> 10) as u32).await;
-                self.room = Some(room.expect("the semaphore is never closed"));
-            }
-            if let Some(packet) = take_packet(&mut self.buffer)? {
-                self.handed_out = true;
+            if let Some(packet) = take_packet(&mut self.buffer).map_err(ClientError::Format)? {
+                self.deadline = None;
                 return Ok(packet);
             }
-            let missing = length.map_or(SMALL_READ, |length| length - self.buffer.len());
-            // Room for more than the missing part, as other packets follow.
-            let spare = self.buffer.capacity() - self.buffer.len();
-            let room = if spare < missing {
-                missing.max(LARGE_READ)
-            } else {
-                missing
+            let length = packet_length(&self.buffer).map_err(ClientError::Format)?;
+            let deadline = match self.deadline {
+                _ if self.buffer.is_empty() => Tick::NEVER,
+                Some(deadline) => deadline,
+                None => *self
+                    .deadline
+                    .insert(env.now().after_ms(shared.options.client_timeout_ms)),
             };
-            if self.buffer.is_empty() {
-                self.more(room).await?;
-                continue;
-            }
-            let patience = Duration::from_millis(self.shared.options.client_timeout_ms);
-            let slow = Err(ClientError::Slow(patience));
-            timeout(patience, self.more(room)).await.unwrap_or(slow)?;
+            let more = async {
+                if let Some(length) = length.filter(|length| *length > LARGE_PACKET)
+                    && self.permit.is_none()
+                {
+                    let permit =
+                        Arc::clone(&shared.large_packets).acquire_many_owned((length >> 10) as u32);
+                    self.permit = Some(permit.await.expect("the semaphore is never closed"));
+                }
+                let missing = length.map_or(SMALL_READ, |length| length - self.buffer.len());
+                if self.buffer.capacity() - self.buffer.len() < missing {
+                    // More than the missing part, as other packets follow.
+                    self.buffer.reserve(missing.max(LARGE_READ));
+                }
+                self.fill(&client.stream).await
+            };
+            let timed_out = || ClientError::Io(io::ErrorKind::TimedOut.into());
+            until(env, deadline, more).await.ok_or_else(timed_out)??;
         }
-    }
-}
-
-impl Output {
-    /// Sends everything. Fails when the client stops reading for too long.
-    pub(crate) async fn send(&mut self, mut bytes: impl Buf) -> Result<(), ClientError> {
-        while bytes.has_remaining() {
-            let sent = timeout(self.patience, self.writer.write_buf(&mut bytes)).await;
-            if sent.map_err(|_| ClientError::Slow(self.patience))?? == 0 {
-                return Err(ClientError::Left);
-            }
-        }
-        Ok(())
-    }
-
-    /// Sends a message, preceded by its length.
-    pub(crate) async fn message<M: Message>(&mut self, message: &M) -> Result<(), ClientError> {
-        let mut out = BytesMut::new();
-        put_message(&mut out, message);
-        self.send(out).await
     }
 }

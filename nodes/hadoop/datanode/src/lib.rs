@@ -1,30 +1,20 @@
-//! DataTransferProtocol on a DataNode: unmodified Hadoop clients write and read blocks.
+//! The DataNode's front end for Hadoop's clients: DataTransferProtocol, ClientDatanodeProtocol and
+//! short-circuit reads.
 //!
-//! The server runs beside the DataNode and stores nothing itself. It speaks TCP to Hadoop's clients, and
-//! [`hadal_proto::transfer`], the protocol of Hadal's clients, to the DataNode. A block that is written goes to this
-//! node first, which forwards it to the others.
+//! It runs on the DataNode's shards, and only translates. The first shard accepts connections. When
+//! an operation names a block of another shard, the socket moves there, so a block's bytes never
+//! change threads.
 //!
-//! Clients send the block tokens that a NameNode gave them, and the DataNode checks them. This server cannot tell who the
-//! clients are, so whoever has a token can use it. [`Options::access`] limits where clients may come from.
-//!
-//! ```no_run
-//! # async fn example(identity: &hadal_quic::Identity) -> Result<(), Box<dyn std::error::Error>> {
-//! use hadal_hadoop_datanode::{Options, Server};
-//! // The DataNode listens on UDP port 9866, this on the TCP port of that number.
-//! let address = "127.0.0.1:9866".parse()?;
-//! Server::bind(Options::new(address), identity).await?.run().await;
-//! # Ok(())
-//! # }
-//! ```
+//! Clients send the block tokens that a NameNode gave them. They are not authenticated, so anyone who
+//! has a token can use it. [`Options::access`] limits where clients may come from.
 #![forbid(unsafe_code)]
 
 mod ack_book;
-mod answer;
 mod checksum;
 mod chunker;
 mod client;
-mod datanode;
-mod forward;
+mod framer;
+mod front_end;
 mod operations;
 mod options;
 mod parts;
@@ -32,11 +22,14 @@ mod probe;
 mod read;
 mod rpc;
 mod server;
+mod short_circuit;
 mod status;
 mod target;
 mod transfer;
 mod waiting;
 mod write;
 
+pub use front_end::FrontEnd;
 pub use options::{Options, SuperuserCheck};
-pub use server::{Server, StartError};
+pub use server::Server;
+pub use short_circuit::DomainSocket;

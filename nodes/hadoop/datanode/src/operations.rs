@@ -1,93 +1,131 @@
 //! Serves the operations of a connection, one after the other.
 
 use crate::checksum::block_checksum;
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, Input};
+use crate::front_end::Job;
 use crate::read::read_block;
 use crate::rpc;
-use crate::server::Shared;
 use crate::transfer::transfer_block;
 use crate::write::write_block;
 use bytes::BytesMut;
+use hadal_env::{Sockets, TcpStream, linger};
+use hadal_hadoop::transfer::short_circuit::ShortCircuitShmResponseProto;
 use hadal_hadoop::transfer::{
-    BlockOpResponseProto, Operation, ShortCircuitRefusalProto, Status, TransferError,
-    take_operation,
+    BlockOpResponseProto, Operation, Status, TransferError, take_operation,
 };
-use std::time::Duration;
+
+/// How long, and how many bytes, a client may continue to send before it reads the last response.
+const LINGER_MS: u64 = 10_000;
+const LINGER_BYTES: usize = 64 << 20;
 
 /// The start of a request.
-enum Asked {
+enum Request {
     Operation(Operation),
     /// Hadoop RPC on the same port. The version of DataTransferProtocol starts with a zero byte instead.
     Rpc,
 }
 
-fn take(buffer: &mut BytesMut) -> Result<Option<Asked>, TransferError> {
+fn take(buffer: &mut BytesMut) -> Result<Option<Request>, TransferError> {
     match buffer.first() {
-        Some(b'h') => Ok(Some(Asked::Rpc)),
-        _ => Ok(take_operation(buffer)?.map(Asked::Operation)),
+        Some(b'h') => Ok(Some(Request::Rpc)),
+        _ => Ok(take_operation(buffer)?.map(Request::Operation)),
     }
 }
 
-/// Serves a client until it disconnects or is dropped.
-pub(crate) async fn serve(mut client: Client<'_>, shared: &Shared) {
-    let mut within = shared.options.first_operation_ms;
+/// Serves a client until it disconnects, is dropped, or moves to another shard. `first` is an
+/// operation that the previous shard has read.
+pub(crate) async fn serve<E: Sockets>(
+    client: Client<E>,
+    mut input: Input,
+    mut first: Option<Operation>,
+) {
+    let mut timeout_ms = client.front_end.options().first_operation_ms;
     loop {
-        let next = client
-            .input
-            .request(Duration::from_millis(within), take)
-            .await;
+        let next = match first.take() {
+            Some(operation) => Ok(Some(Request::Operation(operation))),
+            None => input.next(&client, timeout_ms, take).await,
+        };
         let outcome = match next {
-            Ok(Some(Asked::Operation(operation))) => perform(&mut client, shared, operation).await,
-            Ok(Some(Asked::Rpc)) => rpc::serve(&mut client, shared).await.map(|()| false),
+            Ok(Some(Request::Operation(operation))) => {
+                let block = operation.header().map(|header| header.block.block().id);
+                if let Some(block) =
+                    block.filter(|id| client.front_end.shard.owner_of(*id).is_some())
+                {
+                    let Client {
+                        front_end,
+                        stream,
+                        admission,
+                    } = client;
+                    match front_end.env().detach(stream) {
+                        Ok(socket) => {
+                            let job = Job::Serve {
+                                socket,
+                                admission,
+                                buffer: input.buffer,
+                                operation,
+                            };
+                            front_end.send(block, job).await;
+                        }
+                        Err(error) => {
+                            front_end.log(format_args!("cannot hand over a connection: {error}"))
+                        }
+                    }
+                    return;
+                }
+                perform(&client, &mut input, operation).await
+            }
+            Ok(Some(Request::Rpc)) => Box::pin(rpc::serve(&client, &mut input))
+                .await
+                .map(|()| false),
             Ok(None) => return,
             Err(error) => Err(error),
         };
         match outcome {
-            Ok(true) => within = shared.options.next_operation_ms,
-            Ok(false) => return client.linger().await,
+            Ok(true) => timeout_ms = client.front_end.options().next_operation_ms,
+            Ok(false) => {
+                drop(input);
+                return linger(client.env(), &client.stream, LINGER_BYTES, LINGER_MS).await;
+            }
             Err(error @ (ClientError::Format(_) | ClientError::Rpc(_))) => {
                 return client.log(format_args!("is refused: {error}"));
             }
-            Err(error) => {
-                tracing::debug!("{}: {error}", client.address);
-                return;
-            }
+            Err(error) => return tracing::debug!("{}: {error}", client.stream.peer_addr()),
         }
     }
 }
 
 /// Carries out an operation. Returns whether the connection can be used for another one.
-async fn perform(
-    client: &mut Client<'_>,
-    shared: &Shared,
+async fn perform<E: Sockets>(
+    client: &Client<E>,
+    input: &mut Input,
     operation: Operation,
 ) -> Result<bool, ClientError> {
-    let refusal = "this DataNode has no short-circuit reads for Hadoop's clients";
+    let not_here = "short-circuit reads need the Unix socket in dfs.domain.socket.path";
+    // The larger futures are boxed, because a reader's connection gets a new task whenever it moves.
     match operation {
-        Operation::WriteBlock(asked) => write_block(client, shared, &asked).await.map(|()| false),
-        Operation::ReadBlock(asked) => read_block(client, shared, &asked).await,
-        Operation::BlockChecksum(asked) => {
-            block_checksum(client, shared, &asked).await.map(|()| true)
+        Operation::ReadBlock(request) => return read_block(client, input, &request).await,
+        Operation::WriteBlock(request) => {
+            return Box::pin(write_block(client, input, &request))
+                .await
+                .map(|()| false);
         }
-        Operation::TransferBlock(asked) => {
-            transfer_block(client, shared, &asked).await.map(|()| true)
+        Operation::BlockChecksum(request) => Box::pin(block_checksum(client, &request)).await?,
+        Operation::TransferBlock(request) => Box::pin(transfer_block(client, &request)).await?,
+        Operation::RequestShortCircuitFds(_) => {
+            let response = BlockOpResponseProto::new(Status::ErrorUnsupported, not_here);
+            client.send_message(&response).await?;
         }
-        Operation::RequestShortCircuitFds => {
-            let response = BlockOpResponseProto::new(Status::ErrorUnsupported, refusal);
-            client.output.message(&response).await.map(|()| true)
-        }
-        Operation::ReleaseShortCircuitFds | Operation::RequestShortCircuitShm => {
-            let response = ShortCircuitRefusalProto {
-                status: Status::ErrorUnsupported.into(),
-                error: Some(refusal.into()),
-            };
-            client.output.message(&response).await.map(|()| true)
+        Operation::ReleaseShortCircuitFds(_) | Operation::RequestShortCircuitShm => {
+            let response =
+                ShortCircuitShmResponseProto::refused(Status::ErrorUnsupported, not_here);
+            client.send_message(&response).await?;
         }
         Operation::Unsupported(name) => {
             let message =
                 format!("UnsupportedOperation: {name} is not served by Hadal's DataNodes");
             let response = BlockOpResponseProto::new(Status::ErrorUnsupported, message);
-            client.output.message(&response).await.map(|()| true)
+            client.send_message(&response).await?;
         }
     }
+    Ok(true)
 }

@@ -1,7 +1,6 @@
 //! The settings of the server.
 
 use hadal_hadoop::access::Access;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// Says whether a user is a superuser, or why that is unknown. It may block.
@@ -10,17 +9,10 @@ pub type SuperuserCheck = Arc<dyn Fn(&str) -> Result<bool, String> + Send + Sync
 /// Settings of a [`Server`](crate::Server).
 #[derive(Clone)]
 pub struct Options {
-    /// The TCP address for Hadoop's clients. Its port must be that of the DataNode's own protocol, as the NameNode
-    /// gives clients that number.
-    pub listen: SocketAddr,
     /// Which clients are accepted. Data transfers state no user, so only the networks apply to them.
     pub access: Access,
     /// Who may make administrative calls. `None`: permissions are disabled, and everybody may.
     pub is_superuser: Option<SuperuserCheck>,
-    /// The UDP address of the DataNode itself. A wildcard address stands for loopback.
-    pub datanode: SocketAddr,
-    /// The number of its shards. They use consecutive ports, starting with that one.
-    pub shards: u16,
     /// Whether complete blocks are durable on every node before the client gets the acknowledgement (HDFS:
     /// `dfs.datanode.synconclose`, off by default there).
     pub sync_on_close: bool,
@@ -34,27 +26,26 @@ pub struct Options {
     pub first_operation_ms: u64,
     /// How long it may wait with the next one, in milliseconds (HDFS: `dfs.datanode.socket.reuse.keepalive`).
     pub next_operation_ms: u64,
+    /// The most connections. One host may have half of them.
+    pub connections_max: usize,
     /// The most connections that wait without an operation. Above that, those that have waited longest are closed.
     pub waiting_max: usize,
     /// Memory for packets over 1 MiB, for all clients together, in bytes.
     pub large_packets: usize,
 }
 
-impl Options {
-    /// Settings for the DataNode at this address, with HDFS's time-outs.
-    #[must_use]
-    pub fn new(address: SocketAddr) -> Self {
+impl Default for Options {
+    /// HDFS's timeouts.
+    fn default() -> Self {
         Self {
-            listen: address,
             access: Access::default(),
             is_superuser: Some(Arc::new(|_| Ok(false))),
-            datanode: address,
-            shards: 1,
             sync_on_close: true,
             stream_timeout_ms: 60_000,
             client_timeout_ms: 480_000,
             first_operation_ms: 60_000,
             next_operation_ms: 4_000,
+            connections_max: 16_384,
             waiting_max: 1024,
             large_packets: 256 << 20,
         }

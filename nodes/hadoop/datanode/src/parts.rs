@@ -18,39 +18,6 @@ impl Parts {
             self.parts.push_back(part);
         }
     }
-
-    /// The first `length` bytes.
-    ///
-    /// # Panics
-    /// When there are fewer.
-    pub(crate) fn split_to(&mut self, mut length: usize) -> Self {
-        let mut taken = Self::default();
-        self.length -= length;
-        while length > 0 {
-            let first = self.parts.front_mut().expect("as many bytes as asked for");
-            let part = if first.len() <= length {
-                self.parts.pop_front().expect("just seen")
-            } else {
-                first.split_to(length)
-            };
-            length -= part.len();
-            taken.push(part);
-        }
-        taken
-    }
-
-    pub(crate) fn append(&mut self, other: Self) {
-        self.length += other.length;
-        self.parts.extend(other.parts);
-    }
-}
-
-impl From<Vec<Bytes>> for Parts {
-    fn from(pieces: Vec<Bytes>) -> Self {
-        let mut parts = Self::default();
-        pieces.into_iter().for_each(|piece| parts.push(piece));
-        parts
-    }
 }
 
 impl Buf for Parts {
@@ -69,8 +36,14 @@ impl Buf for Parts {
             .count()
     }
 
-    fn advance(&mut self, count: usize) {
-        self.split_to(count);
+    fn advance(&mut self, mut count: usize) {
+        self.length -= count;
+        while let Some(first) = self.parts.pop_front_if(|first| first.len() <= count) {
+            count -= first.len();
+        }
+        if let Some(first) = self.parts.front_mut() {
+            first.advance(count);
+        }
     }
 }
 
@@ -79,16 +52,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_stay_in_order_however_they_are_taken() {
-        let pieces = ["ab", "", "cdef", "g"].map(|text| Bytes::from_static(text.as_bytes()));
-        let mut parts = Parts::from(pieces.to_vec());
-        assert_eq!(parts.remaining(), 7);
-        let mut first = parts.split_to(3);
-        assert_eq!(first.copy_to_bytes(3), "abc");
-        parts.advance(1);
-        let mut slices = [IoSlice::new(&[]); 4];
-        assert_eq!(parts.chunks_vectored(&mut slices), 2);
-        assert_eq!(parts.copy_to_bytes(3), "efg");
-        assert!(!parts.has_remaining());
+    fn a_partial_write_can_end_anywhere() {
+        for written in 0..=6 {
+            let mut parts = Parts::default();
+            for part in ["ab", "", "c", "def"] {
+                parts.push(part.into());
+            }
+            parts.advance(written);
+            assert_eq!(parts.copy_to_bytes(6 - written), "abcdef"[written..]);
+            assert!(!parts.has_remaining());
+        }
     }
 }

@@ -1,179 +1,87 @@
 //! Serves READ_BLOCK.
 
-use crate::client::{Client, ClientError};
-use crate::datanode::Reading;
+use crate::client::{Client, ClientError, Input};
 use crate::parts::Parts;
-use crate::server::Shared;
 use crate::status::status_of;
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
+use hadal_datanode::{BlockRead, LocalShard};
+use hadal_env::{Sockets, within};
 use hadal_hadoop::transfer::{
     BlockOpResponseProto, ClientReadStatusProto, DataChecksum, OpReadBlockProto, PacketHeaderProto,
-    ReadOpChecksumInfoProto, Status, put_packet_head,
+    ReadOpChecksumInfoProto, Status, put_message, put_packet_head, take_message,
 };
-use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::ReadBlock;
-use hadal_proto::{Fault, FaultClass, decode};
-use hadal_types::Block;
-use std::time::Duration;
-use tokio::time::timeout;
+use hadal_proto::{Fault, FaultClass};
+use std::io;
+use store_replica::{CachedPart, ReadPart};
 
-/// The most data in one packet, as in HDFS.
-const PACKET_BYTES: usize = 64 << 10;
-
-/// A range of a replica. Its ends are those of chunks, or the end of the replica.
-struct Opened<'a> {
-    reading: Reading<'a>,
-    bytes_per_checksum: u32,
-    start: u64,
-}
+/// The most data in one packet. HDFS sends 64 KiB, which takes four times the system calls on both sides.
+const PACKET_BYTES: usize = 256 << 10;
+/// How long a client may take for a part before the rest of it is copied out of its disk buffer.
+const BUFFER_HOLD_MS: u64 = 100;
 
 /// Sends a range of a block. Returns whether the connection can be used again.
-pub(crate) async fn read_block(
-    client: &mut Client<'_>,
-    shared: &Shared,
-    asked: &OpReadBlockProto,
+pub(crate) async fn read_block<E: Sockets>(
+    client: &Client<E>,
+    input: &mut Input,
+    request: &OpReadBlockProto,
 ) -> Result<bool, ClientError> {
-    let patience = Duration::from_millis(shared.options.stream_timeout_ms);
-    let opened = timeout(
-        patience,
-        open_stream(shared, asked, asked.offset, asked.len),
-    )
-    .await;
-    let opened = opened.unwrap_or_else(|_| {
-        let message = format!("the DataNode did not answer within {patience:?}");
-        Err(Fault::new(FaultClass::Retry, message))
-    });
-    let mut opened = match opened {
-        Ok(opened) => opened,
+    let block = &request.header.base_header.block;
+    let mut read = match open(&client.front_end.shard, request).await {
+        Ok(read) => read,
         Err(fault) => {
-            let (block, reason) = (&asked.header.base_header.block, fault.message);
+            let reason = fault.message;
             let message =
                 format!("opReadBlock {block} received exception java.io.IOException: {reason}");
-            let response = client.failed(status_of(fault.class), message);
-            client.output.message(&response).await?;
+            client
+                .send_message(&client.failed(status_of(fault.class), message))
+                .await?;
             return Ok(true);
         }
     };
-    let block = asked.header.base_header.block.block();
-    let chunk = opened.bytes_per_checksum;
-    let checksum = if asked.send_checksums() {
-        DataChecksum::crc32c(chunk)
-    } else {
-        DataChecksum::none(chunk)
-    };
-    let response = BlockOpResponseProto {
-        read_op_checksum_info: Some(ReadOpChecksumInfoProto {
-            checksum: checksum.to_proto(),
-            chunk_offset: opened.start,
-        }),
-        status: Status::Success.into(),
-        ..BlockOpResponseProto::default()
-    };
-    client.output.message(&response).await?;
-    let mut packets = Packets {
-        chunk: chunk as usize,
-        has_checksums: checksum.is_crc32c(),
-        position: opened.start,
-        number: 0,
-    };
-    if let Err(reason) = from_stream(client, &mut opened.reading, &mut packets, patience).await? {
+    if let Err(fault) = send_range(client, &mut read, request.send_checksums()).await? {
         // The protocol has no message for an error at this point. The client sees the connection end, and reads from
         // another node.
-        client.log(format_args!("could not read {block}: {reason}"));
+        client.log(format_args!("could not read {block}: {}", fault.message));
         return Ok(false);
     }
-    drop(opened);
-    client.output.send(packets.last()).await?;
-    read_status(client, shared, block).await
-}
-
-/// Takes what the client says of the bytes. Returns whether the connection can be used again.
-async fn read_status(
-    client: &mut Client<'_>,
-    shared: &Shared,
-    block: Block,
-) -> Result<bool, ClientError> {
-    let patience = Duration::from_millis(shared.options.client_timeout_ms);
-    let verdict = client
-        .input
-        .message::<ClientReadStatusProto>("ClientReadStatusProto", patience);
-    match verdict.await? {
-        // Some clients disconnect without sending their status.
-        None => Ok(false),
-        Some(verdict) => {
-            if !matches!(verdict.status(), Status::ChecksumOk | Status::Success) {
-                let status = verdict.status();
-                client.log(format_args!("read {block}, and says {status:?}"));
-            }
-            Ok(true)
-        }
+    drop(read);
+    let timeout_ms = client.front_end.options().client_timeout_ms;
+    let take = |buffer: &mut BytesMut| {
+        take_message::<ClientReadStatusProto>(buffer, "ClientReadStatusProto")
+    };
+    // Some clients disconnect without sending their status.
+    let Some(verdict) = input.next(client, timeout_ms, take).await? else {
+        return Ok(false);
+    };
+    if !matches!(verdict.status(), Status::ChecksumOk | Status::Success) {
+        client.log(format_args!(
+            "read {block}, and says {:?}",
+            verdict.status()
+        ));
     }
+    Ok(true)
 }
 
-/// Sends packets until the DataNode ends the stream. The inner error says why it ended early.
-async fn from_stream(
-    client: &mut Client<'_>,
-    reading: &mut Reading<'_>,
-    packets: &mut Packets,
-    patience: Duration,
-) -> Result<Result<(), String>, ClientError> {
-    loop {
-        let reason = match timeout(patience, reading.frames.next()).await {
-            Ok(Ok(Some(frame))) => match frame.head.kind {
-                FrameKind::Data if frame.head.offset == packets.position => {
-                    let data = Parts::from(frame.payload);
-                    if frame.aux.len() == data.remaining().div_ceil(packets.chunk) * 4 {
-                        let sums = frame.aux.chunks_exact(4);
-                        let sums =
-                            sums.map(|sum| u32::from_le_bytes(sum.try_into().expect("four bytes")));
-                        client.output.send(packets.of(data, sums)).await?;
-                        continue;
-                    }
-                    "checksums are missing".into()
-                }
-                FrameKind::KeepAlive => continue,
-                FrameKind::Finish => return Ok(Ok(())),
-                FrameKind::Abort => match decode::<Fault>(frame.aux, reading.frames.version()) {
-                    Ok(fault) => fault.message,
-                    Err(error) => error.to_string(),
-                },
-                kind => format!("a frame {kind:?} out of order"),
-            },
-            Ok(Ok(None)) => "the stream ended early".into(),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no data for {patience:?}"),
-        };
-        return Ok(Err(reason));
-    }
-}
-
-/// HDFS takes a negative length for the visible length of the replica.
-fn is_whole_block(length: u64) -> bool {
-    i64::try_from(length).is_err()
-}
-
-async fn open_stream<'a>(
-    shared: &'a Shared,
-    asked: &OpReadBlockProto,
-    offset: u64,
-    length: u64,
-) -> Result<Opened<'a>, Fault> {
-    let base = &asked.header.base_header;
-    let block = base.block.block();
+async fn open<E: Sockets>(
+    shard: &LocalShard<E>,
+    request: &OpReadBlockProto,
+) -> Result<BlockRead<E>, Fault> {
+    let (base, offset) = (&request.header.base_header, request.offset);
     let header = ReadBlock {
         pool: base.block.pool(),
-        block,
+        block: base.block.block(),
         offset,
-        length,
+        length: request.len,
         token: base.block_token(),
     };
-    let reading = shared.datanode.read(&header).await?;
-    let reply = &reading.reply;
-    let visible = reply.visible_length;
-    let length = if is_whole_block(length) {
+    let read = shard.read(&header).await?;
+    let visible = read.reply.visible_length;
+    // HDFS takes a negative length for the visible length of the replica.
+    let length = if request.len.cast_signed() < 0 {
         visible
     } else {
-        length
+        request.len
     };
     if offset.checked_add(length).is_none_or(|end| end > visible) {
         let message = format!(
@@ -182,11 +90,93 @@ async fn open_stream<'a>(
         );
         return Err(Fault::new(FaultClass::InvalidArgument, message));
     }
-    Ok(Opened {
-        bytes_per_checksum: reply.bytes_per_checksum,
-        start: reply.start,
-        reading,
-    })
+    Ok(read)
+}
+
+/// Sends the response and all packets. The inner error says why the replica cannot be read any further.
+async fn send_range<E: Sockets>(
+    client: &Client<E>,
+    read: &mut BlockRead<E>,
+    has_checksums: bool,
+) -> Result<Result<(), Fault>, ClientError> {
+    let (chunk, start) = (read.reply.bytes_per_checksum, read.reply.start);
+    let checksum = if has_checksums {
+        DataChecksum::crc32c(chunk)
+    } else {
+        DataChecksum::none(chunk)
+    };
+    let response = BlockOpResponseProto {
+        read_op_checksum_info: Some(ReadOpChecksumInfoProto {
+            checksum: checksum.to_proto(),
+            chunk_offset: start,
+        }),
+        status: Status::Success.into(),
+        ..BlockOpResponseProto::default()
+    };
+    let mut packets = Packets {
+        chunk: chunk as usize,
+        has_checksums,
+        position: start,
+        number: 0,
+    };
+    // Gathered, so that a short read takes one system call.
+    let mut out = Parts::default();
+    let mut first = BytesMut::new();
+    put_message(&mut first, &response);
+    out.push(first.freeze());
+    while !read.is_finished() {
+        match read.next_cached().await {
+            Ok(Some(part)) => {
+                client.send(&mut out).await?;
+                send_cached(client, &mut packets, &part).await?;
+                continue;
+            }
+            Ok(None) => {}
+            Err(fault) => return Ok(Err(fault)),
+        }
+        match read.next().await {
+            Ok(Some(part)) => packets.add(&part, &mut out),
+            Ok(None) => break,
+            Err(fault) => return Ok(Err(fault)),
+        }
+        if !read.is_finished() {
+            send_parts(client, read, &mut out).await?;
+        }
+    }
+    // An empty packet ends the data.
+    out.push(packets.head(0, &[]));
+    send_parts(client, read, &mut out).await.map(Ok)
+}
+
+/// Sends data that lies in the shard's disk buffers. Slow clients must not keep those from others.
+async fn send_parts<E: Sockets>(
+    client: &Client<E>,
+    read: &mut BlockRead<E>,
+    out: &mut Parts,
+) -> Result<(), ClientError> {
+    if let Some(sent) = within(client.env(), BUFFER_HOLD_MS, client.send(&mut *out)).await {
+        return sent;
+    }
+    read.rest();
+    client.send(out.copy_to_bytes(out.remaining())).await
+}
+
+async fn send_cached<E: Sockets>(
+    client: &Client<E>,
+    packets: &mut Packets,
+    part: &CachedPart<E::Disk>,
+) -> io::Result<()> {
+    let (env, timeout_ms) = (client.env(), client.front_end.options().client_timeout_ms);
+    debug_assert_eq!(packets.position, part.range.start);
+    for checksums in part.checksums.chunks(packets.chunks_per_packet()) {
+        let start = packets.position;
+        let head = packets.head(checksums.len() * packets.chunk, checksums);
+        let sending = env.send_file(&client.stream, head, &part.file, start..packets.position);
+        within(env, timeout_ms, sending)
+            .await
+            .ok_or(io::ErrorKind::TimedOut)??;
+    }
+    Ok(())
 }
 
 /// Makes packets.
@@ -211,32 +201,27 @@ impl Packets {
         header
     }
 
-    /// The packets with these chunks. There is a checksum for each.
-    fn of(&mut self, mut data: Parts, mut sums: impl Iterator<Item = u32>) -> Parts {
-        let most = (PACKET_BYTES / self.chunk).max(1) * self.chunk;
-        let mut out = Parts::default();
-        while data.has_remaining() {
-            let length = data.remaining().min(most);
-            let count = length.div_ceil(self.chunk);
-            let mut checksums = BytesMut::new();
-            if self.has_checksums {
-                checksums.reserve(count * 4);
-                sums.by_ref()
-                    .take(count)
-                    .for_each(|sum| checksums.put_u32(sum));
-            }
-            let mut head = BytesMut::new();
-            put_packet_head(&mut head, &self.header(length), &checksums);
-            out.push(head.freeze());
-            out.append(data.split_to(length));
-        }
-        out
+    fn chunks_per_packet(&self) -> usize {
+        (PACKET_BYTES / self.chunk).max(1)
     }
 
-    /// The empty packet that ends the data.
-    fn last(&mut self) -> BytesMut {
-        let mut out = BytesMut::new();
-        put_packet_head(&mut out, &self.header(0), &[]);
-        out
+    /// Everything before the data of the next packet, which has `length` bytes.
+    fn head(&mut self, length: usize, checksums: &[u32]) -> Bytes {
+        let checksums = if self.has_checksums { checksums } else { &[] };
+        let checksums: Vec<u8> = checksums.iter().flat_map(|crc| crc.to_be_bytes()).collect();
+        let mut head = BytesMut::new();
+        put_packet_head(&mut head, &self.header(length), &checksums);
+        head.freeze()
+    }
+
+    /// Appends the packets of a part, without copying its data.
+    fn add(&mut self, part: &ReadPart, out: &mut Parts) {
+        debug_assert_eq!(self.position, part.offset);
+        let (mut data, checksums) = (part.data.clone(), part.crcs().collect::<Vec<_>>());
+        for checksums in checksums.chunks(self.chunks_per_packet()) {
+            let length = data.remaining().min(checksums.len() * self.chunk);
+            out.push(self.head(length, checksums));
+            out.push(data.split_to(length));
+        }
     }
 }

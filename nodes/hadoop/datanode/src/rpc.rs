@@ -2,9 +2,10 @@
 //! `hdfs dfsadmin` that go to a DataNode. HDFS has a separate port for this Hadoop RPC. Here it
 //! shares the port with the data.
 
-use crate::client::{Client, ClientError};
-use crate::server::Shared;
+use crate::client::{Client, ClientError, Input};
+use crate::front_end::{FrontEnd, Job};
 use bytes::BytesMut;
+use hadal_env::{Sockets, TcpStream};
 use hadal_hadoop::access::{HadoopProtocol, Origin, short_name};
 use hadal_hadoop::client::EmptyProto;
 use hadal_hadoop::client_datanode::{
@@ -24,10 +25,8 @@ use hadal_hadoop::rpc::{
 use hadal_proto::client::ProxiedUser;
 use hadal_proto::transfer::{DatanodeInfo, Request, Response};
 use hadal_proto::{Fault, FaultClass, admin};
-use hadal_types::BlockId;
 use prost::Message;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The largest call. Those that are supported take 200 bytes.
 const CALL_LEN_MAX: usize = 64 << 10;
@@ -35,8 +34,6 @@ const CALL_LEN_MAX: usize = 64 << 10;
 const REPLICA_NOT_FOUND: &str = "org.apache.hadoop.hdfs.server.datanode.ReplicaNotFoundException";
 /// `dfsadmin -reconfig`, which HDFS serves on the same port.
 const RECONFIGURATION_PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ReconfigurationProtocol";
-/// Any shard answers calls that are not about a block.
-const ANY_BLOCK: BlockId = BlockId(0);
 
 /// What ProtocolMetaInfo tells clients: the methods that [`Session::answer`] carries out.
 const SUPPORTED: Protocol = Protocol {
@@ -58,30 +55,36 @@ const SUPPORTED: Protocol = Protocol {
 };
 
 /// Answers calls until the client disconnects.
-pub(crate) async fn serve(client: &mut Client<'_>, shared: &Shared) -> Result<(), ClientError> {
-    let outcome = serve_calls(client, shared).await;
+pub(crate) async fn serve<E: Sockets>(
+    client: &Client<E>,
+    input: &mut Input,
+) -> Result<(), ClientError> {
+    let outcome = serve_calls(client, input).await;
     if let Err(ClientError::Rpc(error)) = &outcome {
-        client.output.send(error.last_words()).await?;
+        client.send(error.last_words()).await?;
     }
     outcome
 }
 
-async fn serve_calls(client: &mut Client<'_>, shared: &Shared) -> Result<(), ClientError> {
-    let within = Duration::from_millis(shared.options.first_operation_ms);
-    let Some(authentication) = client.input.request(within, take_preamble).await? else {
+async fn serve_calls<E: Sockets>(client: &Client<E>, input: &mut Input) -> Result<(), ClientError> {
+    let timeout_ms = client.front_end.options().first_operation_ms;
+    let Some(authentication) = input.next(client, timeout_ms, take_preamble).await? else {
         return Ok(());
     };
     if authentication == Authentication::Sasl {
         let mut out = BytesMut::new();
         put_switch_to_simple(&mut out);
-        client.output.send(out).await?;
+        client.send(out).await?;
     }
     let mut session = Session {
-        shared,
-        origin: client.origin,
+        front_end: &client.front_end,
+        origin: Origin::of(
+            client.stream.peer_addr().ip(),
+            client.stream.local_addr().ip(),
+        ),
         user: UserInformationProto::default(),
     };
-    while let Some(frame) = client.input.request(within, take_call).await? {
+    while let Some(frame) = input.next(client, timeout_ms, take_call).await? {
         match frame {
             Frame::Context(context) => session.user = context.user_info.unwrap_or_default(),
             Frame::Call(call) => {
@@ -99,7 +102,7 @@ async fn serve_calls(client: &mut Client<'_>, shared: &Shared) -> Result<(), Cli
                         put_failure(&mut out, &call.header, code, class, &message);
                     }
                 }
-                client.output.send(out).await?;
+                client.send(out).await?;
             }
             Frame::Ping | Frame::Sasl(_) => {}
         }
@@ -174,13 +177,13 @@ fn respond(response: &impl Message) -> Answer {
 }
 
 /// The caller on one connection.
-struct Session<'a> {
-    shared: &'a Shared,
+struct Session<'a, E: Sockets> {
+    front_end: &'a FrontEnd<E>,
     origin: Origin,
     user: UserInformationProto,
 }
 
-impl Session<'_> {
+impl<E: Sockets> Session<'_, E> {
     async fn answer(&self, call: &Call) -> Answer {
         let method = call.method.method_name.as_str();
         let protocol = call.method.declaring_class_protocol_name.as_str();
@@ -231,8 +234,8 @@ impl Session<'_> {
     /// every client that may connect can learn the length of a replica, though not its data.
     async fn visible_length(&self, request: GetReplicaVisibleLengthRequestProto) -> Answer {
         let (pool, block) = (request.block.pool(), request.block.block());
-        let request = Request::PeekVisibleLength { pool, block };
-        let answer = self.shared.datanode.call(block.id, &request).await;
+        let job = |reply| Job::VisibleLength { pool, block, reply };
+        let answer = self.front_end.ask(block.id, job).await;
         let answer = answer.map_err(|fault| match fault.class {
             // If every DataNode throws ReplicaNotFoundException, Java treats the block as empty.
             // The NameNode gives a length of zero only to a block for which that may be true.
@@ -241,12 +244,7 @@ impl Session<'_> {
             }
             _ => fault.into(),
         });
-        match answer? {
-            Response::VisibleLength { length } => {
-                respond(&GetReplicaVisibleLengthResponseProto { length })
-            }
-            other => Err(Exception::unexpected(other.name())),
-        }
+        respond(&GetReplicaVisibleLengthResponseProto { length: answer? })
     }
 
     /// Scripts poll this to see whether the process is up, so it must not depend on a NameNode.
@@ -258,7 +256,7 @@ impl Session<'_> {
                     software_version: status.software,
                     // HDFS's word for configuration files that declare no version.
                     config_version: "UNSPECIFIED".into(),
-                    uptime: self.shared.started.elapsed().as_secs(),
+                    uptime: self.front_end.env().now().ms_since(self.front_end.started) / 1000,
                 },
             }),
             other => Err(Exception::unexpected(other.name())),
@@ -315,9 +313,14 @@ impl Session<'_> {
             // Changes are reported as they happen. Only deletions wait, for the next heartbeat.
             self.operate(admin::Request::TriggerHeartbeat).await?;
         } else if let Some(address) = &request.nn_address {
-            let namenodes = tokio::net::lookup_host(address).await.map_err(|error| {
-                Exception::new(exception::ILLEGAL_ARGUMENT, format!("{address}: {error}"))
-            })?;
+            let namenodes = self
+                .front_end
+                .env()
+                .resolve(address)
+                .await
+                .map_err(|error| {
+                    Exception::new(exception::ILLEGAL_ARGUMENT, format!("{address}: {error}"))
+                })?;
             for namenode in namenodes {
                 self.operate(admin::Request::TriggerBlockReportTo { namenode })
                     .await?;
@@ -338,22 +341,11 @@ impl Session<'_> {
     }
 
     async fn operate(&self, request: admin::Request) -> Result<admin::Response, Exception> {
-        let request = Request::Operate {
-            request: Box::new(request),
-        };
-        match self.shared.datanode.call(ANY_BLOCK, &request).await? {
-            Response::Operated { response } => Ok(*response),
-            other => Err(Exception::unexpected(other.name())),
-        }
+        Ok(self.front_end.shard.operate(request).await?)
     }
 
     async fn describe(&self) -> Result<DatanodeInfo, Exception> {
-        match self
-            .shared
-            .datanode
-            .call(ANY_BLOCK, &Request::GetDatanodeInfo)
-            .await?
-        {
+        match self.front_end.shard.call(Request::GetDatanodeInfo).await? {
             Response::DatanodeInfo { info } => Ok(info),
             other => Err(Exception::unexpected(other.name())),
         }
@@ -362,7 +354,7 @@ impl Session<'_> {
     /// Fails unless the user is one who may connect. This is not checked when the connection opens,
     /// because readers state the name of a block in place of a user.
     fn admit(&self) -> Result<ProxiedUser, Exception> {
-        let access = &self.shared.options.access;
+        let access = &self.front_end.options().access;
         let user = short_name(self.user.effective_user());
         let real_user = self.user.real_user.as_deref().map(short_name);
         let user = access.admit(self.origin, HadoopProtocol::Rpc, user, real_user);
@@ -372,7 +364,13 @@ impl Session<'_> {
     /// HDFS: `DataNode.checkSuperuserPrivilege`.
     async fn check_superuser(&self) -> Result<(), Exception> {
         let user = self.admit()?;
-        let Some(is_superuser) = self.shared.options.is_superuser.as_ref().map(Arc::clone) else {
+        let Some(is_superuser) = self
+            .front_end
+            .options()
+            .is_superuser
+            .as_ref()
+            .map(Arc::clone)
+        else {
             return Ok(());
         };
         if user.may_be_superuser {
@@ -382,8 +380,7 @@ impl Session<'_> {
             let check = move || {
                 Ok(is_superuser(&name)? && proxy.map_or(Ok(true), |proxy| is_superuser(&proxy))?)
             };
-            let lookup = tokio::task::spawn_blocking(check).await;
-            let verdict = lookup.unwrap_or_else(|error| Err(error.to_string()));
+            let verdict: Result<bool, String> = self.front_end.env().blocking(check).await;
             if verdict.map_err(|reason| Exception::new(exception::IO, reason))? {
                 return Ok(());
             }

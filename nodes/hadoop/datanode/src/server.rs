@@ -1,139 +1,137 @@
-//! Accepts connections of Hadoop's clients.
+//! Starts the front end on each shard, and accepts connections.
 
-use crate::client::Client;
-use crate::datanode::Datanode;
+use crate::client::{Client, Input};
+use crate::front_end::{FrontEnd, Job, Shared};
 use crate::operations;
 use crate::options::Options;
-use crate::waiting::Waiting;
-use hadal_env::uptime;
+use async_channel::Receiver;
+use hadal_datanode::LocalShard;
+use hadal_env::{Sockets, TcpStream, next_connection};
 use hadal_hadoop::access::{Refusal, may_connect};
-use hadal_hadoop::transfer::PACKET_LEN_MAX;
-use hadal_quic::{Identity, TransportError};
-use hadal_types::{LeftOut, LogLimit};
-use std::net::SocketAddr;
+use hadal_quic::ConnectionCounts;
+use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use thiserror::Error;
-use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
 
-/// The pause after an error of the listener, which usually means that there are no more file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Jobs that may wait for one shard.
+const INBOX_MAX: usize = 1024;
 
-/// Why the server cannot start.
-#[derive(Debug, Error)]
-pub enum StartError {
-    /// The TCP port is not available.
-    #[error("cannot listen for Hadoop's clients on TCP {address}: {source}")]
-    Listen {
-        /// Which address.
-        address: SocketAddr,
-        /// Why.
-        source: std::io::Error,
-    },
-    /// The endpoint for connections to the DataNode cannot be created.
-    #[error("cannot make an endpoint to reach the DataNode: {0}")]
-    Endpoint(#[from] TransportError),
+/// One shard's part of the front end, before it moves to that shard's thread. `D` is
+/// [`Sockets::Detached`].
+pub struct Server<D> {
+    shared: Arc<Shared<D>>,
+    index: u16,
+    inbox: Receiver<Job<D>>,
 }
 
-/// State that all connections share.
-pub(crate) struct Shared {
-    pub(crate) options: Options,
-    pub(crate) datanode: Datanode,
-    pub(crate) waiting: Waiting,
-    /// Permits for large packets, one per KiB.
-    pub(crate) large_packets: Arc<Semaphore>,
-    /// When this server started, which it does with the process.
-    pub(crate) started: Instant,
-    log_limit: LogLimit,
-}
-
-impl Shared {
-    /// Whether there may be a line in the log that clients can cause in a loop, and what that line ends with.
-    pub(crate) fn may_log(&self) -> Option<LeftOut> {
-        self.log_limit.admit(uptime())
+impl<D: 'static> Server<D> {
+    /// One for each of the DataNode's shards, in their order. All of them must be started.
+    #[must_use]
+    pub fn for_shards(options: Options, shards: u16) -> Vec<Self> {
+        let (senders, inboxes): (Vec<_>, Vec<_>) = (0..shards)
+            .map(|_| async_channel::bounded(INBOX_MAX))
+            .unzip();
+        let shared = Arc::new(Shared::new(options, senders));
+        let server = |(index, inbox)| Self {
+            shared: Arc::clone(&shared),
+            index,
+            inbox,
+        };
+        (0..).zip(inboxes).map(server).collect()
     }
-}
 
-/// DataTransferProtocol for one DataNode.
-pub struct Server {
-    listener: TcpListener,
-    shared: Arc<Shared>,
-}
-
-impl Server {
-    /// Starts to listen. `identity` is the DataNode's own certificate, which it also uses towards the DataNode.
-    ///
-    /// # Errors
-    /// [`StartError`].
-    pub async fn bind(options: Options, identity: &Identity) -> Result<Self, StartError> {
-        let address = options.listen;
-        let listener = TcpListener::bind(address).await;
-        let listener = listener.map_err(|source| StartError::Listen { address, source })?;
-        let datanode = Datanode::new(
-            options.datanode,
-            options.shards,
-            options.stream_timeout_ms,
-            identity,
-        )?;
-        // Room for at least one packet of the largest size.
-        let large_packets = options.large_packets.max(2 * PACKET_LEN_MAX);
-        let shared = Arc::new(Shared {
-            datanode,
-            waiting: Waiting::new(options.waiting_max),
-            large_packets: Arc::new(Semaphore::new(large_packets >> 10)),
-            started: Instant::now(),
-            log_limit: LogLimit::default(),
-            options,
+    /// Starts serving the blocks of `shard`. One of the results must also [listen](FrontEnd::listen).
+    pub fn start<E: Sockets<Detached = D>>(self, shard: LocalShard<E>) -> Rc<FrontEnd<E>> {
+        let Self {
+            shared,
+            index,
+            inbox,
+        } = self;
+        let started = shard.env().now();
+        let front_end = Rc::new(FrontEnd {
+            shared,
+            shard,
+            index,
+            started,
         });
-        Ok(Self { listener, shared })
-    }
-
-    /// The address on which it listens.
-    ///
-    /// # Errors
-    /// The error of the system.
-    pub fn local_addr(&self) -> std::io::Result<SocketAddr> {
-        self.listener.local_addr()
-    }
-
-    fn lets_in(&self, address: SocketAddr) -> bool {
-        may_connect(&self.shared.options.access.networks, address.ip())
-    }
-
-    /// Serves clients until the future is dropped. This also ends all connections.
-    pub async fn run(self) {
-        let mut connections = JoinSet::new();
-        loop {
-            tokio::select! {
-                accepted = self.listener.accept() => match accepted {
-                    Ok((_, address)) if !self.lets_in(address) => {
-                        if let Some(left_out) = self.shared.may_log() {
-                            let reason = Refusal::Address(address.ip());
-                            tracing::info!("a client from {address} is refused: {reason}{left_out}");
-                        }
-                    }
-                    Ok((stream, address)) => {
-                        let shared = Arc::clone(&self.shared);
-                        connections.spawn(async move {
-                            match Client::new(stream, address, &shared) {
-                                Ok(client) => operations::serve(client, &shared).await,
-                                Err(error) => tracing::debug!("{address} left at once: {error}"),
-                            }
-                        });
-                    }
-                    Err(error) => {
-                        tracing::warn!("accepting Hadoop's clients: {error}");
-                        tokio::time::sleep(ACCEPT_PAUSE).await;
-                    }
-                },
-                Some(ended) = connections.join_next() => {
-                    if let Err(error) = ended {
-                        tracing::error!("a connection of a Hadoop client ended: {error}");
-                    }
-                }
+        let running = Rc::clone(&front_end);
+        front_end.env().spawn("hadoop jobs", async move {
+            while let Ok(job) = inbox.recv().await {
+                running.begin(job);
             }
+        });
+        front_end
+    }
+}
+
+impl<E: Sockets> FrontEnd<E> {
+    /// Accepts connections from now on. The listener must have the port number of the DataNode's own
+    /// protocol, because the NameNode gives clients that number.
+    pub fn listen(self: &Rc<Self>, listener: E::Listener) {
+        let this = Rc::clone(self);
+        self.env().spawn("hadoop listener", async move {
+            let (all, hosts) = (ConnectionCounts::default(), ConnectionCounts::default());
+            let limit = this.options().connections_max;
+            loop {
+                let stream = next_connection(this.env(), &listener).await;
+                let host = stream.peer_addr().ip();
+                if !may_connect(&this.options().access.networks, host) {
+                    this.log(Refusal::Address(host));
+                    continue;
+                }
+                let Some(admission) = all.admit((), limit).zip(hosts.admit(host, limit / 2)) else {
+                    this.log(format_args!(
+                        "a client from {host} is refused: there are too many connections"
+                    ));
+                    continue;
+                };
+                let client = Client {
+                    front_end: Rc::clone(&this),
+                    stream,
+                    admission,
+                };
+                this.env().spawn(
+                    "hadoop connection",
+                    operations::serve(client, Input::default(), None),
+                );
+            }
+        });
+    }
+
+    fn begin(self: &Rc<Self>, job: Job<E::Detached>) {
+        let this = Rc::clone(self);
+        match job {
+            Job::Serve {
+                socket,
+                admission,
+                buffer,
+                operation,
+            } => match self.env().attach(socket) {
+                Ok(stream) => {
+                    let client = Client {
+                        front_end: this,
+                        stream,
+                        admission,
+                    };
+                    let serving = operations::serve(client, buffer.into(), Some(operation));
+                    self.env().spawn("hadoop connection", serving);
+                }
+                Err(error) => self.log(format_args!("cannot take over a connection: {error}")),
+            },
+            Job::VisibleLength { pool, block, reply } => {
+                drop(reply.send(self.shard.visible_length(&pool, block)));
+            }
+            Job::Lend {
+                header,
+                borrower,
+                reply,
+            } => self.env().spawn("hadoop loan", async move {
+                let (pool, block, token) = (
+                    header.block.pool(),
+                    header.block.block(),
+                    header.block_token(),
+                );
+                drop(reply.send(this.shard.lend(&pool, block, &token, &borrower).await));
+            }),
         }
     }
 }

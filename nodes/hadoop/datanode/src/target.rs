@@ -1,15 +1,15 @@
 //! Converts the other DataNodes of a pipeline from Hadoop's form to Hadal's.
 
-use crate::datanode::Datanode;
-use crate::probe::unless_dead;
+use crate::front_end::FrontEnd;
+use crate::probe::first_dead;
 use crate::status::Failure;
 use futures_util::future::try_join_all;
+use hadal_datanode::LocalShard;
+use hadal_env::{Sockets, within};
 use hadal_hadoop::hdfs::{DatanodeInfoProto, parse_storage};
 use hadal_hadoop::transfer::BaseHeaderProto;
 use hadal_proto::client::ReplicaTarget;
-use hadal_proto::transfer::Request;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::BlockId;
 use std::net::SocketAddr;
 
 /// The most DataNodes after this one. The limit keeps a client from making this node dial any number of addresses.
@@ -22,12 +22,15 @@ pub(crate) fn link(node: &DatanodeInfoProto) -> String {
 
 /// The targets of an operation on a block, with their names. DataNodes dial each other by name, and clients do not
 /// know the names. A failure says which target cannot be reached.
-pub(crate) async fn targets_of(
-    datanode: &Datanode,
+pub(crate) async fn targets_of<E: Sockets>(
+    front_end: &FrontEnd<E>,
     base: &BaseHeaderProto,
     nodes: &[DatanodeInfoProto],
     storages: &[String],
 ) -> Result<Vec<ReplicaTarget>, Failure> {
+    if nodes.is_empty() {
+        return Ok(Vec::new());
+    }
     if nodes.len() > TARGETS_MAX {
         let message = format!("{} targets; {TARGETS_MAX} are accepted", nodes.len());
         return Err(Failure::here(Fault::new(
@@ -50,43 +53,44 @@ pub(crate) async fn targets_of(
         })
     });
     let targets: Vec<(ReplicaTarget, SocketAddr)> = targets.collect::<Result<_, _>>()?;
-    if targets.iter().any(|(_, address)| !datanode.knows(*address)) {
-        check_token(datanode, base).await.map_err(Failure::here)?;
-    }
+    let (shard, pool) = (&front_end.shard, &base.block.pool());
+    // Without this, anybody who reaches the port could make this node send to any address.
+    let token = base.block_token();
+    shard
+        .check_token(pool, base.block.block(), &token)
+        .await
+        .map_err(Failure::here)?;
     let addresses: Vec<_> = targets.iter().map(|(_, address)| *address).collect();
-    let targets = targets.into_iter().enumerate();
-    let targets = targets.map(|(index, (target, address))| async move {
-        match datanode.name_of(address).await {
-            Ok(name) => Ok(ReplicaTarget { name, ..target }),
-            Err(error) => Err(failed(index, FaultClass::Retry, error.to_string())),
-        }
-    });
-    unless_dead(&addresses, try_join_all(targets)).await
-}
-
-/// Fails if the client has no good token for the block. Without this, anybody who reaches the port could have this node send
-/// to any address.
-async fn check_token(datanode: &Datanode, base: &BaseHeaderProto) -> Result<(), Fault> {
-    let block = base.block.block();
-    let request = Request::GetVisibleLength {
-        pool: base.block.pool(),
-        block,
-        token: base.block_token(),
-    };
-    match datanode.call(block.id, &request).await {
-        Ok(_) => Ok(()),
-        // The DataNode looks at the token first, and only then for a replica.
-        Err(fault) if matches!(fault.class, FaultClass::NotFound | FaultClass::StaleReplica) => {
-            Ok(())
-        }
-        Err(fault) => Err(fault),
+    let timeout_ms = front_end.options().stream_timeout_ms;
+    let named = targets
+        .into_iter()
+        .enumerate()
+        .map(|(index, (target, address))| async move {
+            match within(shard.env(), timeout_ms, shard.peer_name(pool, address)).await {
+                Some(Ok(name)) => Ok(ReplicaTarget { name, ..target }),
+                Some(Err(error)) => Err(failed(index, FaultClass::Retry, error.to_string())),
+                None => Err(failed(
+                    index,
+                    FaultClass::Retry,
+                    format!("{address} does not answer"),
+                )),
+            }
+        });
+    tokio::select! {
+        biased;
+        targets = try_join_all(named) => targets,
+        failure = first_dead(shard.env(), &addresses) => Err(failure),
     }
 }
 
 /// Forgets the name of a target at which the pipeline failed: another DataNode may be there now.
-pub(crate) fn forget(datanode: &Datanode, block: BlockId, node: &DatanodeInfoProto) {
+pub(crate) fn forget<E: Sockets>(
+    shard: &LocalShard<E>,
+    base: &BaseHeaderProto,
+    node: &DatanodeInfoProto,
+) {
     let target = node.target(Default::default());
-    if let Some(address) = target.and_then(|target| target.address_for(block)) {
-        datanode.forget_name(address);
+    if let Some(address) = target.and_then(|target| target.address_for(base.block.block().id)) {
+        shard.forget_peer(&base.block.pool(), address);
     }
 }

@@ -1,166 +1,244 @@
-//! Serves WRITE_BLOCK.
+//! Serves WRITE_BLOCK. The DataNode's own receiver does the work, with the client as its upstream.
 
-use crate::answer::{Broken, answer};
 use crate::chunker::{Chunker, stored_chunk};
-use crate::client::{Client, ClientError};
-use crate::datanode::Writing;
-use crate::forward::{Stopped, forward};
-use crate::probe::unless_dead;
-use crate::server::Shared;
+use crate::client::{Client, ClientError, Input};
+use crate::framer::Framer;
+use crate::front_end::FrontEnd;
+use crate::probe::{PROBE_INTERVAL_MS, find_dead};
 use crate::status::Failure;
 use crate::target::{forget, link, targets_of};
 use bytes::{Bytes, BytesMut};
-use futures_util::TryFutureExt;
-use futures_util::future::{Either, select};
+use hadal_datanode::{AckSink, FrameSource, LocalShard, PipelineError};
+use hadal_env::{Sockets, TcpStream, within};
 use hadal_hadoop::transfer::{
     BlockConstructionStage, BlockOpResponseProto, DataChecksum, OpWriteBlockProto,
-    PipelineAckProto, Status, TransferError, UNKNOWN_SEQNO,
+    PipelineAckProto, Status, TransferError, UNKNOWN_SEQNO, put_message,
 };
-use hadal_proto::frame::FrameKind;
+use hadal_proto::frame::Ack;
 use hadal_proto::transfer::{ReadBlock, WriteBlock, WriteStage, ack_timeout_ms};
 use hadal_proto::{Fault, FaultClass};
+use hadal_quic::Frame;
 use hadal_types::{Block, ClientId, GenerationStamp};
+use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::time::Duration;
-use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
 
-/// How many packets may be announced ahead of their frames.
-const TOLD_AHEAD: usize = 128;
-/// When the pipeline stops accepting frames, its last acknowledgement is waited for this long.
-const LAST_WORD: Duration = Duration::from_millis(500);
+/// How long full packets wait for more before they are flushed.
+const FLUSH_DELAY_MS: u64 = 1;
 
-/// A pipeline that was set up.
-struct Pipeline<'a> {
-    writing: Writing<'a>,
-    chunker: Chunker,
-    /// The addresses of the nodes after this one.
-    targets: Vec<SocketAddr>,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// The client waits for the response to its request.
+    Setup,
+    Streaming,
+    /// The client was told of a failure, and is sent nothing more.
+    Failed,
+}
+
+/// The client's end of a pipeline.
+struct Pipeline<'a, E: Sockets> {
+    client: &'a Client<E>,
+    request: &'a OpWriteBlockProto,
+    framer: RefCell<Framer>,
+    phase: Cell<Phase>,
+    /// Whether the pipeline has acknowledged anything since the watchdog last looked.
+    has_progressed: Cell<bool>,
 }
 
 /// Writes a new block or continues one. The connection cannot be used afterwards.
-pub(crate) async fn write_block(
-    client: &mut Client<'_>,
-    shared: &Shared,
-    asked: &OpWriteBlockProto,
+pub(crate) async fn write_block<E: Sockets>(
+    client: &Client<E>,
+    input: &mut Input,
+    request: &OpWriteBlockProto,
 ) -> Result<(), ClientError> {
     // Like HDFS, this closes the connection on a malformed request.
-    let checksum = DataChecksum::parse(&asked.requested_checksum)?;
+    let checksum = DataChecksum::parse(&request.requested_checksum)?;
     // The generated getter would turn an unknown stage into the first one, which is an append.
-    BlockConstructionStage::try_from(asked.stage).map_err(|error| TransferError::Malformed {
+    BlockConstructionStage::try_from(request.stage).map_err(|error| TransferError::Malformed {
         what: "WRITE_BLOCK",
         detail: error.to_string(),
     })?;
-    let nodes = asked.targets.len() + 1;
-    let block = asked.header.base_header.block.block();
-    let patience = ack_timeout_ms(shared.options.stream_timeout_ms, nodes);
-    let patience = Duration::from_millis(patience);
-    let outcome = timeout(patience, set_up(shared, asked, checksum)).await;
-    let outcome = outcome.unwrap_or_else(|_| {
-        let message = format!("the pipeline was not set up within {patience:?}");
-        Err(Failure::here(Fault::new(FaultClass::Retry, message)))
-    });
-    let pipeline = match outcome {
-        Ok(pipeline) => pipeline,
-        Err(failure) => {
-            tracing::debug!(
-                "setting up a pipeline for {}: node {}: {}",
-                client.address,
-                failure.node,
-                failure.reason
-            );
-            let mut response = client.failed(failure.status, failure.reason);
-            if let Some(bad) = failure
-                .node
-                .checked_sub(1)
-                .and_then(|at| asked.targets.get(at))
-            {
-                forget(&shared.datanode, block.id, bad);
-                response.first_bad_link = Some(link(bad));
+    let (header, chunker) = match translate(&client.front_end, request, checksum).await {
+        Ok(translated) => translated,
+        Err(failure) => return refuse(client, request, failure).await,
+    };
+    let pipeline = &Pipeline {
+        client,
+        request,
+        framer: RefCell::new(Framer::new(chunker)),
+        phase: Cell::new(Phase::Setup),
+        has_progressed: Cell::new(false),
+    };
+    let mut acks = pipeline;
+    let mut receiving = pin!(client.front_end.shard.write(
+        &header,
+        Packets { pipeline, input },
+        &mut acks
+    ));
+    let failure = tokio::select! {
+        biased;
+        () = &mut receiving => return Ok(()),
+        failure = pipeline.watchdog(&header) => failure,
+    };
+    // The client starts its recovery at once. The receiver still has to put the replica to rest.
+    futures_util::join!(pipeline.fail(failure), receiving).0
+}
+
+/// Tells the client that its pipeline could not be set up.
+async fn refuse<E: Sockets>(
+    client: &Client<E>,
+    request: &OpWriteBlockProto,
+    failure: Failure,
+) -> Result<(), ClientError> {
+    let mut response = client.failed(failure.status, failure.reason);
+    if let Some(bad) = failure
+        .node
+        .checked_sub(1)
+        .and_then(|at| request.targets.get(at))
+    {
+        forget(&client.front_end.shard, &request.header.base_header, bad);
+        response.first_bad_link = Some(link(bad));
+    }
+    client.send_message(&response).await
+}
+
+impl<E: Sockets> Pipeline<'_, E> {
+    /// Returns when the client is waiting, and a node is dead or the pipeline has been silent for too long.
+    async fn watchdog(&self, header: &WriteBlock) -> Failure {
+        let (env, options) = (self.client.env(), self.client.front_end.options());
+        let targets = header.targets.iter();
+        let targets: Vec<SocketAddr> = targets
+            .filter_map(|target| target.address_for(header.block.id))
+            .collect();
+        // Longer than the receiver waits for the next node, so that the right node is blamed.
+        let timeout_ms = ack_timeout_ms(options.stream_timeout_ms, targets.len() + 1);
+        let mut silent_ms = 0;
+        loop {
+            let was_waiting =
+                self.phase.get() == Phase::Setup || !self.framer.borrow().book.is_empty();
+            env.sleep_until(env.now().after_ms(PROBE_INTERVAL_MS)).await;
+            if self.has_progressed.take() || !was_waiting {
+                silent_ms = 0;
+                continue;
             }
-            return client.output.message(&response).await;
+            if let Some(failure) = find_dead(env, &targets).await {
+                return failure;
+            }
+            // Counted in intervals, so that a pause of this process does not count.
+            silent_ms += PROBE_INTERVAL_MS;
+            if silent_ms >= timeout_ms {
+                let message = format!("nothing was acknowledged for {timeout_ms} ms");
+                return Failure::here(Fault::new(FaultClass::Retry, message));
+            }
         }
-    };
-    let ready = BlockOpResponseProto::new(Status::Success, "");
-    client.output.message(&ready).await?;
-    // Closing a block again needs no data.
-    let Some(pipeline) = pipeline else {
-        return Ok(());
-    };
-    match stream(client, pipeline, patience).await {
-        Ok(()) => Ok(()),
-        Err(Broken::Client(error)) => Err(error),
-        Err(Broken::Pipeline { failure, packet }) => {
-            tracing::debug!(
-                "a pipeline of {} failed at node {}: {}",
-                client.address,
-                failure.node,
-                failure.reason
-            );
-            let ack = PipelineAckProto::failed(packet, failure.node, failure.status);
-            client.output.message(&ack).await
+    }
+
+    /// Reports the first failure to the client.
+    async fn fail(&self, failure: Failure) -> Result<(), ClientError> {
+        let (address, node) = (self.client.stream.peer_addr(), failure.node);
+        tracing::debug!(
+            "the pipeline of {address} failed at node {node}: {}",
+            failure.reason
+        );
+        match self.phase.replace(Phase::Failed) {
+            Phase::Setup => refuse(self.client, self.request, failure).await,
+            Phase::Streaming => {
+                let packet = self.framer.borrow().book.oldest().unwrap_or(UNKNOWN_SEQNO);
+                let ack = PipelineAckProto::failed(packet, node, failure.status);
+                self.client.send_message(&ack).await
+            }
+            Phase::Failed => Ok(()),
+        }
+    }
+
+    async fn acknowledge(&self, ack: &Ack) -> Result<(), ClientError> {
+        self.has_progressed.set(true);
+        if let Some(failure) = Failure::in_ack(ack) {
+            return self.fail(failure).await;
+        }
+        let mut out = BytesMut::new();
+        match (self.phase.get(), ack.sequence) {
+            (Phase::Failed, _) => return Err(ClientError::Left),
+            (Phase::Setup, _) => {
+                self.phase.set(Phase::Streaming);
+                put_message(&mut out, &BlockOpResponseProto::new(Status::Success, ""));
+            }
+            (Phase::Streaming, Some(sequence)) => {
+                let book = &mut self.framer.borrow_mut().book;
+                book.handle_ack(sequence);
+                for packet in book.poll_due() {
+                    put_message(
+                        &mut out,
+                        &PipelineAckProto::new(packet, self.request.targets.len() + 1),
+                    );
+                }
+            }
+            (Phase::Streaming, None) => {}
+        }
+        self.client.send(out).await
+    }
+}
+
+fn lost(error: ClientError) -> PipelineError {
+    PipelineError::upstream(error.to_string())
+}
+
+impl<E: Sockets> AckSink for &Pipeline<'_, E> {
+    async fn send_ack(&mut self, ack: &Ack) -> Result<(), PipelineError> {
+        self.acknowledge(ack).await.map_err(lost)
+    }
+}
+
+/// The client's packets, as frames.
+struct Packets<'a, E: Sockets> {
+    pipeline: &'a Pipeline<'a, E>,
+    input: &'a mut Input,
+}
+
+impl<E: Sockets> FrameSource for Packets<'_, E> {
+    async fn next_frame(&mut self) -> Result<Frame, PipelineError> {
+        let Pipeline {
+            client,
+            framer,
+            phase,
+            ..
+        } = self.pipeline;
+        loop {
+            if phase.get() == Phase::Failed {
+                return Err(lost(ClientError::Left));
+            }
+            if let Some(frame) = framer.borrow_mut().poll_frame() {
+                return Ok(frame);
+            }
+            let has_unflushed = framer.borrow().has_unflushed();
+            let packet = if has_unflushed {
+                within(client.env(), FLUSH_DELAY_MS, self.input.packet(client)).await
+            } else {
+                Some(self.input.packet(client).await)
+            };
+            let mut framer = framer.borrow_mut();
+            match packet.transpose().map_err(lost)? {
+                Some(packet) => framer
+                    .handle_packet(&packet, self.input.has_packet())
+                    .map_err(PipelineError::here)?,
+                None => framer.handle_pause(),
+            }
         }
     }
 }
 
-/// Forwards packets and acknowledgements.
-async fn stream(
-    client: &mut Client<'_>,
-    pipeline: Pipeline<'_>,
-    patience: Duration,
-) -> Result<(), Broken> {
-    let Pipeline {
-        mut writing,
-        chunker,
-        targets,
-    } = pipeline;
-    let (tell, told) = mpsc::channel(TOLD_AHEAD);
-    let (acknowledge, acknowledged) = watch::channel(None);
-    let forwarding = forward(
-        &mut client.input,
-        &mut writing.sender,
-        chunker,
-        tell,
-        acknowledged,
-    );
-    let answering = answer(
-        &mut writing.acks,
-        &mut client.output,
-        told,
-        &acknowledge,
-        &targets,
-        patience,
-    );
-    let here = |fault| Broken::Pipeline {
-        failure: Failure::here(fault),
-        packet: UNKNOWN_SEQNO,
-    };
-    match select(pin!(forwarding), pin!(answering)).await {
-        Either::Left((Ok(()), answering)) => answering.await,
-        Either::Left((Err(Stopped::Client(error)), _)) => Err(Broken::Client(error)),
-        Either::Left((Err(Stopped::Refused(fault)), _)) => Err(here(fault)),
-        Either::Left((Err(Stopped::Pipeline(error)), answering)) => {
-            let said = timeout(LAST_WORD, answering).await;
-            let lost = Fault::new(FaultClass::Retry, error.to_string());
-            said.unwrap_or_else(|_| Err(here(lost)))
-        }
-        Either::Right((outcome, _)) => outcome,
-    }
-}
-
-/// Sets up the pipeline: this node first, then the targets. `None`: no data follows.
-async fn set_up<'a>(
-    shared: &'a Shared,
-    asked: &OpWriteBlockProto,
+/// The request in Hadal's terms, and the chunker for its packets.
+async fn translate<E: Sockets>(
+    front_end: &FrontEnd<E>,
+    request: &OpWriteBlockProto,
     checksum: DataChecksum,
-) -> Result<Option<Pipeline<'a>>, Failure> {
-    let base = &asked.header.base_header;
+) -> Result<(WriteBlock, Chunker), Failure> {
+    let base = &request.header.base_header;
     let known = base.block.block();
     let old = known.generation_stamp;
-    let acked = asked.min_bytes_rcvd;
-    let stage = match asked.stage() {
-        BlockConstructionStage::PipelineSetupCreate if !asked.header.client_name.is_empty() => {
+    let acked = request.min_bytes_rcvd;
+    let stage = match request.stage() {
+        BlockConstructionStage::PipelineSetupCreate if !request.header.client_name.is_empty() => {
             WriteStage::Create
         }
         // After an earlier attempt some nodes may have an open replica and others a finished one. Only this stage
@@ -176,21 +254,21 @@ async fn set_up<'a>(
         other => {
             let message = format!(
                 "UnsupportedOperation: WRITE_BLOCK with stage {other:?} from '{}'; only clients write here, not DataNodes of HDFS",
-                asked.header.client_name
+                request.header.client_name
             );
             return Err(Failure::here(Fault::new(FaultClass::Unsupported, message)));
         }
     };
     let is_new = stage == WriteStage::Create;
-    let storages = &asked.target_storage_ids;
-    let targets = targets_of(&shared.datanode, base, &asked.targets, storages).await?;
+    let storages = &request.target_storage_ids;
+    let targets = targets_of(front_end, base, &request.targets, storages).await?;
     let mut header = WriteBlock {
         pool: base.block.pool(),
         block: if is_new {
             Block { length: 0, ..known }
         } else {
             Block {
-                generation_stamp: GenerationStamp(asked.latest_generation_stamp),
+                generation_stamp: GenerationStamp(request.latest_generation_stamp),
                 length: acked,
                 ..known
             }
@@ -201,46 +279,32 @@ async fn set_up<'a>(
         bytes_per_checksum: stored_chunk(checksum),
         writer_crc: Some(checksum.writer_crc()),
         client: ClientId::default(),
-        sync_on_close: shared.options.sync_on_close,
+        sync_on_close: front_end.options().sync_on_close,
         tolerates_pauses: true,
         expected_length: known.length.max(acked),
         token: base.block_token(),
     };
-    let is_closing = matches!(header.stage, WriteStage::CloseRecovery { .. });
-    let chunker = if is_new || is_closing {
+    // Closing a block again needs no data.
+    let chunker = if is_new || matches!(stage, WriteStage::CloseRecovery { .. }) {
         Chunker::new(checksum, header.bytes_per_checksum, 0, Bytes::new())
     } else {
-        let end = replica_end(shared, &header, old).await;
+        let end = replica_end(&front_end.shard, &header, old).await;
         let (chunk, tail) = end.map_err(Failure::here)?;
         header.bytes_per_checksum = chunk;
         Chunker::new(checksum, chunk, acked, tail)
     };
-    let targets = header.targets.iter();
-    let targets: Vec<_> = targets
-        .filter_map(|target| target.address_for(known.id))
-        .collect();
-    let opening = shared.datanode.write(&header).map_err(Failure::here);
-    let (writing, ack) = unless_dead(&targets, opening).await?;
-    match Failure::in_ack(&ack) {
-        Some(failure) => Err(failure),
-        None if is_closing => Ok(None),
-        None => Ok(Some(Pipeline {
-            writing,
-            chunker,
-            targets,
-        })),
-    }
+    Ok((header, chunker))
 }
 
 /// The chunk size of the replica and the bytes after its last chunk boundary. They are needed as the client may use
 /// another chunk size and continues exactly where the block ends.
-async fn replica_end(
-    shared: &Shared,
+async fn replica_end<E: Sockets>(
+    shard: &LocalShard<E>,
     header: &WriteBlock,
     old: GenerationStamp,
 ) -> Result<(u32, Bytes), Fault> {
     let length = header.block.length;
-    let asked = ReadBlock {
+    let request = ReadBlock {
         pool: header.pool.clone(),
         block: Block {
             generation_stamp: old,
@@ -250,30 +314,26 @@ async fn replica_end(
         length: length.min(1),
         token: header.token.clone(),
     };
-    let mut reading = shared.datanode.read(&asked).await?;
-    let chunk = reading.reply.bytes_per_checksum;
-    let wanted = length.checked_rem(chunk.into()).unwrap_or_default();
-    let wanted = usize::try_from(wanted).expect("less than a chunk");
-    let mut tail = BytesMut::with_capacity(wanted);
-    while tail.len() < wanted {
-        let frame = reading.frames.next().await;
-        let frame = frame.map_err(|error| Fault::new(FaultClass::Retry, error.to_string()))?;
-        match frame {
-            Some(frame) if frame.head.kind == FrameKind::Data => {
-                frame
-                    .payload
-                    .iter()
-                    .for_each(|piece| tail.extend_from_slice(piece));
-            }
-            _ => {
-                let message = format!(
-                    "the replica of {} ends before byte {length}, which was acknowledged",
-                    header.block
-                );
-                return Err(Fault::new(FaultClass::StaleReplica, message));
-            }
-        }
+    let mut read = shard.read(&request).await?;
+    let chunk = read.reply.bytes_per_checksum;
+    let wanted = (length % u64::from(chunk)) as usize;
+    if wanted == 0 {
+        return Ok((chunk, Bytes::new()));
     }
-    tail.truncate(wanted);
-    Ok((chunk.max(1), tail.freeze()))
+    let Some(part) = read.next().await?.filter(|part| part.data.len() >= wanted) else {
+        let message = format!(
+            "the replica of {} ends before byte {length}, which was acknowledged",
+            header.block
+        );
+        return Err(Fault::new(FaultClass::StaleReplica, message));
+    };
+    // These bytes get a new checksum, which must not hide damage.
+    if part.crcs().next() != Some(crc32c::crc32c(&part.data)) {
+        let message = format!(
+            "the last chunk of {} does not match its checksum",
+            header.block
+        );
+        return Err(Fault::new(FaultClass::Corrupt, message));
+    }
+    Ok((chunk, Bytes::copy_from_slice(&part.data[..wanted])))
 }

@@ -2,6 +2,7 @@
 
 use crate::answer::{Answer, Failure, parts, response};
 use crate::rpc_call::RpcCall;
+use hadal_env::Sockets;
 use hadal_hadoop::client::{
     CorruptFileBlocksProto, DatanodeReportType, DatanodeStorageReportProto, FlagProto,
     GetDatanodeReportRequestProto, GetDatanodeReportResponseProto,
@@ -23,7 +24,6 @@ use hadal_proto::client::{FsStats, ReplicaTarget, Request, Response};
 use hadal_proto::datanode::StorageReport;
 use hadal_proto::upgrade::UpgradeAction;
 use hadal_types::{HaState, InodeId, StorageUuid};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(crate) fn ha_state(state: HaState) -> HaServiceState {
     match state {
@@ -34,7 +34,7 @@ pub(crate) fn ha_state(state: HaState) -> HaServiceState {
     }
 }
 
-impl RpcCall<'_> {
+impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn get_ha_service_state(&self) -> Answer {
         let state = ha_state(self.service_state().await?).into();
         response(&HaServiceStateResponseProto { state })
@@ -186,7 +186,9 @@ impl RpcCall<'_> {
     pub(crate) async fn get_slow_datanode_report(&self) -> Answer {
         let nodes = self.all_datanodes().await?;
         let slow = nodes.iter().filter(|node| !node.slow.is_empty());
-        let di = slow.map(datanode_info).collect();
+        let di = slow
+            .map(|node| datanode_info(node, self.front_end.env.wall_ms()))
+            .collect();
         response(&GetDatanodeReportResponseProto { di })
     }
 
@@ -208,14 +210,17 @@ impl RpcCall<'_> {
 
     pub(crate) async fn get_datanode_report(&self) -> Answer {
         let nodes = self.datanodes().await?;
-        let di = nodes.iter().map(datanode_info).collect();
+        let di = nodes
+            .iter()
+            .map(|node| datanode_info(node, self.front_end.env.wall_ms()))
+            .collect();
         response(&GetDatanodeReportResponseProto { di })
     }
 
     pub(crate) async fn get_datanode_storage_report(&self) -> Answer {
         let nodes = self.datanodes().await?;
         let reports = nodes.iter().map(|node| DatanodeStorageReportProto {
-            datanode_info: datanode_info(node),
+            datanode_info: datanode_info(node, self.front_end.env.wall_ms()),
             storage_reports: node.storages.iter().map(storage_report).collect(),
         });
         response(&GetDatanodeStorageReportResponseProto {
@@ -239,7 +244,7 @@ impl RpcCall<'_> {
         let request = admin::Request::SafeMode { action };
         let answer = match action {
             // Everybody may ask for the state.
-            admin::SafeModeAction::Get => self.shared.namenode.admin(&request).await?,
+            admin::SafeModeAction::Get => self.front_end.namenode.admin(request).await?,
             _ => self.operate(request).await?,
         };
         let result = parts!(answer, admin::Response::SafeMode { on, .. } => on);
@@ -279,7 +284,7 @@ fn is_wanted(wanted: DatanodeReportType, state: DatanodeState) -> bool {
     }
 }
 
-fn datanode_info(node: &DatanodeStatus) -> DatanodeInfoProto {
+fn datanode_info(node: &DatanodeStatus, now_ms: u64) -> DatanodeInfoProto {
     let mut info = DatanodeInfoProto::from_target(&ReplicaTarget {
         datanode: node.uuid,
         storage: StorageUuid::default(),
@@ -296,10 +301,6 @@ fn datanode_info(node: &DatanodeStatus) -> DatanodeInfoProto {
         sum(|storage| storage.used),
         sum(|storage| storage.remaining),
     );
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
     info.capacity = Some(capacity);
     info.dfs_used = Some(used);
     info.remaining = Some(remaining);

@@ -1,188 +1,227 @@
 //! The TCP connection of one client.
 //!
-//! Calls run concurrently, and each answer is sent when it is ready. The weights of the running calls limit how much
-//! memory a client can use: a client that does not read its answers is not read from any more.
+//! One task reads the calls, runs them concurrently, and sends each response when it is ready.
 
-use crate::answer::Failure;
-use crate::input::{ClientError, Input};
+use crate::answer::{Answer, Failure};
+use crate::buffers::Buffers;
+use crate::front_end::FrontEnd;
 use crate::methods;
 use crate::rpc_call::{RpcCall, Session};
-use crate::server::Shared;
 use bytes::BytesMut;
-use hadal_env::uptime;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use hadal_env::{Sockets, TcpStream, linger, within, write_all};
 use hadal_hadoop::access::{HadoopProtocol, Origin, Refusal, short_name};
 use hadal_hadoop::exception;
 use hadal_hadoop::rpc::{
-    Authentication, Call, Frame, IpcConnectionContextProto, RpcErrorCode, SaslState, put_failure,
-    put_fatal, put_success, put_switch_to_simple,
+    Authentication, Call, Frame, IpcConnectionContextProto, RpcError, RpcErrorCode, SaslState,
+    put_failure, put_fatal, put_success, put_switch_to_simple, take_frame, take_preamble,
 };
-use socket2::{SockRef, TcpKeepalive};
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedWriteHalf;
-use tokio::sync::{Mutex, Semaphore};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use std::io;
+use std::pin::pin;
+use thiserror::Error;
 
-/// The largest total weight of a client's running calls.
+/// No further calls start while a client's running calls weigh this much.
 const WEIGHT_MAX: u32 = 64;
 /// The weight of a call whose answer can be long: up to several hundred KiB.
 const LONG_ANSWER: u32 = 16;
 /// How long a client may take to say who it is.
-const GREETING: Duration = Duration::from_secs(30);
+const GREETING_MS: u64 = 30_000;
+/// The most that a client may send before it has said who it is.
+const GREETING_BYTES: usize = 64 << 10;
 /// When there are many clients, those that were idle for this long are disconnected. Java's clients disconnect by
 /// themselves after 10 s.
-const IDLE: Duration = Duration::from_secs(20);
-/// How often to check whether a client that reads nothing must be dropped.
-const WAIT: Duration = Duration::from_secs(1);
-/// How often TCP checks whether a silent client still exists.
-const KEEPALIVE: Duration = Duration::from_secs(60);
+const IDLE_MS: u64 = 20_000;
+/// How often the timeouts are checked. A timer per call would cost more than a short call does.
+const TICK_MS: u64 = 1_000;
+/// How long, and how much, a refused client may continue to send before it reads why.
+const LINGER_MS: u64 = 2_000;
+const LINGER_BYTES: usize = 1 << 20;
+
+/// Why a connection ends.
+#[derive(Debug, Error)]
+pub(crate) enum ClientError {
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    #[error("the client left")]
+    Left,
+    #[error("the client is too slow")]
+    Slow,
+    #[error(transparent)]
+    Format(#[from] RpcError),
+    #[error("{0}")]
+    Refused(String),
+    #[error("Connection context already processed")]
+    SecondContext,
+}
 
 /// Serves a client until it disconnects.
-pub(crate) async fn serve(
-    shared: &Arc<Shared>,
-    stream: TcpStream,
-    peer: SocketAddr,
+pub(crate) async fn serve<E: Sockets>(
+    front_end: &FrontEnd<E>,
+    stream: &E::Stream,
 ) -> Result<(), ClientError> {
-    stream.set_nodelay(true)?;
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
-    SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
-    let origin = Origin::of(peer.ip(), stream.local_addr()?.ip());
-    let patience = Duration::from_millis(shared.options.client_timeout_ms);
-    let (reader, writer) = stream.into_split();
-    let mut input = Input::new(reader, patience);
-    let output = Arc::new(Output {
-        writer: Mutex::new(writer),
-        shared: Arc::clone(shared),
-    });
-    let greeting = timeout(GREETING, greet(shared, &mut input, &output, origin));
-    let outcome = match greeting.await {
-        Ok(Ok(Some(session))) => serve_calls(shared, &mut input, &output, session).await,
-        Ok(Ok(None)) => Ok(()),
-        Ok(Err(error)) => Err(error),
-        Err(_) => Err(ClientError::Slow(GREETING)),
+    let env = &front_end.env;
+    let mut buffers = Buffers::new(&front_end.shared);
+    let outcome = async {
+        let greeted = within(env, GREETING_MS, greet(front_end, stream, &mut buffers)).await;
+        let session = greeted.ok_or(ClientError::Slow)??;
+        serve_calls(front_end, stream, &mut buffers, &session).await
     };
-    if let Err(ClientError::Format(error)) = &outcome {
-        output.send(&error.last_words()).await?;
+    let Err(error) = outcome.await else {
+        return Ok(());
+    };
+    let output = &mut buffers.output;
+    match &error {
+        ClientError::Io(_) | ClientError::Left | ClientError::Slow => return Err(error),
+        ClientError::Format(error) => output.extend_from_slice(&error.last_words()),
+        ClientError::Refused(why) => put_fatal(
+            output,
+            RpcErrorCode::FatalUnauthorized,
+            exception::AUTHORIZATION,
+            why,
+        ),
+        ClientError::SecondContext => {
+            put_fatal(
+                output,
+                RpcErrorCode::FatalInvalidRpcHeader,
+                exception::RPC_SERVER,
+                &error.to_string(),
+            );
+        }
     }
-    if outcome.is_err() && output.writer.lock().await.shutdown().await.is_ok() {
-        input.drain().await;
-    }
-    outcome
+    within(env, LINGER_MS, write_all(env, stream, output, LINGER_MS)).await;
+    drop(buffers);
+    linger(env, stream, LINGER_BYTES, LINGER_MS).await;
+    Err(error)
 }
 
-/// Receives the client's user name; `None` when it disconnected before.
-async fn greet(
-    shared: &Shared,
-    input: &mut Input,
-    output: &Output,
-    origin: Origin,
-) -> Result<Option<Session>, ClientError> {
-    let Some(mut authentication) = input.preamble().await? else {
-        return Ok(None);
-    };
-    loop {
-        let Some(frame) = input.frame().await? else {
-            return Ok(None);
-        };
-        let refusal = match frame {
-            Frame::Sasl(step)
-                if authentication == Authentication::Sasl
-                    && step.state() == SaslState::Negotiate =>
-            {
-                let mut answer = BytesMut::new();
-                put_switch_to_simple(&mut answer);
-                output.send(&answer).await?;
+/// Finds out who the client is.
+async fn greet<E: Sockets>(
+    front_end: &FrontEnd<E>,
+    stream: &E::Stream,
+    buffers: &mut Buffers<'_, E::Detached>,
+) -> Result<Session, ClientError> {
+    let origin = Origin::of(stream.peer_addr().ip(), stream.local_addr().ip());
+    let mut authentication = receive(stream, buffers, take_preamble).await?;
+    let refusal = loop {
+        match (receive(stream, buffers, take_frame).await?, authentication) {
+            (Frame::Sasl(step), Authentication::Sasl) if step.state() == SaslState::Negotiate => {
+                put_switch_to_simple(&mut buffers.output);
+                write_all(&front_end.env, stream, &mut buffers.output, GREETING_MS).await?;
                 authentication = Authentication::Simple;
-                continue;
             }
-            Frame::Ping => continue,
-            Frame::Context(context) if authentication == Authentication::Simple => {
-                match admit(shared, origin, &context) {
-                    Ok(session) => return Ok(Some(session)),
-                    Err(refusal) => refusal.to_string(),
+            (Frame::Ping, _) => {}
+            (Frame::Context(context), Authentication::Simple) => {
+                match admit(front_end, origin, &context) {
+                    Ok(session) => return Ok(session),
+                    Err(refusal) => break refusal.to_string(),
                 }
             }
-            _ => "a connection begins with its context".into(),
-        };
-        if let Some(left_out) = shared.log_limit.admit(uptime()) {
-            let address = origin.address;
-            tracing::info!("a client from {address} is refused: {refusal}{left_out}");
+            _ => break "a connection begins with its context".into(),
         }
-        let mut answer = BytesMut::new();
-        let code = RpcErrorCode::FatalUnauthorized;
-        put_fatal(&mut answer, code, exception::AUTHORIZATION, &refusal);
-        output.send(&answer).await?;
-        return Err(ClientError::Refused(refusal));
+    };
+    front_end.log(format_args!(
+        "a client from {} is refused: {refusal}",
+        origin.address
+    ));
+    Err(ClientError::Refused(refusal))
+}
+
+/// Reads until `take` finds a message of the greeting.
+async fn receive<D, T>(
+    stream: &impl TcpStream,
+    buffers: &mut Buffers<'_, D>,
+    take: impl Fn(&mut BytesMut) -> Result<Option<T>, RpcError>,
+) -> Result<T, ClientError> {
+    loop {
+        if let Some(message) = take(&mut buffers.input)? {
+            return Ok(message);
+        }
+        if buffers.input.len() > GREETING_BYTES {
+            return Err(ClientError::Refused(format!(
+                "the connection context is longer than {GREETING_BYTES} bytes"
+            )));
+        }
+        buffers.reserve_input();
+        if stream.read(&mut buffers.input).await? == 0 {
+            return Err(ClientError::Left);
+        }
     }
 }
 
-fn admit(
-    shared: &Shared,
+fn admit<E: Sockets>(
+    front_end: &FrontEnd<E>,
     origin: Origin,
     context: &IpcConnectionContextProto,
 ) -> Result<Session, Refusal> {
     let who = context.user_info.clone().unwrap_or_default();
-    let access = &shared.options.access;
+    let access = &front_end.options().access;
     let name = who.effective_user.unwrap_or_default();
     let real_user = who.real_user.as_deref().map(short_name);
     let user = access.admit(origin, HadoopProtocol::Rpc, short_name(&name), real_user)?;
     Ok(Session {
         user,
         host: origin.address,
+        stream: front_end.namenode.stream(),
     })
 }
 
-async fn serve_calls(
-    shared: &Arc<Shared>,
-    input: &mut Input,
-    output: &Arc<Output>,
-    session: Session,
+async fn serve_calls<E: Sockets>(
+    front_end: &FrontEnd<E>,
+    stream: &E::Stream,
+    buffers: &mut Buffers<'_, E::Detached>,
+    session: &Session,
 ) -> Result<(), ClientError> {
-    let session = Arc::new(session);
-    let room = Arc::new(Semaphore::new(WEIGHT_MAX as usize));
-    let mut calls = JoinSet::new();
+    let env = &front_end.env;
+    let next_tick = || env.sleep_until(env.now().after_ms(TICK_MS));
+    let mut tick = pin!(next_tick());
+    let mut calls = FuturesUnordered::new();
+    let (mut running, mut idle_ms) = (0, 0);
     loop {
-        let frame = tokio::select! {
-            frame = input.frame() => frame?,
-            Some(ended) = calls.join_next() => {
-                match ended {
-                    Ok(sent) => sent?,
-                    Err(error) => tracing::error!("a call of a Hadoop client ended: {error}"),
+        let mut wants_input = false;
+        while buffers.has_room() && running < WEIGHT_MAX && !wants_input {
+            match take_frame(&mut buffers.input)? {
+                None => wants_input = true,
+                Some(Frame::Ping) => {}
+                Some(Frame::Call(call)) => {
+                    buffers.note_progress();
+                    running += weight(&call);
+                    calls.push(run(front_end, session, call));
                 }
-                continue;
+                Some(Frame::Context(_) | Frame::Sasl(_)) => return Err(ClientError::SecondContext),
             }
-            () = sleep(IDLE) => {
-                if calls.is_empty() && !input.has_begun() && shared.is_crowded() {
+        }
+        if wants_input {
+            buffers.reserve_input();
+        }
+        let has_output = !buffers.output.is_empty();
+        tokio::select! {
+            // Finished calls come first, so that their responses share one write.
+            biased;
+            Some(finished) = calls.next() => {
+                (running, idle_ms) = (running - weight(&finished.call), 0);
+                finished.put(front_end, session, &mut buffers.output);
+            }
+            sent = stream.write(&mut buffers.output), if has_output => {
+                sent?;
+                buffers.note_progress();
+            }
+            () = &mut tick => {
+                tick.set(next_tick());
+                idle_ms += TICK_MS;
+                if running >= WEIGHT_MAX && !has_output {
+                    // The client is waiting for the NameNode, and not the other way around.
+                    buffers.note_progress();
+                } else if buffers.is_overdue_after(TICK_MS) {
+                    return Err(ClientError::Slow);
+                }
+                if idle_ms > IDLE_MS && running == 0 && buffers.is_empty() && front_end.shared.is_crowded() {
                     return Ok(());
                 }
-                continue;
             }
-        };
-        match frame {
-            None => return Ok(()),
-            Some(Frame::Ping) => {}
-            Some(Frame::Call(call)) => {
-                let room = Arc::clone(&room).acquire_many_owned(weight(&call)).await;
-                let (shared, output) = (Arc::clone(shared), Arc::clone(output));
-                let session = Arc::clone(&session);
-                calls.spawn(async move {
-                    let answer = answer(&shared, &session, &call).await;
-                    let sent = output.send(&answer).await;
-                    drop(room);
-                    sent
-                });
-            }
-            Some(Frame::Context(_) | Frame::Sasl(_)) => {
-                let mut answer = BytesMut::new();
-                let code = RpcErrorCode::FatalInvalidRpcHeader;
-                let message = "Connection context already processed";
-                put_fatal(&mut answer, code, exception::RPC_SERVER, message);
-                output.send(&answer).await?;
-                return Err(ClientError::Refused(message.into()));
+            read = stream.read(&mut buffers.input), if wants_input => {
+                if read? == 0 {
+                    return Ok(());
+                }
             }
         }
     }
@@ -205,60 +244,48 @@ fn weight(call: &Call) -> u32 {
     by_length.clamp(by_method, WEIGHT_MAX)
 }
 
-async fn answer(shared: &Shared, session: &Session, call: &Call) -> BytesMut {
-    let rpc_call = RpcCall::new(shared, session, call);
-    let mut out = BytesMut::new();
-    match methods::answer(&rpc_call).await {
-        Ok(body) => {
-            let state = call.header.state_id.and(rpc_call.state());
-            put_success(&mut out, &call.header, state, &body);
-        }
-        Err(Failure {
-            code,
-            class,
-            mut message,
-        }) => {
-            if class == exception::SAFE_MODE {
-                message = format!("{message} NamenodeHostName:{}", shared.options.host_name);
-            }
-            tracing::debug!(
-                "{} of {} failed: {class}: {message}",
-                call.method.method_name,
-                session.user.name
-            );
-            put_failure(&mut out, &call.header, code, class, &message);
-        }
+/// A call with its outcome.
+struct Finished {
+    call: Call,
+    answer: Answer,
+    /// The newest txid that the answer reflects.
+    state: Option<i64>,
+}
+
+async fn run<E: Sockets>(front_end: &FrontEnd<E>, session: &Session, call: Call) -> Finished {
+    let rpc_call = RpcCall::new(front_end, session, &call);
+    let answer = methods::answer(&rpc_call).await;
+    let state = call.header.state_id.and(rpc_call.state());
+    Finished {
+        call,
+        answer,
+        state,
     }
-    out
 }
 
-/// The sending side of the connection. It sends one answer at a time.
-struct Output {
-    writer: Mutex<OwnedWriteHalf>,
-    shared: Arc<Shared>,
-}
-
-impl Output {
-    async fn send(&self, mut bytes: &[u8]) -> Result<(), ClientError> {
-        let _unsent = self.shared.hold(bytes.len());
-        let mut writer = self.writer.lock().await;
-        let mut moved = Instant::now();
-        while !bytes.is_empty() {
-            // In short steps, as the time limit can shrink meanwhile.
-            let Ok(sent) = timeout(WAIT, writer.write(bytes)).await else {
-                let patience = self.shared.patience();
-                if moved.elapsed() < patience {
-                    continue;
+impl Finished {
+    fn put<E: Sockets>(self, front_end: &FrontEnd<E>, session: &Session, out: &mut BytesMut) {
+        let Call { header, method, .. } = &self.call;
+        match self.answer {
+            Ok(body) => put_success(out, header, self.state, &body),
+            Err(Failure {
+                code,
+                class,
+                mut message,
+            }) => {
+                if class == exception::SAFE_MODE {
+                    message = format!(
+                        "{message} NamenodeHostName:{}",
+                        front_end.options().host_name
+                    );
                 }
-                return Err(ClientError::Slow(patience));
-            };
-            let sent = sent?;
-            moved = Instant::now();
-            if sent == 0 {
-                return Err(std::io::Error::from(std::io::ErrorKind::WriteZero).into());
+                tracing::debug!(
+                    "{} of {} failed: {class}: {message}",
+                    method.method_name,
+                    session.user.name
+                );
+                put_failure(out, header, code, class, &message);
             }
-            bytes = &bytes[sent..];
         }
-        Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::answer::{Answer, Failure, parts, response};
 use crate::rpc_call::RpcCall;
+use hadal_env::Sockets;
 use hadal_hadoop::client::{
     AclRequestProto, AclStatusProto, EmptyBatchProto, GetAclStatusResponseProto,
     GetFsEcBlockGroupStatsResponseProto, GetStoragePoliciesResponseProto,
@@ -29,7 +30,7 @@ pub(crate) fn empty_batch() -> Answer {
     response(&EmptyBatchProto { has_more: false })
 }
 
-impl RpcCall<'_> {
+impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn get_acl_status(&self) -> Answer {
         let TextProto { value: path } = self.request()?;
         let answer = self.ask(Request::GetAclStatus { path }).await?;

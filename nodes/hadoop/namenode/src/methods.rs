@@ -3,6 +3,7 @@
 use crate::answer::{Answer, Failure, response};
 use crate::default_state;
 use crate::rpc_call::RpcCall;
+use hadal_env::Sockets;
 use hadal_hadoop::client::{EmptyProto, FlagProto};
 use hadal_hadoop::meta_info::{self, Protocol};
 use hadal_proto::admin;
@@ -25,7 +26,7 @@ macro_rules! protocols {
         }),+];
 
         /// Runs a call.
-        pub(crate) async fn answer($call: &RpcCall<'_>) -> Answer {
+        pub(crate) async fn answer<E: Sockets>($call: &RpcCall<'_, E>) -> Answer {
             let header = &$call.call.method;
             let (protocol, method) = (&*header.declaring_class_protocol_name, &*header.method_name);
             let unknown = || Failure::no_such_method(method, protocol);

@@ -2,6 +2,7 @@
 
 use crate::answer::{Answer, Failure, parts, response};
 use crate::rpc_call::RpcCall;
+use hadal_env::Sockets;
 use hadal_hadoop::client::{
     BatchedListingProto, CheckAccessRequestProto, ConcatRequestProto, ContentSummaryResponseProto,
     DeleteRequestProto, FileResponseProto, GetBatchedListingRequestProto,
@@ -38,12 +39,12 @@ fn illegal_argument(message: impl Into<String>) -> Failure {
     Failure::new(exception::ILLEGAL_ARGUMENT, message)
 }
 
-impl RpcCall<'_> {
+impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn get_file_info(&self) -> Answer {
         let TextProto { value: path } = self.request()?;
         let answer = self.ask(Request::GetFileInfo { path }).await?;
         let status = parts!(answer, Response::FileInfo { status } => status);
-        let fs = status.as_ref().map(HdfsFileStatusProto::unnamed);
+        let fs = status.map(HdfsFileStatusProto::unnamed);
         response(&FileResponseProto { fs })
     }
 
@@ -55,7 +56,7 @@ impl RpcCall<'_> {
             reader_host: Some(self.session.host),
         });
         let status = parts!(answer.await?, Response::FileInfo { status } => status);
-        let fs = status.as_ref().map(HdfsFileStatusProto::unnamed);
+        let fs = status.map(HdfsFileStatusProto::unnamed);
         response(&FileResponseProto { fs })
     }
 
@@ -86,7 +87,7 @@ impl RpcCall<'_> {
             locations: request.need_location,
         });
         let listing = parts!(answer.await?, Response::Listing { listing } => listing);
-        let dir_list = listing.as_ref().map(DirectoryListingProto::new);
+        let dir_list = listing.map(DirectoryListingProto::encode_page);
         response(&GetListingResponseProto { dir_list })
     }
 
@@ -117,7 +118,7 @@ impl RpcCall<'_> {
         let listings = listings.into_iter().zip(first..);
         let listings = listings.map(|(listing, parent_idx)| match listing {
             PathListing::Listed { listing } => BatchedListingProto {
-                partial_listing: DirectoryListingProto::new(&listing).partial_listing,
+                partial_listing: DirectoryListingProto::entries(listing).collect(),
                 parent_idx,
                 exception: None,
             },

@@ -1,22 +1,12 @@
-//! The settings of the server.
+//! The settings of the front end.
 
 use hadal_hadoop::access::Access;
-use std::fmt;
-use std::net::SocketAddr;
+use hadal_namenode::GroupLookup;
 use std::sync::Arc;
 
-/// Returns the groups of a user. It is called on a separate thread, so it may block.
-pub type GroupLookup = Arc<dyn Fn(&str) -> Vec<String> + Send + Sync>;
-
-/// Settings of the server beside one NameNode.
+/// Settings of a [`Server`](crate::Server).
 #[derive(Clone)]
 pub struct Options {
-    /// The TCP address to listen on.
-    pub listen: SocketAddr,
-    /// The node id of the NameNode (`nn1`), which is also the name in its certificate.
-    pub name: String,
-    /// The NameNode's own (UDP) address.
-    pub namenode: SocketAddr,
     /// The name of the NameNode's host, with which safe mode errors end.
     pub host_name: String,
     /// Who may connect.
@@ -25,37 +15,23 @@ pub struct Options {
     pub groups: GroupLookup,
     /// The most connections. Others wait to be accepted.
     pub connections_max: usize,
-    /// A client that reads no answer, or pauses within a call, for this long is dropped, in ms.
+    /// A client that reads no response, or pauses within a request, for this long is dropped, in ms.
     pub client_timeout_ms: u64,
+    /// Memory for incomplete requests and unsent responses of all clients, in bytes. Above that,
+    /// clients that hold on to such memory are dropped after a second or two.
+    pub buffered_max: usize,
 }
 
-impl Options {
-    /// Settings for the NameNode with this node id and UDP address. The server uses the TCP port with the same number.
-    /// Users have no groups unless [`Options::groups`] is set.
-    #[must_use]
-    pub fn new(name: impl Into<String>, namenode: SocketAddr) -> Self {
+impl Default for Options {
+    /// Users have no groups.
+    fn default() -> Self {
         Self {
-            listen: namenode,
-            name: name.into(),
-            namenode,
-            host_name: namenode.ip().to_string(),
+            host_name: "localhost".into(),
             access: Access::default(),
             groups: Arc::new(|_| Vec::new()),
             connections_max: 10_000,
             client_timeout_ms: 60_000,
+            buffered_max: 256 << 20,
         }
-    }
-}
-
-impl fmt::Debug for Options {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Options")
-            .field("listen", &self.listen)
-            .field("name", &self.name)
-            .field("namenode", &self.namenode)
-            .field("access", &self.access)
-            .field("connections_max", &self.connections_max)
-            .field("client_timeout_ms", &self.client_timeout_ms)
-            .finish_non_exhaustive()
     }
 }

@@ -1,55 +1,66 @@
 //! One call of a Hadoop client, and the request to the NameNode that answers it.
 
 use crate::answer::{Answer, Failure, parts, response};
-use crate::server::Shared;
+use crate::front_end::FrontEnd;
+use hadal_env::Sockets;
 use hadal_hadoop::client::{EmptyProto, FlagProto, TextProto};
 use hadal_hadoop::rpc::{Call, RpcError};
-use hadal_proto::client::{ClientCall, ProxiedUser, Request, Response};
-use hadal_proto::{Fault, admin};
+use hadal_namenode::LocalStream;
+use hadal_proto::client::{ClientCall, ProxiedUser, Reply, Request, Response};
+use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{CallId, ClientId, TxId};
 use prost::Message;
+use std::cell::Cell;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
-use uuid::Uuid;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+
+/// How long a call is repeated while the NameNode is busy, starting or changing its role.
+const RETRY_WINDOW_MS: u64 = 5_000;
+/// The pause between two attempts, unless the NameNode asks for a longer one.
+const PAUSE_MS: u64 = 20;
+const PAUSE_MAX_MS: u64 = 1_000;
 
 /// The client of a connection.
 pub(crate) struct Session {
     pub(crate) user: ProxiedUser,
     /// Where the client runs, for the placement of replicas.
     pub(crate) host: IpAddr,
+    pub(crate) stream: LocalStream,
 }
 
 /// A call, with what answers it.
-pub(crate) struct RpcCall<'a> {
-    pub(crate) shared: &'a Shared,
+pub(crate) struct RpcCall<'a, E: Sockets> {
+    pub(crate) front_end: &'a FrontEnd<E>,
     pub(crate) session: &'a Session,
     pub(crate) call: &'a Call,
     /// The id of the client for the retry cache.
     client: u128,
     /// The newest txid in any answer of the NameNode.
-    txid: AtomicU64,
+    txid: Cell<u64>,
 }
 
-impl<'a> RpcCall<'a> {
-    pub(crate) fn new(shared: &'a Shared, session: &'a Session, call: &'a Call) -> Self {
+impl<'a, E: Sockets> RpcCall<'a, E> {
+    pub(crate) fn new(front_end: &'a FrontEnd<E>, session: &'a Session, call: &'a Call) -> Self {
         Self {
-            shared,
+            front_end,
             session,
             call,
             client: match <[u8; 16]>::try_from(&call.header.client_id[..]) {
                 Ok(bytes) => u128::from_be_bytes(bytes),
                 // Clients without an id cannot retry, so each of their calls counts as a new client.
-                Err(_) if call.header.client_id.is_empty() => Uuid::new_v4().as_u128(),
+                Err(_) if call.header.client_id.is_empty() => {
+                    let env = &front_end.env;
+                    u128::from(env.random_u64()) << 64 | u128::from(env.random_u64())
+                }
                 Err(_) => xxh3_128(&call.header.client_id),
             },
-            txid: AtomicU64::new(0),
+            txid: Cell::new(0),
         }
     }
 
     /// The state that the answer reflects, for clients that read from standbys.
     pub(crate) fn state(&self) -> Option<i64> {
-        match self.txid.load(Ordering::Relaxed) {
+        match self.txid.get() {
             0 => None,
             txid => i64::try_from(txid).ok(),
         }
@@ -92,9 +103,29 @@ impl<'a> RpcCall<'a> {
             proxied: Some(self.session.user.clone()),
             request,
         };
-        let reply = self.shared.namenode.call(&call).await?;
-        self.txid.fetch_max(reply.txid.0, Ordering::Relaxed);
+        let reply = self.send(&call).await?;
+        self.txid.set(self.txid.get().max(reply.txid.0));
         Ok(reply.response)
+    }
+
+    /// Repeats the call while the NameNode asks for that, which is much sooner than Java's client
+    /// would. With the same call id it is still executed only once.
+    async fn send(&self, call: &ClientCall) -> Result<Reply, Fault> {
+        let FrontEnd { env, namenode, .. } = self.front_end;
+        let mut deadline = None;
+        loop {
+            match namenode.call(env, self.session.stream, call.clone()).await {
+                Err(fault) if matches!(fault.class, FaultClass::Busy | FaultClass::Retry) => {
+                    let now = env.now();
+                    if now > *deadline.get_or_insert(now.after_ms(RETRY_WINDOW_MS)) {
+                        return Err(fault);
+                    }
+                    env.sleep_until(now.after_ms(fault.value.clamp(PAUSE_MS, PAUSE_MAX_MS)))
+                        .await;
+                }
+                outcome => return outcome,
+            }
+        }
     }
 
     /// Sends a request whose answer has no content.
@@ -130,8 +161,8 @@ impl<'a> RpcCall<'a> {
                 request: Some(Box::new(request.clone())),
             },
         };
-        self.shared.namenode.call(&check).await?;
-        Ok(self.shared.namenode.admin(&request).await?)
+        self.send(&check).await?;
+        Ok(self.front_end.namenode.admin(request).await?)
     }
 
     /// As [`Self::operate`], for a call whose answer has no content.

@@ -1,196 +1,109 @@
-//! Accepts connections of Hadoop's clients.
+//! Starts the front end on each network shard, and deals new connections out to them.
 
 use crate::connection;
-use crate::namenode::Namenode;
+use crate::front_end::{Admission, FrontEnd, Shared};
 use crate::options::Options;
-use hadal_client::TokioRuntime;
-use hadal_quic::{ConnectionCounts, Identity, QuicNet, TransportError, TransportOptions};
-use hadal_types::{BlockPoolId, LogLimit};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
-use thiserror::Error;
-use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
+use async_channel::Receiver;
+use hadal_env::{Sockets, TcpStream, next_connection};
+use hadal_namenode::LocalCalls;
+use std::rc::Rc;
+use std::sync::Arc;
 
-/// The pause after an error of the listener, which usually means that there are no more file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// New connections that may wait for one shard.
+const INBOX_MAX: usize = 1024;
 
-/// Why the server cannot start.
-#[derive(Debug, Error)]
-pub enum StartError {
-    /// The TCP port is not available.
-    #[error("cannot listen for Hadoop's clients on TCP {address}: {source}")]
-    Listen {
-        /// Which address.
-        address: SocketAddr,
-        /// Why.
-        source: std::io::Error,
-    },
-    /// The endpoint for connections to the NameNode cannot be created.
-    #[error("cannot make an endpoint to reach the NameNode: {0}")]
-    Endpoint(#[from] TransportError),
+/// One shard's part of the front end, before it moves to that shard's thread. `D` is
+/// [`Sockets::Detached`].
+pub struct Server<D> {
+    shared: Arc<Shared<D>>,
+    inbox: Receiver<(D, Admission)>,
 }
 
-/// State that all connections share.
-pub(crate) struct Shared {
-    pub(crate) options: Options,
-    pub(crate) namenode: Namenode,
-    /// The id of the block pool, once known. It never changes.
-    pub(crate) pool: OnceLock<BlockPoolId>,
-    /// Permits for connections.
-    pub(crate) places: Arc<Semaphore>,
-    /// Limits the lines that clients can cause in a loop, such as those about refusals.
-    pub(crate) log_limit: LogLimit,
-    /// The bytes of answers that clients have not read yet.
-    unsent: AtomicUsize,
-}
-
-/// The memory limit for unread answers of all clients. Above it slow clients are dropped sooner.
-const UNSENT_MAX: usize = 256 << 20;
-const PATIENCE_WHEN_FULL: Duration = Duration::from_secs(1);
-
-/// An answer that is being sent.
-pub(crate) struct Unsent<'a> {
-    shared: &'a Shared,
-    length: usize,
-}
-
-impl Drop for Unsent<'_> {
-    fn drop(&mut self) {
-        let unsent = &self.shared.unsent;
-        unsent.fetch_sub(self.length, Ordering::Relaxed);
-    }
-}
-
-impl Shared {
-    /// Counts the bytes of an answer until it is sent.
-    pub(crate) fn hold(&self, length: usize) -> Unsent<'_> {
-        self.unsent.fetch_add(length, Ordering::Relaxed);
-        Unsent {
-            shared: self,
-            length,
-        }
+impl<D: 'static> Server<D> {
+    /// One for each shard that serves clients. All of them must be started.
+    #[must_use]
+    pub fn for_shards(options: Options, shards: u16) -> Vec<Self> {
+        let (senders, inboxes): (Vec<_>, Vec<_>) = (0..shards)
+            .map(|_| async_channel::bounded(INBOX_MAX))
+            .unzip();
+        let shared = Arc::new(Shared::new(options, senders));
+        let server = |inbox| Self {
+            shared: Arc::clone(&shared),
+            inbox,
+        };
+        inboxes.into_iter().map(server).collect()
     }
 
-    /// How long a client may read nothing before it is dropped.
-    pub(crate) fn patience(&self) -> Duration {
-        let usual = Duration::from_millis(self.options.client_timeout_ms);
-        if self.unsent.load(Ordering::Relaxed) > UNSENT_MAX {
-            usual.min(PATIENCE_WHEN_FULL)
-        } else {
-            usual
-        }
-    }
-
-    /// Whether there are so many connections that idle clients must make room.
-    pub(crate) fn is_crowded(&self) -> bool {
-        self.places.available_permits() < self.options.connections_max / 2
-    }
-
-    /// How many connections one host may have: all while there is room, and a quarter when others may need it.
-    fn most_of_one_host(&self) -> usize {
-        if self.is_crowded() {
-            (self.options.connections_max / 4).max(1)
-        } else {
-            self.options.connections_max
-        }
-    }
-}
-
-/// Hadoop RPC for one NameNode.
-pub struct Server {
-    listener: TcpListener,
-    shared: Arc<Shared>,
-}
-
-impl Server {
-    /// Starts to listen. `identity` is the NameNode's own certificate, which it also uses towards the NameNode.
-    ///
-    /// # Errors
-    /// [`StartError`].
-    pub async fn bind(options: Options, identity: &Identity) -> Result<Self, StartError> {
-        let address = options.listen;
-        let listener = TcpListener::bind(address).await;
-        let listener = listener.map_err(|source| StartError::Listen { address, source })?;
-        let runtime = TokioRuntime::new(endpoint(options.namenode, identity)?);
-        tracing::info!(
-            "hdfs:// for Hadoop's clients on TCP {address}: {}",
-            options.access
-        );
-        let shared = Arc::new(Shared {
-            namenode: Namenode::new(runtime, &options),
-            pool: OnceLock::new(),
-            places: Arc::new(Semaphore::new(options.connections_max)),
-            log_limit: LogLimit::default(),
-            unsent: AtomicUsize::new(0),
-            options,
+    /// Starts serving this shard's connections. One of the results must also [listen](FrontEnd::listen).
+    pub fn start<E: Sockets<Detached = D>>(self, env: E, namenode: LocalCalls) -> Rc<FrontEnd<E>> {
+        let Self { shared, inbox } = self;
+        let front_end = Rc::new(FrontEnd {
+            env,
+            namenode,
+            shared,
         });
-        Ok(Self { listener, shared })
-    }
-
-    /// The address on which it listens.
-    ///
-    /// # Errors
-    /// The error of the system.
-    pub fn local_addr(&self) -> std::io::Result<SocketAddr> {
-        self.listener.local_addr()
-    }
-
-    /// Serves clients until the future is dropped. This also ends all connections.
-    pub async fn run(self) {
-        let mut connections = JoinSet::new();
-        // Hadoop's clients say themselves who they are, so only their address can be held against them.
-        let hosts = ConnectionCounts::default();
-        loop {
-            let place = Arc::clone(&self.shared.places).acquire_owned().await;
-            let place = place.expect("nobody closes the semaphore");
-            match self.listener.accept().await {
-                Ok((stream, peer)) => {
-                    let most = self.shared.most_of_one_host();
-                    let Some(counted) = hosts.admit(peer.ip(), most) else {
-                        tracing::debug!("{peer} is refused: its host has {most} connections");
-                        continue;
-                    };
-                    let shared = Arc::clone(&self.shared);
-                    connections.spawn(async move {
-                        match connection::serve(&shared, stream, peer).await {
-                            Ok(()) => tracing::debug!("{peer} left"),
-                            Err(error) => tracing::debug!("connection of {peer} ended: {error}"),
-                        }
-                        drop((place, counted));
-                    });
-                }
-                Err(error) => {
-                    tracing::warn!("accepting Hadoop's clients: {error}");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+        let running = Rc::clone(&front_end);
+        front_end.env.spawn("hadoop connections", async move {
+            while let Ok((socket, admission)) = inbox.recv().await {
+                match running.env.attach(socket) {
+                    Ok(stream) => running.serve(stream, admission),
+                    Err(error) => {
+                        running.log(format_args!("cannot take over a connection: {error}"))
+                    }
                 }
             }
-            while let Some(ended) = connections.try_join_next() {
-                if let Err(error) = ended {
-                    tracing::error!("a connection of a Hadoop client ended: {error}");
-                }
-            }
-        }
+        });
+        front_end
     }
 }
 
-/// The endpoint for the server's own connections.
-fn endpoint(namenode: SocketAddr, identity: &Identity) -> Result<QuicNet, TransportError> {
-    let any: IpAddr = if namenode.is_ipv6() {
-        Ipv6Addr::UNSPECIFIED.into()
-    } else {
-        Ipv4Addr::UNSPECIFIED.into()
-    };
-    let socket = UdpSocket::bind((any, 0))?;
-    let runtime = Arc::new(quinn::TokioRuntime);
-    QuicNet::new(
-        socket,
-        runtime,
-        identity,
-        &TransportOptions::default(),
-        false,
-    )
+impl<E: Sockets> FrontEnd<E> {
+    /// Accepts connections from now on, for all shards in turn.
+    pub fn listen(self: &Rc<Self>, listener: E::Listener) {
+        let this = Rc::clone(self);
+        self.env.spawn("hadoop listener", async move {
+            for inbox in this.shared.inboxes.iter().cycle() {
+                let (stream, admission) = this.admit_next(&listener).await;
+                match this.env.detach(stream) {
+                    // A shard ends only with the process.
+                    Ok(socket) => drop(inbox.send((socket, admission)).await),
+                    Err(error) => this.log(format_args!("cannot hand over a connection: {error}")),
+                }
+            }
+        });
+    }
+
+    async fn admit_next(&self, listener: &E::Listener) -> (E::Stream, Admission) {
+        let shared = &self.shared;
+        let permit = Arc::clone(&shared.connections).acquire_owned().await;
+        let permit = permit.expect("the semaphore is never closed");
+        loop {
+            let stream = next_connection(&self.env, listener).await;
+            let (peer, limit) = (stream.peer_addr(), shared.connections_per_host_max());
+            match shared.hosts.admit(peer.ip(), limit) {
+                Some(of_host) => {
+                    return (
+                        stream,
+                        Admission {
+                            _permit: permit,
+                            _of_host: of_host,
+                        },
+                    );
+                }
+                None => self.log(format_args!(
+                    "{peer} is refused: its host has {limit} connections"
+                )),
+            }
+        }
+    }
+
+    fn serve(self: &Rc<Self>, stream: E::Stream, admission: Admission) {
+        let this = Rc::clone(self);
+        self.env.spawn("hadoop connection", async move {
+            if let Err(error) = connection::serve(&this, &stream).await {
+                tracing::debug!("connection of {} ended: {error}", stream.peer_addr());
+            }
+            drop(admission);
+        });
+    }
 }

@@ -3,11 +3,11 @@
 use crate::answer::{Answer, Failure, parts, response};
 use crate::cluster::ha_state;
 use crate::rpc_call::RpcCall;
+use hadal_env::Sockets;
 use hadal_hadoop::client::{
     EmptyProto, GetGroupsForUserResponseProto, GetServiceStatusResponseProto, TextProto,
     TransitionRequestProto,
 };
-use hadal_hadoop::exception;
 use hadal_proto::admin;
 use hadal_types::HaState;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The request source of an operator who forces a change of role.
 const BY_FORCE: u32 = 1;
 
-impl RpcCall<'_> {
+impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn get_service_status(&self) -> Answer {
         let state = self.service_state().await?;
         let is_ready = matches!(state, HaState::Active | HaState::Standby);
@@ -47,11 +47,8 @@ impl RpcCall<'_> {
 
     pub(crate) async fn get_groups_for_user(&self) -> Answer {
         let TextProto { value: user } = self.request()?;
-        let lookup = Arc::clone(&self.shared.options.groups);
-        let groups = tokio::task::spawn_blocking(move || lookup(&user)).await;
-        let groups = groups.map_err(|error| {
-            Failure::new(exception::IO, format!("group lookup failed: {error}"))
-        })?;
+        let lookup = Arc::clone(&self.front_end.options().groups);
+        let groups = self.front_end.env.blocking(move || lookup(&user)).await;
         response(&GetGroupsForUserResponseProto { groups })
     }
 }

@@ -3,7 +3,7 @@
 use crate::answer::{Answer, Failure, parts, response};
 use crate::namespace::{non_negative, permission, replication};
 use crate::rpc_call::RpcCall;
-use hadal_env::uptime;
+use hadal_env::{Sockets, until};
 use hadal_hadoop::client::{
     AbandonBlockRequestProto, AddBlockRequestProto, AppendRequestProto, AppendResponseProto,
     CompleteRequestProto, CreateFlag, CreateRequestProto, EmptyProto, FileResponseProto, FlagProto,
@@ -22,7 +22,7 @@ use hadal_proto::client::{
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockPoolId, DatanodeUuid, GenerationStamp, InodeId};
 use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The NameNode learns that a block is complete shortly after its writer does. Java's clients would retry after 400 ms
 /// at the earliest. So the server retries for them, up to this long.
@@ -36,13 +36,13 @@ const FAVORED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The addresses of nodes given as `host:port`. They are only a preference, so those that cannot be
 /// resolved in time are skipped, as HDFS skips unknown ones.
-async fn favored_addresses(nodes: &[String]) -> Vec<SocketAddr> {
-    let deadline = tokio::time::Instant::now() + FAVORED_TIMEOUT;
+async fn favored_addresses(env: &impl Sockets, nodes: &[String]) -> Vec<SocketAddr> {
+    let deadline = env.now() + FAVORED_TIMEOUT;
     let mut addresses = Vec::new();
     for node in nodes.iter().take(FAVORED_MAX) {
-        match tokio::time::timeout_at(deadline, tokio::net::lookup_host(node)).await {
-            Ok(found) => addresses.extend(found.into_iter().flatten()),
-            Err(_) => break,
+        match until(env, deadline, env.resolve(node)).await {
+            Some(found) => addresses.extend(found.into_iter().flatten()),
+            None => break,
         }
     }
     addresses
@@ -80,23 +80,23 @@ fn unlocated(pool: &str, block: &Block) -> LocatedBlockProto {
 
 /// Repeats a request while the NameNode answers that a block or file is not complete yet.
 macro_rules! settled {
-    ($outcome:expr, $unsettled:pat) => {{
-        let (began, mut pause) = (Instant::now(), SETTLE_PAUSE);
+    ($env:expr, $outcome:expr, $unsettled:pat) => {{
+        let (began, mut pause) = ($env.now(), SETTLE_PAUSE);
         loop {
             let outcome: Result<Response, Fault> = $outcome;
-            if !matches!(&outcome, $unsettled) || began.elapsed() > SETTLE {
+            if !matches!(&outcome, $unsettled) || $env.now().since(began) > SETTLE {
                 break outcome;
             }
-            tokio::time::sleep(pause).await;
+            $env.sleep_until($env.now() + pause).await;
             pause = (pause * 2).min(SETTLE_PAUSE_MAX);
         }
     }};
 }
 
-impl RpcCall<'_> {
+impl<E: Sockets> RpcCall<'_, E> {
     /// The block pool, for answers that contain a block where the request did not.
     pub(crate) async fn pool(&self) -> Result<BlockPoolId, Failure> {
-        let known = &self.shared.pool;
+        let known = &self.front_end.shared.pool;
         if let Some(pool) = known.get() {
             return Ok(pool.clone());
         }
@@ -148,7 +148,7 @@ impl RpcCall<'_> {
         let created = self.ask_writer(&asked.client_name, request).await?;
         let status = parts!(created, Response::Created { status, .. } => status);
         response(&FileResponseProto {
-            fs: Some(HdfsFileStatusProto::unnamed(&status)),
+            fs: Some(HdfsFileStatusProto::unnamed(*status)),
         })
     }
 
@@ -173,13 +173,13 @@ impl RpcCall<'_> {
         };
         response(&AppendResponseProto {
             block,
-            stat: Some(HdfsFileStatusProto::unnamed(&status)),
+            stat: Some(HdfsFileStatusProto::unnamed(*status)),
         })
     }
 
     pub(crate) async fn add_block(&self) -> Answer {
         let asked: AddBlockRequestProto = self.request()?;
-        let favored = favored_addresses(&asked.favored_nodes).await;
+        let favored = favored_addresses(&self.front_end.env, &asked.favored_nodes).await;
         let previous = block(asked.previous.as_ref());
         let inode = inode(asked.file_id);
         let add = || Request::AddBlock {
@@ -192,6 +192,7 @@ impl RpcCall<'_> {
         };
         let client = &asked.client_name;
         let added = settled!(
+            self.front_end.env,
             self.ask_writer(client, add()).await,
             Err(Fault {
                 class: FaultClass::NotReplicatedYet,
@@ -225,6 +226,7 @@ impl RpcCall<'_> {
             last: block(asked.last.as_ref()),
         };
         let completed = settled!(
+            self.front_end.env,
             self.ask_writer(&asked.client_name, complete()).await,
             Ok(Response::Flag { value: false })
         );
@@ -257,6 +259,7 @@ impl RpcCall<'_> {
     async fn is_soon_closed(&self, path: &str) -> bool {
         let is_closed = || Request::IsFileClosed { path: path.into() };
         let closed = settled!(
+            self.front_end.env,
             self.ask(is_closed()).await,
             Ok(Response::Flag { value: false })
         );
@@ -363,10 +366,10 @@ impl RpcCall<'_> {
     pub(crate) async fn report_bad_blocks(&self) -> Answer {
         let asked: ReportBadBlocksRequestProto = self.request()?;
         for bad in &asked.blocks {
-            if let Some(left_out) = self.shared.log_limit.admit(uptime()) {
-                let (user, block) = (&self.session.user.name, bad.b.block());
-                tracing::info!("{user} takes replicas of {block} for corrupt{left_out}");
-            }
+            let (user, block) = (&self.session.user.name, bad.b.block());
+            self.front_end.log(format_args!(
+                "{user} reports replicas of {block} as corrupt"
+            ));
         }
         response(&EmptyProto {})
     }

@@ -206,6 +206,7 @@ public final class HadalCluster {
     config.put("cluster.groups", Settings.quote(SCRATCH.resolve("groups")));
     config.put("tls.dir", Settings.quote(System.getProperty("suites.tls")));
     config.put("tls.name", Settings.quote(System.getProperty("user.name")));
+    config.putIfAbsent("hadoop.domain_socket", Settings.quote(""));
     config.put("audit.dir", Settings.quote(dir));
     if (role(node).equals("datanode")) {
       config.put("datanode.dirs", Settings.list(volumes(node)));

@@ -41,6 +41,7 @@ mod shared_edits;
 mod shell;
 mod shell_arguments;
 mod shell_races;
+mod short_circuit;
 mod startup;
 mod tail;
 mod terminal;

@@ -46,7 +46,7 @@ fn daemons_refuse_what_others_use_and_what_makes_no_sense() {
         refuses(
             &daemon(role, id, &cluster.local("same.toml")),
             &[
-                "cannot listen on UDP",
+                "cannot listen on",
                 &address,
                 "is another process using the port?",
             ],

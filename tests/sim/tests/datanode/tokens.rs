@@ -387,22 +387,3 @@ fn a_failed_setup_is_retried_with_a_new_stamp() {
         assert_eq!(replica.block, block(2, 2, 1000));
     }
 }
-
-/// These requests skip checks that the DataNode's own Hadoop front end makes.
-#[test]
-fn no_other_node_passes_for_the_hadoop_front_end() {
-    let mut scene = Scene::ready(&Plan::new(1));
-    scene.put(block(1, 1, 0), &content(1, LENGTH as usize), &[0]);
-    for role in [Role::Client, Role::Admin, Role::Datanode, Role::Namenode] {
-        come_as(&mut scene, role);
-        let length = Request::PeekVisibleLength {
-            pool: pool(),
-            block: block(1, 1, LENGTH),
-        };
-        let request = Box::new(hadal_proto::admin::Request::EvictWriters);
-        for request in [length, Request::Operate { request }] {
-            let fault = scene.call(0, request).expect_err("refused");
-            assert_eq!(fault.class, FaultClass::Forbidden, "{role}: {fault}");
-        }
-    }
-}

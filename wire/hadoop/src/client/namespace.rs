@@ -1,8 +1,8 @@
 //! Messages about files and directories.
 
 use crate::hdfs::{
-    ContentSummaryProto, DirectoryListingProto, FsPermissionProto, HdfsFileStatusProto,
-    LocatedBlocksProto, QuotaUsageProto,
+    ContentSummaryProto, FsPermissionProto, HdfsFileStatusProto, LocatedBlocksProto,
+    QuotaUsageProto,
 };
 use bytes::Bytes;
 
@@ -134,9 +134,10 @@ pub struct GetListingRequestProto {
 /// From getListing.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetListingResponseProto {
-    /// The page; absent when there is nothing at the path.
-    #[prost(message, optional, tag = "1")]
-    pub dir_list: Option<DirectoryListingProto>,
+    /// The page, from [`DirectoryListingProto::encode_page`](crate::hdfs::DirectoryListingProto::encode_page); absent
+    /// when there is nothing at the path.
+    #[prost(bytes = "vec", optional, tag = "1")]
+    pub dir_list: Option<Vec<u8>>,
 }
 
 /// From getContentSummary.

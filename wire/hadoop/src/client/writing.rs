@@ -10,10 +10,13 @@ use crate::hdfs::{
 pub struct CreateFlag(pub u32);
 
 impl CreateFlag {
+    /// The bit of [`Self::create`].
+    pub const CREATE: u32 = 1;
+
     /// A file that does not exist is created.
     #[must_use]
     pub const fn create(self) -> bool {
-        self.0 & 1 != 0
+        self.0 & Self::CREATE != 0
     }
 
     /// One that exists is replaced.

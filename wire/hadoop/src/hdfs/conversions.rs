@@ -220,7 +220,7 @@ impl LocatedBlocksProto {
 impl HdfsFileStatusProto {
     /// The status of the requested path. It has no name, as clients would append that to the path.
     #[must_use]
-    pub fn unnamed(status: &FileStatus) -> Self {
+    pub fn unnamed(status: FileStatus) -> Self {
         let file_type = if status.is_dir {
             FileTypeProto::IsDir
         } else {
@@ -233,8 +233,8 @@ impl HdfsFileStatusProto {
             permission: FsPermissionProto {
                 perm: status.permission.into(),
             },
-            owner: status.owner.clone(),
-            group: status.group.clone(),
+            owner: status.owner,
+            group: status.group,
             modification_time: status.modified_ms,
             access_time: status.accessed_ms,
             block_replication: Some(status.replication.into()),
@@ -248,26 +248,40 @@ impl HdfsFileStatusProto {
 
     /// The status of an entry in a directory.
     #[must_use]
-    pub fn named(status: &FileStatus) -> Self {
+    pub fn named(mut status: FileStatus) -> Self {
         Self {
-            path: Bytes::copy_from_slice(status.name.as_bytes()),
+            path: core::mem::take(&mut status.name).into(),
             ..Self::unnamed(status)
         }
     }
 }
 
 impl DirectoryListingProto {
-    /// One page of a directory, or a file by itself.
-    #[must_use]
-    pub fn new(listing: &Listing) -> Self {
+    /// The entries of one page of a directory, or a file by itself.
+    pub fn entries(listing: Listing) -> impl Iterator<Item = HdfsFileStatusProto> {
         let convert = match listing.is_file {
             true => HdfsFileStatusProto::unnamed,
             false => HdfsFileStatusProto::named,
         };
-        Self {
-            partial_listing: listing.entries.iter().map(convert).collect(),
+        listing.entries.into_iter().map(convert)
+    }
+
+    /// Encodes a page entry by entry. Encoding it as a whole would measure every entry four times.
+    #[must_use]
+    pub fn encode_page(listing: Listing) -> Vec<u8> {
+        /// A little more than a typical entry takes.
+        const ENTRY_BYTES: usize = 96;
+        let mut out = Vec::with_capacity(ENTRY_BYTES * listing.entries.len());
+        let rest = Self {
+            partial_listing: Vec::new(),
             remaining_entries: u32::try_from(listing.remaining).unwrap_or(u32::MAX),
+        };
+        for entry in Self::entries(listing) {
+            // The tag of `partial_listing`.
+            prost::encoding::message::encode(1, &entry, &mut out);
         }
+        out.extend(prost::Message::encode_to_vec(&rest));
+        out
     }
 }
 

@@ -258,6 +258,10 @@ pub struct BlockOpResponseProto {
     /// The reason, for people.
     #[prost(string, optional, tag = "5")]
     pub message: Option<String>,
+    /// For REQUEST_SHORT_CIRCUIT_FDS: the format of the files. A refusal without it makes Java stop
+    /// asking this DataNode.
+    #[prost(uint32, optional, tag = "6")]
+    pub short_circuit_access_version: Option<u32>,
 }
 
 impl BlockOpResponseProto {
@@ -341,15 +345,4 @@ impl PipelineAckProto {
         ack.flag.push(status as u32);
         ack
     }
-}
-
-/// The answer to requests for short-circuit reads, which are not supported over this protocol.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct ShortCircuitRefusalProto {
-    /// [`Status::ErrorUnsupported`]: clients then read over the network and do not ask again.
-    #[prost(enumeration = "Status", required, tag = "1")]
-    pub status: i32,
-    /// The reason, for people.
-    #[prost(string, optional, tag = "2")]
-    pub error: Option<String>,
 }

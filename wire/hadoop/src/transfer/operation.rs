@@ -3,7 +3,10 @@
 use super::messages::{
     OpBlockChecksumProto, OpReadBlockProto, OpTransferBlockProto, OpWriteBlockProto,
 };
-use super::{TransferError, packet::be_u16};
+use super::short_circuit::{
+    OpRequestShortCircuitAccessProto, ReleaseShortCircuitAccessRequestProto,
+};
+use super::{BaseHeaderProto, TransferError, packet::be_u16};
 use bytes::{Buf, BufMut, BytesMut};
 use prost::Message;
 
@@ -28,9 +31,9 @@ pub enum Operation {
     /// Copy a replica to nodes that join its pipeline.
     TransferBlock(Box<OpTransferBlockProto>),
     /// Get file descriptors for the files of a replica.
-    RequestShortCircuitFds,
+    RequestShortCircuitFds(Box<OpRequestShortCircuitAccessProto>),
     /// Release a slot in the shared memory.
-    ReleaseShortCircuitFds,
+    ReleaseShortCircuitFds(ReleaseShortCircuitAccessRequestProto),
     /// Get shared memory that shows whether descriptors are still valid.
     RequestShortCircuitShm,
     /// An operation of HDFS that is not supported, with its name there.
@@ -38,6 +41,21 @@ pub enum Operation {
 }
 
 impl Operation {
+    /// The block that the operation is about, and its token.
+    #[must_use]
+    pub fn header(&self) -> Option<&BaseHeaderProto> {
+        match self {
+            Self::WriteBlock(request) => Some(&request.header.base_header),
+            Self::ReadBlock(request) => Some(&request.header.base_header),
+            Self::BlockChecksum(request) => Some(&request.header),
+            Self::TransferBlock(request) => Some(&request.header.base_header),
+            Self::RequestShortCircuitFds(request) => Some(&request.header),
+            Self::ReleaseShortCircuitFds(_)
+            | Self::RequestShortCircuitShm
+            | Self::Unsupported(_) => None,
+        }
+    }
+
     /// The opcode, for supported operations.
     fn opcode(&self) -> u8 {
         match self {
@@ -45,8 +63,8 @@ impl Operation {
             Self::ReadBlock(_) => 81,
             Self::BlockChecksum(_) => 85,
             Self::TransferBlock(_) => 86,
-            Self::RequestShortCircuitFds => 87,
-            Self::ReleaseShortCircuitFds => 88,
+            Self::RequestShortCircuitFds(_) => 87,
+            Self::ReleaseShortCircuitFds(_) => 88,
             Self::RequestShortCircuitShm => 89,
             Self::Unsupported(_) => 127,
         }
@@ -85,8 +103,11 @@ pub fn take_operation(buffer: &mut BytesMut) -> Result<Option<Operation>, Transf
         84 => Operation::Unsupported("COPY_BLOCK"),
         85 => Operation::BlockChecksum(Box::new(decode("BLOCK_CHECKSUM", message)?)),
         86 => Operation::TransferBlock(Box::new(decode("TRANSFER_BLOCK", message)?)),
-        87 => Operation::RequestShortCircuitFds,
-        88 => Operation::ReleaseShortCircuitFds,
+        87 => Operation::RequestShortCircuitFds(Box::new(decode(
+            "REQUEST_SHORT_CIRCUIT_FDS",
+            message,
+        )?)),
+        88 => Operation::ReleaseShortCircuitFds(decode("RELEASE_SHORT_CIRCUIT_FDS", message)?),
         89 => Operation::RequestShortCircuitShm,
         90 => Operation::Unsupported("BLOCK_GROUP_CHECKSUM"),
         _ => Operation::Unsupported("CUSTOM"),
@@ -103,7 +124,9 @@ pub fn put_operation(out: &mut BytesMut, operation: &Operation) {
         Operation::ReadBlock(message) => put_message(out, &**message),
         Operation::BlockChecksum(message) => put_message(out, &**message),
         Operation::TransferBlock(message) => put_message(out, &**message),
-        _ => out.put_u8(0),
+        Operation::RequestShortCircuitFds(message) => put_message(out, &**message),
+        Operation::ReleaseShortCircuitFds(message) => put_message(out, message),
+        Operation::RequestShortCircuitShm | Operation::Unsupported(_) => out.put_u8(0),
     }
 }
 

@@ -1,0 +1,348 @@
+//! Short-circuit reads: Hadoop's clients on this host get the files of a replica over a Unix socket.
+//!
+//! File descriptors have no counterpart in the simulator, so this module uses the real system.
+
+mod lease;
+
+use crate::front_end::{FrontEnd, Job};
+use bytes::BytesMut;
+use hadal_env::{ACCEPT_PAUSE_MS, Sockets, within};
+use hadal_hadoop::transfer::short_circuit::{
+    BLOCK_FORMAT_VERSION, OpRequestShortCircuitAccessProto, SEGMENT_BYTES, SLOT_BYTES,
+    ShortCircuitShmIdProto, ShortCircuitShmResponseProto, ShortCircuitShmSlotProto,
+};
+use hadal_hadoop::transfer::{BlockOpResponseProto, Operation, Status, take_operation};
+use hadal_proto::{Fault, FaultClass};
+use hadal_quic::ConnectionCounts;
+use lease::{Lease, Slot, new_segment};
+use prost::Message;
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::os::fd::AsFd;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::Semaphore;
+
+/// The most connections, in all and of one local user. Further clients read over TCP.
+const CONNECTIONS_MAX: usize = 4096;
+const CONNECTIONS_PER_USER_MAX: usize = 1024;
+/// The memory that the files of all open leases may take, in KiB.
+const LEASES_KIB_MAX: usize = 1 << 20;
+/// The least that a lease is charged, which also bounds their number and so their descriptors.
+const LEASE_KIB_MIN: usize = 128;
+
+/// The socket on which clients ask for short-circuit reads (`dfs.domain.socket.path`).
+#[derive(Debug)]
+pub struct DomainSocket(UnixListener);
+
+impl DomainSocket {
+    /// Creates the socket, and its directory if necessary. Every local user may connect: the block
+    /// token decides what they get. Must be called on the shard that will serve it.
+    ///
+    /// # Errors
+    /// Those of the system. The directory is writable by everyone, so anyone could pose as the
+    /// DataNode. Another process is listening there.
+    pub fn bind(path: &Path) -> io::Result<Self> {
+        let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+        if !dir.exists() {
+            fs::create_dir_all(dir)?;
+            // Past the daemon's umask, which would keep other users out.
+            fs::set_permissions(dir, Permissions::from_mode(0o755))?;
+        }
+        if fs::metadata(dir)?.permissions().mode() & 0o002 != 0 {
+            return Err(io::Error::other(format!(
+                "{} is world-writable",
+                dir.display()
+            )));
+        }
+        if fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket()) {
+            match std::os::unix::net::UnixStream::connect(path) {
+                Ok(_) => {
+                    return Err(io::Error::new(
+                        io::ErrorKind::AddrInUse,
+                        "another process is listening there",
+                    ));
+                }
+                Err(_) => fs::remove_file(path)?,
+            }
+        }
+        let listener = UnixListener::bind(path)?;
+        fs::set_permissions(path, Permissions::from_mode(0o666))?;
+        Ok(Self(listener))
+    }
+}
+
+/// A client's shared memory, and the leases that it tracks there.
+struct Segment {
+    memory: Arc<File>,
+    /// By slot.
+    leases: BTreeMap<u64, Arc<Lease>>,
+}
+
+struct Registry<E: Sockets> {
+    front_end: Rc<FrontEnd<E>>,
+    segments: RefCell<BTreeMap<ShortCircuitShmIdProto, Segment>>,
+    /// One permit per KiB of [`LEASES_KIB_MAX`].
+    memory: Arc<Semaphore>,
+}
+
+impl<E: Sockets> FrontEnd<E> {
+    /// Serves short-circuit reads from now on.
+    pub fn listen_locally(self: &Rc<Self>, socket: DomainSocket) {
+        let registry = Rc::new(Registry {
+            front_end: Rc::clone(self),
+            segments: RefCell::default(),
+            memory: Arc::new(Semaphore::new(LEASES_KIB_MAX)),
+        });
+        self.env()
+            .spawn("short-circuit listener", registry.accept(socket.0));
+    }
+}
+
+impl<E: Sockets> Registry<E> {
+    async fn accept(self: Rc<Self>, listener: UnixListener) {
+        let env = self.front_end.env();
+        let (all, users) = (ConnectionCounts::default(), ConnectionCounts::default());
+        loop {
+            let accepted = listener
+                .accept()
+                .await
+                .and_then(|(stream, _)| Ok((stream.peer_cred()?.uid(), stream)));
+            let (user, mut stream) = match accepted {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::warn!("accepting short-circuit readers: {error}");
+                    env.sleep_until(env.now().after_ms(ACCEPT_PAUSE_MS)).await;
+                    continue;
+                }
+            };
+            let counted = all
+                .admit((), CONNECTIONS_MAX)
+                .zip(users.admit(user, CONNECTIONS_PER_USER_MAX));
+            if counted.is_none() {
+                self.front_end.log(format_args!(
+                    "too many short-circuit connections: refusing uid {user}"
+                ));
+                continue;
+            }
+            let this = Rc::clone(&self);
+            env.spawn("short-circuit connection", async move {
+                if let Err(error) = this.serve(&mut stream).await {
+                    tracing::debug!("short-circuit connection of uid {user}: {error}");
+                }
+                drop(counted);
+            });
+        }
+    }
+
+    async fn serve(&self, stream: &mut UnixStream) -> io::Result<()> {
+        let mut buffer = BytesMut::new();
+        while let Some(operation) = self.in_time(next_operation(stream, &mut buffer)).await? {
+            match operation {
+                Operation::RequestShortCircuitShm => return self.hold_segment(stream).await,
+                Operation::RequestShortCircuitFds(request) => match self.open(*request).await {
+                    Ok([data, checksums]) => {
+                        let response = block_response(Status::Success, String::new());
+                        self.respond(stream, &response, &[&data, &checksums])
+                            .await?;
+                    }
+                    Err(fault) => {
+                        // After any other status, Java would not ask this DataNode again for ten minutes.
+                        let status = match fault.class {
+                            FaultClass::InvalidToken => Status::ErrorAccessToken,
+                            _ => Status::ErrorUnsupported,
+                        };
+                        self.respond(stream, &block_response(status, fault.message), &[])
+                            .await?;
+                    }
+                },
+                Operation::ReleaseShortCircuitFds(request) => {
+                    let released = self.with_slot(request.slot_id, |segment, index| {
+                        drop(segment.leases.remove(&index))
+                    });
+                    let response = match released {
+                        Ok(()) => ShortCircuitShmResponseProto::granted(None),
+                        Err(fault) => ShortCircuitShmResponseProto::refused(
+                            Status::ErrorInvalid,
+                            fault.message,
+                        ),
+                    };
+                    self.respond(stream, &response, &[]).await?;
+                }
+                _ => {
+                    let message = "UnsupportedOperation: dfs.client.domain.socket.data.traffic";
+                    let response = BlockOpResponseProto::new(Status::ErrorUnsupported, message);
+                    return self.respond(stream, &response, &[]).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn in_time<T>(&self, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        let timeout_ms = self.front_end.options().first_operation_ms;
+        within(self.front_end.env(), timeout_ms, work)
+            .await
+            .ok_or(io::ErrorKind::TimedOut)?
+    }
+
+    /// Sends a response and, if there are `files`, one byte that carries their descriptors.
+    async fn respond(
+        &self,
+        stream: &mut UnixStream,
+        response: &impl Message,
+        files: &[&File],
+    ) -> io::Result<()> {
+        let descriptors: Vec<_> = files.iter().map(|file| file.as_fd()).collect();
+        self.in_time(async {
+            stream
+                .write_all(&response.encode_length_delimited_to_vec())
+                .await?;
+            if descriptors.is_empty() {
+                return Ok(());
+            }
+            let send = || {
+                let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+                let mut control = SendAncillaryBuffer::new(&mut space);
+                assert!(
+                    control.push(SendAncillaryMessage::ScmRights(&descriptors)),
+                    "at most two files"
+                );
+                // Zero tells the client that it need not confirm the receipt.
+                sendmsg(
+                    &*stream,
+                    &[IoSlice::new(&[0])],
+                    &mut control,
+                    SendFlags::NOSIGNAL,
+                )?;
+                Ok(())
+            };
+            stream.async_io(Interest::WRITABLE, send).await
+        })
+        .await
+    }
+
+    /// Gives the client a segment, which lasts as long as this connection.
+    async fn hold_segment(&self, stream: &mut UnixStream) -> io::Result<()> {
+        let memory = Arc::new(new_segment()?);
+        let random = || self.front_end.env().random_u64().cast_signed();
+        let id = ShortCircuitShmIdProto {
+            hi: random(),
+            lo: random(),
+        };
+        let segment = Segment {
+            memory: Arc::clone(&memory),
+            leases: BTreeMap::new(),
+        };
+        self.segments.borrow_mut().insert(id, segment);
+        let outcome = self
+            .respond(
+                stream,
+                &ShortCircuitShmResponseProto::granted(Some(id)),
+                &[&memory],
+            )
+            .await;
+        if outcome.is_ok() {
+            // The client sends nothing more, so this waits until it is gone.
+            drop(stream.read_u8().await);
+        }
+        self.segments.borrow_mut().remove(&id);
+        outcome
+    }
+
+    fn with_slot<T>(
+        &self,
+        slot: ShortCircuitShmSlotProto,
+        f: impl FnOnce(&mut Segment, u64) -> T,
+    ) -> Result<T, Fault> {
+        let mut segments = self.segments.borrow_mut();
+        let index = u64::try_from(slot.slot_idx)
+            .ok()
+            .filter(|index| *index < SEGMENT_BYTES / SLOT_BYTES);
+        match (segments.get_mut(&slot.shm_id), index) {
+            (Some(segment), Some(index)) => Ok(f(segment, index)),
+            _ => Err(Fault::new(
+                FaultClass::InvalidArgument,
+                format!("there is no shared memory slot {slot:?}"),
+            )),
+        }
+    }
+
+    /// The data file and the checksum file of a replica.
+    async fn open(&self, request: OpRequestShortCircuitAccessProto) -> Result<[File; 2], Fault> {
+        let refuse = |message: String| Fault::new(FaultClass::Retry, message);
+        if request.max_version < BLOCK_FORMAT_VERSION {
+            return Err(refuse(format!(
+                "the client cannot read block format {BLOCK_FORMAT_VERSION}"
+            )));
+        }
+        let slot_of = |segment: &mut Segment, index| Slot {
+            segment: Arc::clone(&segment.memory),
+            index,
+        };
+        // Without a slot, the DataNode would never learn when the client is done, nor could it tell the client of a change.
+        let slot_id = request
+            .slot_id
+            .ok_or_else(|| refuse("short-circuit reads need a shared memory slot".into()))?;
+        let slot = self.with_slot(slot_id, slot_of)?;
+        let lease = Arc::new(Lease::new(slot).map_err(|error| refuse(error.to_string()))?);
+        let (header, borrower) = (request.header, Arc::clone(&lease));
+        let block = header.block.block();
+        let loan = self
+            .front_end
+            .ask(block.id, |reply| Job::Lend {
+                header,
+                borrower,
+                reply,
+            })
+            .await?;
+
+        let kib = (lease::memory_for(&loan) >> 10).max(LEASE_KIB_MIN);
+        let permit =
+            Arc::clone(&self.memory).try_acquire_many_owned(u32::try_from(kib).unwrap_or(u32::MAX));
+        let permit = permit
+            .map_err(|_| refuse("too many replicas are open for short-circuit reads".into()))?;
+        let opening = Arc::clone(&lease);
+        let files = self
+            .front_end
+            .env()
+            .blocking(move || opening.open(&loan, permit))
+            .await;
+        let files = files.map_err(|error| refuse(format!("cannot open {block}: {error}")))?;
+        self.with_slot(slot_id, |segment, index| {
+            segment.leases.insert(index, lease)
+        })?;
+        Ok(files)
+    }
+}
+
+/// `None` when the client has disconnected.
+async fn next_operation(
+    stream: &mut UnixStream,
+    buffer: &mut BytesMut,
+) -> io::Result<Option<Operation>> {
+    loop {
+        if let Some(operation) = take_operation(buffer).map_err(io::Error::other)? {
+            return Ok(Some(operation));
+        }
+        buffer.reserve(1024);
+        if stream.read_buf(buffer).await? == 0 {
+            return Ok(None);
+        }
+    }
+}
+
+fn block_response(status: Status, message: String) -> BlockOpResponseProto {
+    BlockOpResponseProto {
+        short_circuit_access_version: Some(BLOCK_FORMAT_VERSION),
+        ..BlockOpResponseProto::new(status, message)
+    }
+}

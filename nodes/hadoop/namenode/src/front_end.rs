@@ -1,0 +1,87 @@
+//! The front end on one shard, and what it shares with the others.
+
+use crate::options::Options;
+use async_channel::Sender;
+use hadal_env::Sockets;
+use hadal_namenode::LocalCalls;
+use hadal_quic::{ConnectionCounts, CountedConnection};
+use hadal_types::{BlockPoolId, LogLimit};
+use std::fmt::Display;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Counts a connection against the limits until it is dropped.
+pub(crate) struct Admission {
+    pub(crate) _permit: OwnedSemaphorePermit,
+    pub(crate) _of_host: CountedConnection<IpAddr>,
+}
+
+/// Settings and limits of the whole NameNode. `D` is a detached connection.
+pub(crate) struct Shared<D> {
+    pub(crate) options: Options,
+    /// The id of the block pool, once known. It never changes.
+    pub(crate) pool: OnceLock<BlockPoolId>,
+    /// One permit per connection.
+    pub(crate) connections: Arc<Semaphore>,
+    /// Hadoop's clients choose their user name freely, so only their address can be held against them.
+    pub(crate) hosts: ConnectionCounts<IpAddr>,
+    /// Bytes of incomplete requests and unsent responses, over all connections.
+    pub(crate) buffered: AtomicUsize,
+    /// New connections, by shard.
+    pub(crate) inboxes: Vec<Sender<(D, Admission)>>,
+    log_limit: LogLimit,
+}
+
+impl<D> Shared<D> {
+    pub(crate) fn new(options: Options, inboxes: Vec<Sender<(D, Admission)>>) -> Self {
+        Self {
+            pool: OnceLock::new(),
+            connections: Arc::new(Semaphore::new(options.connections_max)),
+            hosts: ConnectionCounts::default(),
+            buffered: AtomicUsize::new(0),
+            log_limit: LogLimit::default(),
+            inboxes,
+            options,
+        }
+    }
+
+    /// Whether there are so many connections that idle clients must make room.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.connections.available_permits() < self.options.connections_max / 2
+    }
+
+    /// How many connections one host may have: all while there is room, and a quarter when others may need it.
+    pub(crate) fn connections_per_host_max(&self) -> usize {
+        if self.is_crowded() {
+            (self.options.connections_max / 4).max(1)
+        } else {
+            self.options.connections_max
+        }
+    }
+
+    pub(crate) fn is_short_of_memory(&self) -> bool {
+        self.buffered.load(Ordering::Relaxed) > self.options.buffered_max
+    }
+}
+
+/// The front end on one shard.
+pub struct FrontEnd<E: Sockets> {
+    pub(crate) env: E,
+    pub(crate) namenode: LocalCalls,
+    pub(crate) shared: Arc<Shared<E::Detached>>,
+}
+
+impl<E: Sockets> FrontEnd<E> {
+    pub(crate) fn options(&self) -> &Options {
+        &self.shared.options
+    }
+
+    /// Logs something that clients can cause in a loop, unless there were many such lines lately.
+    pub(crate) fn log(&self, line: impl Display) {
+        if let Some(left_out) = self.shared.log_limit.admit(self.env.now()) {
+            tracing::info!("{line}{left_out}");
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Short-circuit reads of Hadoop's clients, which get the files of a replica over a Unix socket.
+
+use bytes::BytesMut;
+use hadal_hadoop::hdfs::LocatedBlockProto;
+use hadal_hadoop::transfer::short_circuit::{
+    BLOCK_FORMAT_VERSION, CHECKSUM_HEADER_BYTES, OpRequestShortCircuitAccessProto, SLOT_BYTES,
+    ShortCircuitShmIdProto, ShortCircuitShmResponseProto, ShortCircuitShmSlotProto,
+};
+use hadal_hadoop::transfer::{
+    BaseHeaderProto, BlockOpResponseProto, DataChecksum, Operation, Status, put_operation,
+    take_message,
+};
+use harness::{Random, TestClient, TestCluster, eventually, take_turn};
+use prost::Message;
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use std::fs::File;
+use std::io::{IoSliceMut, Read, Write};
+use std::mem::MaybeUninit;
+use std::os::unix::fs::FileExt;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+const SOON: Duration = Duration::from_secs(60);
+/// What a client writes into a slot before it asks for a replica.
+const VALID: [u8; 8] = (1_u64 << 63).to_ne_bytes();
+
+struct Socket(UnixStream);
+
+impl Socket {
+    fn to(cluster: &TestCluster) -> Self {
+        let config = TestClient::of_config(&cluster.config_file("dn1"))
+            .config()
+            .clone();
+        let path = config
+            .hadoop
+            .domain_socket_at(config.datanode.address.port());
+        let stream =
+            UnixStream::connect(path.expect("the cluster's directory has a short path")).unwrap();
+        stream.set_read_timeout(Some(SOON)).unwrap();
+        Self(stream)
+    }
+
+    fn ask<R: Message + Default>(&mut self, operation: &Operation) -> R {
+        let mut buffer = BytesMut::new();
+        put_operation(&mut buffer, operation);
+        self.0.write_all(&buffer.split()).unwrap();
+        loop {
+            if let Some(response) = take_message(&mut buffer, "response").unwrap() {
+                return response;
+            }
+            // One at a time, as the byte after the response carries the descriptors.
+            let mut byte = [0];
+            self.0.read_exact(&mut byte).unwrap();
+            buffer.extend_from_slice(&byte);
+        }
+    }
+
+    fn files<const N: usize>(&self) -> [File; N] {
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+        let mut control = RecvAncillaryBuffer::new(&mut space);
+        recvmsg(
+            &self.0,
+            &mut [IoSliceMut::new(&mut [0])],
+            &mut control,
+            RecvFlags::CMSG_CLOEXEC,
+        )
+        .unwrap();
+        let Some(RecvAncillaryMessage::ScmRights(descriptors)) = control.drain().next() else {
+            panic!("no descriptors were sent");
+        };
+        descriptors
+            .map(File::from)
+            .collect::<Vec<_>>()
+            .try_into()
+            .unwrap()
+    }
+
+    /// A shared memory segment, which lasts as long as this connection.
+    fn segment(&mut self) -> (ShortCircuitShmIdProto, File) {
+        let response: ShortCircuitShmResponseProto = self.ask(&Operation::RequestShortCircuitShm);
+        let [slots] = self.files();
+        (response.id.unwrap(), slots)
+    }
+
+    /// The data file and the checksum file.
+    fn open(
+        &mut self,
+        block: &LocatedBlockProto,
+        slot: Option<(ShortCircuitShmIdProto, i32)>,
+    ) -> Result<[File; 2], Status> {
+        let request = OpRequestShortCircuitAccessProto {
+            header: BaseHeaderProto {
+                block: block.b.clone(),
+                token: Some(block.block_token.clone()),
+            },
+            max_version: BLOCK_FORMAT_VERSION,
+            slot_id: slot.map(|(shm_id, slot_idx)| ShortCircuitShmSlotProto { shm_id, slot_idx }),
+        };
+        match self
+            .ask::<BlockOpResponseProto>(&Operation::RequestShortCircuitFds(Box::new(request)))
+            .status()
+        {
+            Status::Success => Ok(self.files()),
+            refusal => Err(refusal),
+        }
+    }
+}
+
+/// Writes a file of one block.
+fn put(cluster: &TestCluster, name: &str, content: &[u8]) -> LocatedBlockProto {
+    cluster.write_local(name, content);
+    cluster.dfs(&["-put", name, "/"]).ok();
+    let client = TestClient::new(cluster);
+    let located = client
+        .block_on(client.dfs().locations(&format!("/{name}"), 0, 1))
+        .unwrap();
+    LocatedBlockProto::new(&located.pool, &located.blocks[0])
+}
+
+fn content_of(file: &File) -> Vec<u8> {
+    let mut bytes = vec![0; file.metadata().unwrap().len() as usize];
+    file.read_exact_at(&mut bytes, 0).unwrap();
+    bytes
+}
+
+#[test]
+fn a_reader_with_a_token_gets_exactly_its_block_and_cannot_write() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    let (mut socket, mut random) = (Socket::to(&cluster), Random::default());
+    let mut holder = Socket::to(&cluster);
+    let slot = Some((holder.segment().0, 0));
+    let mut kept = Vec::new();
+    let other = put(&cluster, "other", &random.bytes(50_000));
+    // One replica shares an extent with others, and one has files of its own.
+    for length in [50_001, 3_000_321] {
+        let content = random.bytes(length);
+        let block = put(&cluster, &length.to_string(), &content);
+        for block_token in [Default::default(), other.block_token.clone()] {
+            let stolen = LocatedBlockProto {
+                block_token,
+                ..block.clone()
+            };
+            assert_eq!(
+                socket.open(&stolen, slot).unwrap_err(),
+                Status::ErrorAccessToken
+            );
+        }
+        assert_eq!(
+            socket.open(&block, None).unwrap_err(),
+            Status::ErrorUnsupported
+        );
+        let [data, checksums] = socket.open(&block, slot).unwrap();
+        assert!(content_of(&data) == content);
+        // Version 1, CRC32C, 4096 bytes per checksum.
+        let header = [0, 1, 2, 0, 0, 0x10, 0];
+        assert!(
+            content_of(&checksums)
+                == [&header[..], &DataChecksum::crc32c(4096).compute(&content)].concat()
+        );
+        for file in [data, checksums] {
+            assert!(file.write_at(b"x", 0).is_err() && file.set_len(0).is_err());
+            kept.push(file);
+        }
+    }
+    // The slot was used again, so the first replica's copy takes no memory any more.
+    assert!(kept[..2].iter().all(|file| content_of(file).is_empty()));
+}
+
+#[test]
+fn a_reader_learns_of_every_change_and_never_sees_another_block() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    let (mut socket, mut holder, mut random) = (
+        Socket::to(&cluster),
+        Socket::to(&cluster),
+        Random::default(),
+    );
+    let (segment, slots) = holder.segment();
+    cluster.write_local("more", "more");
+    let mut slot = 0;
+    for length in [50_001, 3_000_321] {
+        for change in [
+            &["-appendToFile", "more"][..],
+            &["-truncate", "-w", "1000"],
+            &["-rm"],
+        ] {
+            slot += 1;
+            let (name, content) = (format!("f{slot}"), random.bytes(length));
+            let (block, at) = (put(&cluster, &name, &content), slot as u64 * SLOT_BYTES);
+            slots.write_all_at(&VALID, at).unwrap();
+            let [data, checksums] = socket.open(&block, Some((segment, slot))).unwrap();
+            assert_eq!(content_of(&slots)[at as usize..][..8], VALID);
+            cluster.dfs(&[change, &[&format!("/{name}")]].concat()).ok();
+            eventually("the slot is invalid", SOON, || {
+                let is_invalid = content_of(&slots)[at as usize..][..8] == [0; 8];
+                is_invalid.then_some(()).ok_or(format!("{change:?}"))
+            });
+            if change == ["-rm"] {
+                put(&cluster, &format!("next{slot}"), &random.bytes(length));
+                assert!(content_of(&data) == content);
+            } else {
+                assert_eq!(
+                    checksums.metadata().unwrap().len(),
+                    CHECKSUM_HEADER_BYTES,
+                    "{change:?}"
+                );
+            }
+        }
+    }
+}
