@@ -37,6 +37,7 @@ mod disk;
 mod env;
 mod executor;
 pub mod figures;
+pub mod hadoop;
 mod logged;
 pub mod nemesis;
 mod network;
@@ -58,7 +59,7 @@ pub use disk::{
 };
 pub use env::SimEnv;
 pub use logged::logged;
-pub use network::{NetConfig, SimConn, SimNet, SimRecv, SimSend};
+pub use network::{NetConfig, SimConn, SimListener, SimNet, SimRecv, SimSend, SimStream};
 pub use node::{Crash, NodeId, NodeSpec, Status};
 pub use report::{Counters, Promise, Violation};
 pub use rng::{Rng, Stream};

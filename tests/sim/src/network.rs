@@ -26,6 +26,7 @@ mod partition;
 mod pipe;
 mod state;
 mod stream;
+mod tcp;
 #[cfg(test)]
 mod tests;
 
@@ -35,6 +36,7 @@ pub(crate) use events::{
 };
 pub(crate) use state::{NetEvent, NetState};
 pub use stream::{SimRecv, SimSend};
+pub use tcp::{SimListener, SimStream};
 
 use crate::node::{NodeId, Status};
 use crate::trace::Tag;

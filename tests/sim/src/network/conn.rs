@@ -79,7 +79,7 @@ impl SimConn {
         })
     }
 
-    fn halves(&self, stream: StreamKey) -> (SimSend, SimRecv) {
+    pub(super) fn halves(&self, stream: StreamKey) -> (SimSend, SimRecv) {
         (
             SimSend::new(Rc::clone(&self.handle), stream),
             SimRecv::new(Rc::clone(&self.handle), stream),

@@ -213,7 +213,7 @@ pub(crate) fn end_refused(shared: &Shared) {
         return;
     }
     for conn in net.keys() {
-        let Some(state) = net.conn(conn) else {
+        let Some(state) = net.conn(conn).filter(|state| !state.is_tcp) else {
             continue;
         };
         let [one, other] = &state.sides;
@@ -242,7 +242,16 @@ pub(super) fn close(shared: &Shared, net: &mut NetState, key: ConnKey, side: usi
         conn.sides[side].principal.clone(),
         conn.sides[1 - side].principal.clone(),
     );
-    let delay = net.delay(from, to, 0);
+    let in_flight = conn
+        .streams
+        .iter()
+        .filter(|_| conn.is_tcp)
+        .flat_map(|slot| &slot.stream);
+    let delivered = in_flight
+        .map(|stream| stream.pipes[side].last_at)
+        .max()
+        .unwrap_or(0);
+    let delay = delivered.saturating_sub(shared.now.get()) + net.delay(from, to, 0);
     end_side(
         shared,
         net,
@@ -368,6 +377,7 @@ pub(crate) fn node_ended(shared: &Shared, node: NodeId) {
         for endpoint in &mut net.endpoints {
             if endpoint.node == node {
                 endpoint.accept.clear();
+                endpoint.tcp_backlog = None;
                 endpoint.waiting.clear();
             }
         }

@@ -27,7 +27,8 @@ impl Item {
 pub(super) struct Pipe {
     /// Items in flight with their arrival times, which never decrease.
     flying: VecDeque<(u64, Item)>,
-    last_at: u64,
+    /// When the last item arrives.
+    pub(super) last_at: u64,
     /// A delivery event is scheduled.
     pub(super) scheduled: bool,
     /// The pipe waits for a cut link to be repaired.

@@ -69,6 +69,8 @@ pub(super) struct Endpoint {
     pub(super) node: NodeId,
     pub(super) addr: SocketAddr,
     pub(super) accept: VecDeque<ConnKey>,
+    /// TCP connections that wait to be accepted, if the process listens for them.
+    pub(super) tcp_backlog: Option<VecDeque<(ConnKey, StreamKey)>>,
     pub(super) waiting: Vec<Waker>,
 }
 
@@ -111,6 +113,8 @@ pub(super) struct ConnState {
     pub(super) sides: [Side; 2],
     /// What both sides speak.
     pub(super) version: FormatVersion,
+    /// It has no certificates, and closing it does not discard what is in flight.
+    pub(super) is_tcp: bool,
     pub(super) streams: Vec<StreamSlot>,
     free: Vec<u32>,
 }
@@ -254,6 +258,7 @@ impl NetState {
                     node,
                     addr: *addr,
                     accept: VecDeque::new(),
+                    tcp_backlog: None,
                     waiting: Vec::new(),
                 });
                 index
@@ -341,6 +346,7 @@ impl NetState {
         slot.conn = Some(ConnState {
             sides: [dialler, listener],
             version,
+            is_tcp: false,
             streams: Vec::new(),
             free: Vec::new(),
         });

@@ -39,7 +39,11 @@ impl SimSend {
             .map_or(0, |pipe| pipe.outstanding())
     }
 
-    fn poll_write(&self, chunks: &mut [Bytes], cx: &Context<'_>) -> Poll<Result<(), NetError>> {
+    pub(super) fn poll_write(
+        &self,
+        chunks: &mut [Bytes],
+        cx: &Context<'_>,
+    ) -> Poll<Result<(), NetError>> {
         let handle = &self.handle;
         if !handle.alive() {
             return Poll::Pending;
@@ -159,7 +163,11 @@ impl SimRecv {
         Self { handle, stream }
     }
 
-    fn poll_read(&self, max: usize, cx: &Context<'_>) -> Poll<Result<Option<Bytes>, NetError>> {
+    pub(super) fn poll_read(
+        &self,
+        max: usize,
+        cx: &Context<'_>,
+    ) -> Poll<Result<Option<Bytes>, NetError>> {
         let handle = &self.handle;
         if !handle.alive() {
             return Poll::Pending;

@@ -202,6 +202,7 @@ fn start_clients(
             ctx.clone(),
             cluster.dfs(world, node),
             world.env_of(node),
+            cluster.namenodes.len(),
             index,
             workload::Pace::new(duration, rng.fork()),
             rng.fork(),

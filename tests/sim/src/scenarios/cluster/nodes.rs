@@ -8,6 +8,7 @@ pub(in crate::scenarios) use crate::daemons::{
     journalnode_name, namenode_address, namenode_name,
 };
 use crate::env::SimEnv;
+use crate::hadoop;
 use crate::node::{NodeId, NodeSpec};
 use crate::rng::Rng;
 use crate::world::Handle;
@@ -166,7 +167,7 @@ pub(in crate::scenarios) async fn namenode(
         }
     }
     loop {
-        match daemons::run_namenode(env.clone(), serving.clone()).await {
+        match hadoop::run_namenode(env.clone(), serving.clone(), Default::default()).await {
             Ok(()) => return env.stop(0, "ended"),
             Err(RunError::NotFormatted { .. }) => {}
             Err(error) => return env.stop(EXIT_FAILED, &error.to_string()),
@@ -204,12 +205,7 @@ async fn datanode(env: SimEnv, index: usize, namenodes: usize, tempo: Tempo) {
         "datanode starts with several shards",
         u64::from(config.shards > 1),
     );
-    let (first, others) = hadal_datanode::shards(config);
-    for other in others {
-        let env = env.shard(other.index().into());
-        env.clone().spawn("datanode shard", other.run(env));
-    }
-    if let Err(error) = first.run(env.clone(), None, None).await {
+    if let Err(error) = hadoop::run_datanode(env.clone(), config, Default::default()).await {
         env.stop(EXIT_FAILED, &error.to_string());
     }
 }

@@ -9,7 +9,7 @@ pub(super) fn needs_two(name: &str) -> bool {
 }
 
 /// The faults that this scenario must find, each within 300 seeds.
-pub(super) const NAMES: [&str; 28] = [
+pub(super) const NAMES: [&str; 29] = [
     "forget-promise",
     "ack-before-persist",
     "commit-on-one",
@@ -30,6 +30,7 @@ pub(super) const NAMES: [&str; 28] = [
     "skip-sync",
     "skip-hsync",
     "skip-hflush",
+    "ack-unflushed-packets",
     "hide-tail",
     "ack-before-downstream",
     "show-unacked",

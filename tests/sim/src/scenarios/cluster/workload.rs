@@ -4,17 +4,19 @@ mod abandoned;
 mod append;
 mod attributes;
 mod default_state;
+mod hadoop;
 mod resize;
 
 use super::durability::Witness;
 use super::model::{Expected, File, Tree, content};
-use super::nodes::{BLOCK_BYTES, Dfs, wait_ms};
+use super::nodes::{BLOCK_BYTES, Dfs, namenode_address, wait_ms};
 use super::{Ctx, Operation};
 use crate::env::SimEnv;
 use crate::report::Promise;
 use crate::rng::Rng;
 use hadal_client::{ClientError, CreateOptions, FaultClass, SyncOptions, WrittenFile};
 use std::cell::{Ref, RefMut};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Largest file.
@@ -113,6 +115,7 @@ pub(super) struct Client {
     ctx: Ctx,
     dfs: Dfs,
     env: SimEnv,
+    namenodes: Vec<SocketAddr>,
     index: usize,
     pace: Pace,
     rng: Rng,
@@ -120,11 +123,20 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(ctx: Ctx, dfs: Dfs, env: SimEnv, index: usize, pace: Pace, rng: Rng) -> Self {
+    pub(super) fn new(
+        ctx: Ctx,
+        dfs: Dfs,
+        env: SimEnv,
+        namenodes: usize,
+        index: usize,
+        pace: Pace,
+        rng: Rng,
+    ) -> Self {
         Self {
             ctx,
             dfs,
             env,
+            namenodes: (0..namenodes).map(namenode_address).collect(),
             index,
             pace,
             rng,
@@ -170,7 +182,8 @@ impl Client {
             }
             match self.rng.below(100) {
                 0..9 => self.mkdir().await,
-                9..32 => self.write_file().await,
+                9..26 => self.write_file().await,
+                26..32 => _ = self.write_as_java().await,
                 32..39 => self.append().await,
                 39..44 => self.rename().await,
                 44..47 => self.move_into_directory().await,
@@ -181,7 +194,8 @@ impl Client {
                 71..75 => self.concat().await,
                 75..82 => self.stat().await,
                 82..88 => self.list().await,
-                88..94 => self.read_back().await,
+                88..92 => self.read_back().await,
+                92..94 => _ = self.read_as_java().await,
                 94 => self.enter_forbidden_directory().await,
                 _ => self.race().await,
             }
@@ -335,7 +349,8 @@ impl Client {
         }
     }
 
-    async fn write_file(&mut self) {
+    /// Adds a file that is about to be created to the model. Returns its id, path and replication.
+    fn new_file(&mut self) -> (usize, String, u16) {
         let (parent, name) = (self.some_dir(), self.fresh("f"));
         let number = (self.index as u64) << 32 | self.next;
         let file = File::new(number);
@@ -344,6 +359,19 @@ impl Client {
         let path = self.tree().path(id);
         let replication = self.rng.range(1, 3).max(2) as u16;
         self.tree_mut().entry_mut(id).attributes.replication = Expected::Is(replication);
+        (id, path, replication)
+    }
+
+    fn file_length(&mut self) -> u64 {
+        match self.rng.below(4) {
+            0 => self.rng.below(2000),
+            1 => BLOCK_BYTES,
+            _ => self.rng.below(FILE_BYTES_MAX),
+        }
+    }
+
+    async fn write_file(&mut self) {
+        let (id, path, replication) = self.new_file();
         let options = CreateOptions {
             create_parent: false,
             block_size: Some(BLOCK_BYTES),
@@ -356,11 +384,7 @@ impl Client {
             return;
         };
         self.tree_mut().entry_mut(id).maybe_absent = false;
-        let length = match self.rng.below(4) {
-            0 => self.rng.below(2000),
-            1 => BLOCK_BYTES,
-            _ => self.rng.below(FILE_BYTES_MAX),
-        };
+        let length = self.file_length();
         if let Some(file) = self.write_up_to(id, &path, stream, length).await
             && self.rng.chance(1, 16)
         {
@@ -439,27 +463,28 @@ impl Client {
         if self.gave_up(path, "flush", flushed) {
             return false;
         }
-        let pipeline = stream.pipeline_nodes();
-        let witness = witness.acknowledged(&self.ctx.handle, &pipeline);
-        self.count_flush(synced);
+        self.note_flush(id, synced, witness, &stream.pipeline_nodes());
+        if synced && sync.update_length {
+            self.file(id, |file| file.recorded = file.written);
+        }
+        true
+    }
+
+    /// Records what is owed after `pipeline` has acknowledged a flush. `witness` is from before the flush.
+    fn note_flush(&self, id: usize, synced: bool, witness: Witness, pipeline: &[String]) {
+        self.ctx.handle.count("flushes acknowledged", 1);
+        self.ctx
+            .handle
+            .count(if synced { "hsyncs" } else { "hflushes" }, 1);
+        let witness = witness.acknowledged(&self.ctx.handle, pipeline);
         self.file(id, |file| {
             file.flushed = file.written;
             // A full block is finalized, and therefore durable.
             if synced || pipeline.is_empty() {
                 file.synced = file.written;
             }
-            if synced && sync.update_length {
-                file.recorded = file.written;
-            }
             file.witness = witness;
         });
-        true
-    }
-
-    fn count_flush(&self, synced: bool) {
-        self.ctx.handle.count("flushes acknowledged", 1);
-        let kind = if synced { "hsyncs" } else { "hflushes" };
-        self.ctx.handle.count(kind, 1);
     }
 
     fn file<T>(&self, id: usize, change: impl FnOnce(&mut File) -> T) -> T {

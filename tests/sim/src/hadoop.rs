@@ -1,0 +1,67 @@
+//! Hadoop's protocols in the simulated world: daemons with their front ends, and clients that
+//! behave like Java's.
+
+mod client;
+mod connection;
+mod writer;
+
+pub use client::{CLIENT_PROTOCOL, Client};
+pub use connection::{Connection, Error, JAVA_CHECKSUM, header_of, write_request};
+pub use writer::Writer;
+
+use crate::daemons;
+use crate::env::SimEnv;
+use hadal_datanode::DatanodeConfig;
+use hadal_env::Env;
+use hadal_namenode::{NamenodeConfig, StartFrontEnd};
+
+/// As [`daemons::run_namenode`], with the front end for Hadoop RPC.
+///
+/// # Errors
+/// As [`hadal_namenode::run`].
+pub async fn run_namenode(
+    env: SimEnv,
+    config: NamenodeConfig,
+    options: hadal_hadoop_namenode::Options,
+) -> Result<(), hadal_namenode::RunError> {
+    let front_ends = |shards| {
+        let servers = hadal_hadoop_namenode::Server::for_shards(options, shards);
+        let starter =
+            |(index, server): (usize, hadal_hadoop_namenode::Server<_>)| -> StartFrontEnd {
+                let env = env.clone();
+                Box::new(move |calls| {
+                    let front_end = server.start(env.clone(), calls);
+                    if index == 0 {
+                        front_end.listen(env.listen());
+                    }
+                })
+            };
+        servers.into_iter().enumerate().map(starter).collect()
+    };
+    daemons::run_namenode_with(env.clone(), config, front_ends).await
+}
+
+/// Runs a DataNode with the front end for Hadoop's clients. Its node needs an endpoint for each shard.
+///
+/// # Errors
+/// As [`hadal_datanode::run`].
+pub async fn run_datanode(
+    env: SimEnv,
+    config: DatanodeConfig,
+    mut options: hadal_hadoop_datanode::Options,
+) -> Result<(), hadal_datanode::RunError> {
+    options.stream_timeout_ms = config.stream_timeout_ms;
+    let mut servers = hadal_hadoop_datanode::Server::for_shards(options, config.shards);
+    let (first, others) = hadal_datanode::shards(config);
+    for (other, server) in others.into_iter().zip(servers.split_off(1)) {
+        let env = env.shard(other.index().into());
+        let running = other.run_with(env.clone(), |shard| drop(server.start(shard)));
+        env.spawn("datanode shard", running);
+    }
+    let (server, listener) = (servers.remove(0), env.listen());
+    first
+        .run_with(env, None, None, |shard| {
+            server.start(shard).listen(listener)
+        })
+        .await
+}

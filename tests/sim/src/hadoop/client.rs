@@ -1,0 +1,157 @@
+//! A file system client that fails over between NameNodes and between replicas.
+
+use super::connection::{Connection, Error};
+use crate::env::SimEnv;
+use hadal_env::{Clock, Random, pause};
+use hadal_hadoop::client::{GetBlockLocationsRequestProto, GetBlockLocationsResponseProto};
+use hadal_hadoop::exception;
+use hadal_hadoop::hdfs::LocatedBlockProto;
+use prost::Message;
+use std::io;
+use std::net::SocketAddr;
+use std::ops::Range;
+
+/// The name of the NameNode's protocol for clients.
+pub const CLIENT_PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
+/// How long a call is retried, and the average pause between attempts.
+const RETRY_WINDOW_MS: u64 = 15_000;
+const RETRY_PAUSE_MS: u64 = 200;
+
+/// One Java process with a `DistributedFileSystem`.
+pub struct Client {
+    pub(super) env: SimEnv,
+    /// The name under which it holds leases.
+    pub name: String,
+    user: String,
+    process: u128,
+    calls: i32,
+    /// The first one is tried first.
+    namenodes: Vec<SocketAddr>,
+    connection: Option<Connection>,
+}
+
+impl Client {
+    /// A client that connects with its first call.
+    #[must_use]
+    pub fn new(env: &SimEnv, user: &str, namenodes: Vec<SocketAddr>) -> Self {
+        let process = env.random_u64();
+        Self {
+            env: env.clone(),
+            name: format!("DFSClient_{process}"),
+            user: user.into(),
+            process: process.into(),
+            calls: 0,
+            namenodes,
+            connection: None,
+        }
+    }
+
+    /// Calls a method of ClientProtocol on the active NameNode. Retries keep the call's id.
+    ///
+    /// # Errors
+    /// The exception, or the last error if no NameNode answered in time.
+    pub async fn call<R: Message + Default>(
+        &mut self,
+        method: &str,
+        request: &impl Message,
+    ) -> Result<R, Error> {
+        self.calls += 1;
+        let deadline = self.env.now().after_ms(RETRY_WINDOW_MS);
+        loop {
+            let error = match self.attempt(method, request).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            match &error {
+                Error::Remote { class, .. } if class == exception::RETRIABLE => {}
+                Error::Remote { class, .. } if class != exception::STANDBY => return Err(error),
+                _ => {
+                    self.connection = None;
+                    self.namenodes.rotate_left(1);
+                }
+            }
+            if self.env.now() > deadline {
+                return Err(error);
+            }
+            pause(&self.env, RETRY_PAUSE_MS).await;
+        }
+    }
+
+    async fn attempt<R: Message + Default>(
+        &mut self,
+        method: &str,
+        request: &impl Message,
+    ) -> Result<R, Error> {
+        let connection = match &mut self.connection {
+            Some(connection) => connection,
+            none => {
+                let new = Connection::open(&self.env, self.namenodes[0]).await?;
+                new.greet(&self.user).await?;
+                none.insert(new)
+            }
+        };
+        connection
+            .send_call((self.process, self.calls), CLIENT_PROTOCOL, method, request)
+            .await?;
+        connection.response().await
+    }
+
+    /// The blocks that hold a range of a file.
+    ///
+    /// # Errors
+    /// As [`Self::call`].
+    pub async fn locate(
+        &mut self,
+        path: &str,
+        range: Range<u64>,
+    ) -> Result<Vec<LocatedBlockProto>, Error> {
+        let request = GetBlockLocationsRequestProto {
+            src: path.into(),
+            offset: range.start,
+            length: range.end - range.start,
+        };
+        let response: GetBlockLocationsResponseProto =
+            self.call("getBlockLocations", &request).await?;
+        Ok(response.locations.expect("a file has locations").blocks)
+    }
+
+    /// Reads a range of a closed file.
+    ///
+    /// # Errors
+    /// As [`Self::call`], or the error of the last replica of a block that none can deliver.
+    pub async fn read(&mut self, path: &str, range: Range<u64>) -> Result<Vec<u8>, Error> {
+        let mut bytes = Vec::new();
+        for block in self.locate(path, range.clone()).await? {
+            let start = range.start.saturating_sub(block.offset);
+            let end = range
+                .end
+                .saturating_sub(block.offset)
+                .min(block.b.block().length);
+            if start < end {
+                bytes.extend(self.read_block(&block, start..end).await?);
+            }
+        }
+        Ok(bytes)
+    }
+
+    async fn read_block(
+        &self,
+        block: &LocatedBlockProto,
+        range: Range<u64>,
+    ) -> Result<bytes::Bytes, Error> {
+        let mut outcome = Err(io::Error::other("the block has no replica").into());
+        for node in &block.locs {
+            let read = async {
+                Connection::to_datanode(&self.env, node)
+                    .await?
+                    .read(block, range.clone())
+                    .await
+            };
+            outcome = read.await;
+            if outcome.is_ok() {
+                break;
+            }
+        }
+        outcome
+    }
+}

@@ -1,0 +1,292 @@
+//! A client's TCP connection, which speaks Hadoop RPC or DataTransferProtocol message by message.
+
+use crate::env::SimEnv;
+use crate::network::SimStream;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use hadal_env::{TcpStream, within, write_all};
+use hadal_hadoop::hdfs::{DatanodeInfoProto, LocatedBlockProto};
+use hadal_hadoop::rpc::{
+    IpcConnectionContextProto, RequestHeaderProto, RpcRequestHeaderProto, RpcResponseHeaderProto,
+    UserInformationProto, frame_length,
+};
+use hadal_hadoop::transfer::{
+    BaseHeaderProto, BlockConstructionStage, BlockOpResponseProto, ClientOperationHeaderProto,
+    ClientReadStatusProto, DataChecksum, OpReadBlockProto, OpWriteBlockProto, Operation,
+    PacketHeaderProto, Status, put_operation, put_packet_head, take_message, take_packet,
+};
+use prost::Message;
+use std::io;
+use std::net::SocketAddr;
+use std::ops::Range;
+
+/// The checksum that Java's client uses by default.
+pub const JAVA_CHECKSUM: DataChecksum = DataChecksum::crc32c(512);
+/// How long the server may be silent (`dfs.client.socket-timeout`).
+const TIMEOUT_MS: u64 = 60_000;
+/// The call id of a connection's context.
+const CONTEXT: i32 = -3;
+
+/// Why an operation of a Hadoop client failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The connection failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// A call threw an exception.
+    #[error("{class}: {message}")]
+    Remote {
+        /// The Java class.
+        class: String,
+        /// Its message.
+        message: String,
+    },
+    /// A DataNode refused an operation.
+    #[error("{0:?}")]
+    Refused(Box<BlockOpResponseProto>),
+}
+
+/// A connection to a NameNode or a DataNode. Its methods panic if the server breaks the protocol.
+pub struct Connection {
+    env: SimEnv,
+    stream: SimStream,
+    buffer: BytesMut,
+}
+
+/// The header of an operation on a block, with the token that the NameNode gave for it.
+#[must_use]
+pub fn header_of(block: &LocatedBlockProto) -> ClientOperationHeaderProto {
+    ClientOperationHeaderProto {
+        base_header: BaseHeaderProto {
+            block: block.b.clone(),
+            token: Some(block.block_token.clone()),
+        },
+        client_name: "DFSClient_simulated".into(),
+    }
+}
+
+/// The request that sets up a pipeline for a new block through its locations.
+#[must_use]
+pub fn write_request(block: &LocatedBlockProto, checksum: DataChecksum) -> OpWriteBlockProto {
+    OpWriteBlockProto {
+        header: header_of(block),
+        targets: block.locs[1..].to_vec(),
+        stage: BlockConstructionStage::PipelineSetupCreate.into(),
+        pipeline_size: block.locs.len() as u32,
+        requested_checksum: checksum.to_proto(),
+        target_storage_ids: block.storage_ids[1..].to_vec(),
+        ..OpWriteBlockProto::default()
+    }
+}
+
+#[expect(
+    clippy::missing_errors_doc,
+    reason = "each method fails with its connection, as `Error` describes"
+)]
+impl Connection {
+    /// Connects, and sends nothing yet.
+    pub async fn open(env: &SimEnv, address: SocketAddr) -> io::Result<Self> {
+        let stream = env.connect_tcp(address).await?;
+        Ok(Self {
+            env: env.clone(),
+            stream,
+            buffer: BytesMut::new(),
+        })
+    }
+
+    /// Connects to the data port of a DataNode.
+    pub async fn to_datanode(env: &SimEnv, node: &DatanodeInfoProto) -> io::Result<Self> {
+        let host = node.id.ip_addr.parse().expect("an IP address");
+        Self::open(env, SocketAddr::new(host, node.id.xfer_port as u16)).await
+    }
+
+    /// Sends these bytes.
+    pub async fn send(&self, bytes: &[u8]) -> io::Result<()> {
+        write_all(&self.env, &self.stream, bytes, TIMEOUT_MS).await
+    }
+
+    /// Reads until `take` finds something.
+    async fn next<T>(&mut self, take: impl Fn(&mut BytesMut) -> Option<T>) -> io::Result<T> {
+        loop {
+            if let Some(found) = take(&mut self.buffer) {
+                return Ok(found);
+            }
+            self.buffer.reserve(16 << 10);
+            let read = within(&self.env, TIMEOUT_MS, self.stream.read(&mut self.buffer)).await;
+            if read.ok_or(io::ErrorKind::TimedOut)?? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+    }
+
+    /// All that the server still sends. Fails only if the server does not end the connection.
+    pub async fn read_to_end(&mut self) -> io::Result<Bytes> {
+        match self.next(|_| None::<()>).await {
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(error),
+            _ => Ok(self.buffer.split().freeze()),
+        }
+    }
+
+    /// Begins Hadoop RPC as this user.
+    pub async fn greet(&self, user: &str) -> io::Result<()> {
+        self.send(b"hrpc\x09\0\0").await?;
+        let user_info = Some(UserInformationProto {
+            effective_user: Some(user.into()),
+            real_user: None,
+        });
+        let context = IpcConnectionContextProto {
+            user_info,
+            protocol: None,
+        };
+        self.send_frame(0, CONTEXT, &context.encode_length_delimited_to_vec())
+            .await
+    }
+
+    async fn send_frame(&self, process: u128, call_id: i32, body: &[u8]) -> io::Result<()> {
+        let header = RpcRequestHeaderProto {
+            rpc_kind: Some(2),
+            rpc_op: Some(0),
+            call_id,
+            client_id: Bytes::copy_from_slice(&process.to_be_bytes()),
+            ..RpcRequestHeaderProto::default()
+        };
+        let header = header.encode_length_delimited_to_vec();
+        let length = (header.len() + body.len()) as u32;
+        self.send(&[&length.to_be_bytes()[..], &header, body].concat())
+            .await
+    }
+
+    /// Sends a call. `id` names the client's process and the call's number there.
+    pub async fn send_call(
+        &self,
+        id: (u128, i32),
+        protocol: &str,
+        method: &str,
+        request: &impl Message,
+    ) -> io::Result<()> {
+        let method = RequestHeaderProto {
+            method_name: method.into(),
+            declaring_class_protocol_name: protocol.into(),
+            client_protocol_version: 1,
+        };
+        let body = [
+            method.encode_length_delimited_to_vec(),
+            request.encode_length_delimited_to_vec(),
+        ];
+        self.send_frame(id.0, id.1, &body.concat()).await
+    }
+
+    /// The next response to a call, without its length.
+    pub async fn response_frame(&mut self) -> io::Result<Bytes> {
+        self.next(|buffer| {
+            let length = frame_length(buffer)
+                .expect("a frame")
+                .filter(|length| *length <= buffer.len())?;
+            Some(buffer.split_to(length).freeze().slice(4..))
+        })
+        .await
+    }
+
+    /// The outcome of the next call that finishes.
+    pub async fn response<R: Message + Default>(&mut self) -> Result<R, Error> {
+        let mut frame = self.response_frame().await?;
+        let header = RpcResponseHeaderProto::decode_length_delimited(&mut frame).expect("a header");
+        match header.exception_class_name {
+            Some(class) => Err(Error::Remote {
+                class,
+                message: header.error_msg.unwrap_or_default(),
+            }),
+            None => Ok(R::decode_length_delimited(frame).expect("a response")),
+        }
+    }
+
+    /// The next message of DataTransferProtocol.
+    pub async fn message<M: Message + Default>(&mut self) -> io::Result<M> {
+        self.next(|buffer| {
+            let before = buffer.len();
+            let message = take_message(buffer, "response").expect("a message")?;
+            assert!(
+                before - buffer.len() >= 5,
+                "the Go client reads 5 bytes at first"
+            );
+            Some(message)
+        })
+        .await
+    }
+
+    /// Sends an operation, and does not wait for the response.
+    pub async fn send_operation(&self, operation: &Operation) -> io::Result<()> {
+        let mut out = BytesMut::new();
+        put_operation(&mut out, operation);
+        self.send(&out).await
+    }
+
+    /// Sends an operation, and returns the response if it reports success.
+    pub async fn request(&mut self, operation: &Operation) -> Result<BlockOpResponseProto, Error> {
+        self.send_operation(operation).await?;
+        let response: BlockOpResponseProto = self.message().await?;
+        match response.status() {
+            Status::Success => Ok(response),
+            _ => Err(Error::Refused(Box::new(response))),
+        }
+    }
+
+    /// Sends a packet. Its header gets the length of `data`.
+    pub async fn send_packet(
+        &self,
+        mut header: PacketHeaderProto,
+        checksums: &[u8],
+        data: &[u8],
+    ) -> io::Result<()> {
+        header.data_len = data.len() as i32;
+        let mut out = BytesMut::new();
+        put_packet_head(&mut out, &header, checksums);
+        out.put_slice(data);
+        self.send(&out).await
+    }
+
+    /// Reads a range of a block. Bytes that do not match their checksums are an error.
+    pub async fn read(
+        &mut self,
+        block: &LocatedBlockProto,
+        range: Range<u64>,
+    ) -> Result<Bytes, Error> {
+        let (offset, len) = (range.start, range.end - range.start);
+        let request = OpReadBlockProto {
+            header: header_of(block),
+            offset,
+            len,
+            send_checksums: None,
+        };
+        let response = self
+            .request(&Operation::ReadBlock(Box::new(request)))
+            .await?;
+        let info = response.read_op_checksum_info.expect("the checksum's type");
+        let checksum = DataChecksum::parse(&info.checksum).expect("a known checksum");
+        assert!(
+            (info.chunk_offset..info.chunk_offset + u64::from(checksum.chunk())).contains(&offset)
+        );
+        let mut data = BytesMut::new();
+        for seqno in 0.. {
+            let packet = self
+                .next(|buffer| take_packet(buffer).expect("a packet"))
+                .await?;
+            assert_eq!(
+                (packet.header.seqno, packet.offset()),
+                (seqno, info.chunk_offset + data.len() as u64)
+            );
+            if checksum.verify(&packet.data, &packet.checksums).is_err() {
+                return Err(io::Error::from(io::ErrorKind::InvalidData).into());
+            }
+            data.extend_from_slice(&packet.data);
+            if packet.header.last_packet_in_block {
+                break;
+            }
+        }
+        let status = ClientReadStatusProto {
+            status: Status::ChecksumOk.into(),
+        };
+        self.send(&status.encode_length_delimited_to_vec()).await?;
+        data.advance((offset - info.chunk_offset) as usize);
+        Ok(data.split_to(len as usize).freeze())
+    }
+}

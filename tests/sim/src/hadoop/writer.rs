@@ -1,0 +1,360 @@
+//! Writes a file as Java's `DataStreamer` does, including pipeline recovery. It never replaces a
+//! failed DataNode, and sends nothing between flushes.
+
+use super::client::Client;
+use super::connection::{Connection, Error, JAVA_CHECKSUM, write_request};
+use hadal_env::{Random, Runtime, pause};
+use hadal_hadoop::client::{
+    AbandonBlockRequestProto, AddBlockRequestProto, CompleteRequestProto, CreateFlag,
+    CreateRequestProto, EmptyProto, FileResponseProto, FlagProto, LocatedBlockResponseProto,
+    UpdateBlockForPipelineRequestProto, UpdatePipelineRequestProto,
+};
+use hadal_hadoop::hdfs::{
+    DatanodeInfoProto, ExtendedBlockProto, FsPermissionProto, LocatedBlockProto,
+};
+use hadal_hadoop::transfer::{
+    BlockConstructionStage, OpWriteBlockProto, Operation, PacketHeaderProto, PipelineAckProto,
+    Status,
+};
+use std::io;
+
+/// The most data in a packet.
+const PACKET_BYTES: usize = 126 * CHUNK;
+const CHUNK: usize = JAVA_CHECKSUM.chunk() as usize;
+/// Attempts to get a pipeline for a new block, and to complete the file.
+const ATTEMPTS: usize = 5;
+
+/// A file that is open for writing.
+pub struct Writer<'a> {
+    client: &'a mut Client,
+    path: String,
+    file_id: Option<u64>,
+    block_size: usize,
+    /// The last block that is finished.
+    previous: Option<ExtendedBlockProto>,
+    /// The bytes of the current block.
+    data: Vec<u8>,
+    pipeline: Option<Pipeline>,
+}
+
+struct Pipeline {
+    /// Its locations are the nodes that are left.
+    block: LocatedBlockProto,
+    connection: Connection,
+    acked: usize,
+    seqno: i64,
+}
+
+/// What a packet asks for besides storing its data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Flush,
+    Sync,
+    LastInBlock,
+}
+
+impl Client {
+    /// Creates a file in a directory that exists.
+    ///
+    /// # Errors
+    /// As [`Self::call`].
+    pub async fn create(
+        &mut self,
+        path: &str,
+        replication: u16,
+        block_size: u64,
+    ) -> Result<Writer<'_>, Error> {
+        let request = CreateRequestProto {
+            src: path.into(),
+            masked: FsPermissionProto { perm: 0o644 },
+            client_name: self.name.clone(),
+            create_flag: CreateFlag::CREATE,
+            replication: replication.into(),
+            block_size,
+            ..CreateRequestProto::default()
+        };
+        let created: FileResponseProto = self.call("create", &request).await?;
+        Ok(Writer {
+            client: self,
+            path: path.into(),
+            file_id: created.fs.expect("the file's status").file_id,
+            block_size: block_size as usize,
+            previous: None,
+            data: Vec::new(),
+            pipeline: None,
+        })
+    }
+}
+
+#[expect(
+    clippy::missing_errors_doc,
+    reason = "each method fails when the NameNode refuses, or no DataNode is left"
+)]
+impl Writer<'_> {
+    /// The DataNodes of the current pipeline; none between two blocks.
+    #[must_use]
+    pub fn pipeline(&self) -> &[DatanodeInfoProto] {
+        self.pipeline
+            .as_ref()
+            .map_or(&[], |pipeline| &pipeline.block.locs)
+    }
+
+    /// Adds bytes to the file.
+    pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
+        while !bytes.is_empty() {
+            let (part, rest) = bytes.split_at(bytes.len().min(self.block_size - self.data.len()));
+            self.data.extend_from_slice(part);
+            bytes = rest;
+            if self.data.len() == self.block_size {
+                self.end_block().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `hflush`, or `hsync`.
+    pub async fn flush(&mut self, sync: bool) -> Result<(), Error> {
+        if self.data.is_empty() {
+            return Ok(());
+        }
+        self.push(if sync { Ending::Sync } else { Ending::Flush })
+            .await
+    }
+
+    /// Closes the file.
+    pub async fn close(mut self) -> Result<(), Error> {
+        if !self.data.is_empty() {
+            self.end_block().await?;
+        }
+        let request = CompleteRequestProto {
+            src: self.path,
+            client_name: self.client.name.clone(),
+            last: self.previous,
+            file_id: self.file_id,
+        };
+        for _ in 0..ATTEMPTS {
+            if self
+                .client
+                .call::<FlagProto>("complete", &request)
+                .await?
+                .result
+            {
+                return Ok(());
+            }
+            pause(&self.client.env, 800).await;
+        }
+        Err(io::Error::other("the last block has too few replicas").into())
+    }
+
+    /// Gets another block from the NameNode, and leaves writing it to the caller.
+    pub async fn add_block(
+        &mut self,
+        exclude: &[DatanodeInfoProto],
+    ) -> Result<LocatedBlockProto, Error> {
+        let request = AddBlockRequestProto {
+            src: self.path.clone(),
+            client_name: self.client.name.clone(),
+            previous: self.previous.clone(),
+            exclude_nodes: exclude.to_vec(),
+            file_id: self.file_id,
+            ..AddBlockRequestProto::default()
+        };
+        let added: LocatedBlockResponseProto = self.client.call("addBlock", &request).await?;
+        Ok(added.block)
+    }
+
+    async fn end_block(&mut self) -> Result<(), Error> {
+        // Java sends the last packet only when all others are acknowledged.
+        self.push(Ending::Flush).await?;
+        self.push(Ending::LastInBlock).await?;
+        let mut block = self.pipeline.take().expect("it has just been used").block.b;
+        block.num_bytes = Some(std::mem::take(&mut self.data).len() as u64);
+        self.previous = Some(block);
+        Ok(())
+    }
+
+    /// Sends all that is not acknowledged, until it is.
+    async fn push(&mut self, ending: Ending) -> Result<(), Error> {
+        let mut pipeline = match self.pipeline.take() {
+            Some(pipeline) => pipeline,
+            None => self.new_pipeline().await?,
+        };
+        // Clients differ in the size of their packets.
+        let packet_bytes = [PACKET_BYTES, 16 * CHUNK][self.client.env.random_u64() as usize % 2];
+        while let Err(bad) = pipeline.send(&self.data, packet_bytes, ending).await {
+            self.recover(&mut pipeline, bad, ending).await?;
+            if ending == Ending::LastInBlock {
+                break;
+            }
+        }
+        self.pipeline = Some(pipeline);
+        Ok(())
+    }
+
+    async fn new_pipeline(&mut self) -> Result<Pipeline, Error> {
+        let mut exclude = Vec::new();
+        for _ in 0..ATTEMPTS {
+            let block = self.add_block(&exclude).await?;
+            match self
+                .set_up(&block, write_request(&block, JAVA_CHECKSUM))
+                .await
+            {
+                Ok(connection) => {
+                    return Ok(Pipeline {
+                        block,
+                        connection,
+                        acked: 0,
+                        seqno: 0,
+                    });
+                }
+                Err(bad) => exclude.push(block.locs[bad].clone()),
+            }
+            let request = AbandonBlockRequestProto {
+                b: block.b,
+                src: self.path.clone(),
+                holder: self.client.name.clone(),
+                file_id: self.file_id,
+            };
+            self.client
+                .call::<EmptyProto>("abandonBlock", &request)
+                .await?;
+        }
+        Err(io::Error::other("no pipeline can be set up").into())
+    }
+
+    /// The error is the index of the node at fault.
+    async fn set_up(
+        &self,
+        block: &LocatedBlockProto,
+        request: OpWriteBlockProto,
+    ) -> Result<Connection, usize> {
+        let mut connection = Connection::to_datanode(&self.client.env, &block.locs[0])
+            .await
+            .map_err(|_| 0_usize)?;
+        match connection
+            .request(&Operation::WriteBlock(Box::new(request)))
+            .await
+        {
+            Ok(_) => Ok(connection),
+            Err(Error::Refused(response)) => {
+                let link = |node: &DatanodeInfoProto| {
+                    Some(format!("{}:{}", node.id.ip_addr, node.id.xfer_port))
+                };
+                Err(block
+                    .locs
+                    .iter()
+                    .position(|node| link(node) == response.first_bad_link)
+                    .unwrap_or(0))
+            }
+            Err(_) => Err(0),
+        }
+    }
+
+    /// Continues without the node at index `bad`, under a new generation stamp.
+    async fn recover(
+        &mut self,
+        pipeline: &mut Pipeline,
+        mut bad: usize,
+        ending: Ending,
+    ) -> Result<(), Error> {
+        let (block, client_name) = (&mut pipeline.block, self.client.name.clone());
+        block.b.num_bytes = Some(pipeline.acked as u64);
+        let stage = match ending {
+            Ending::LastInBlock => BlockConstructionStage::PipelineCloseRecovery,
+            _ => BlockConstructionStage::PipelineSetupStreamingRecovery,
+        };
+        let stamp = loop {
+            block.locs.remove(bad);
+            block.storage_ids.remove(bad);
+            if block.locs.is_empty() {
+                return Err(io::Error::other("all DataNodes are bad").into());
+            }
+            let request = UpdateBlockForPipelineRequestProto {
+                block: block.b.clone(),
+                client_name: client_name.clone(),
+            };
+            let updated: LocatedBlockResponseProto =
+                self.client.call("updateBlockForPipeline", &request).await?;
+            block.block_token = updated.block.block_token;
+            let request = OpWriteBlockProto {
+                stage: stage.into(),
+                min_bytes_rcvd: pipeline.acked as u64,
+                max_bytes_rcvd: self.data.len() as u64,
+                latest_generation_stamp: updated.block.b.generation_stamp,
+                ..write_request(block, JAVA_CHECKSUM)
+            };
+            match self.set_up(block, request).await {
+                Ok(connection) => {
+                    pipeline.connection = connection;
+                    break updated.block.b.generation_stamp;
+                }
+                Err(other) => bad = other,
+            }
+        };
+        let old_block = block.b.clone();
+        block.b.generation_stamp = stamp;
+        let request = UpdatePipelineRequestProto {
+            client_name,
+            old_block,
+            new_block: block.b.clone(),
+            new_nodes: block.locs.iter().map(|node| node.id.clone()).collect(),
+            storage_ids: block.storage_ids.clone(),
+        };
+        self.client
+            .call::<EmptyProto>("updatePipeline", &request)
+            .await?;
+        self.client.env.count_event("hadoop pipeline recoveries");
+        Ok(())
+    }
+}
+
+impl Pipeline {
+    /// Sends what is not acknowledged of `data`, and waits for the acknowledgments. The error is the
+    /// index of the node at fault.
+    async fn send(
+        &mut self,
+        data: &[u8],
+        packet_bytes: usize,
+        ending: Ending,
+    ) -> Result<(), usize> {
+        // An incomplete chunk is sent again with the bytes that follow it.
+        let mut start = if self.acked < data.len() {
+            self.acked - self.acked % CHUNK
+        } else {
+            self.acked
+        };
+        let mut sent = Vec::new();
+        while sent.is_empty() || start < data.len() {
+            let end = (start + packet_bytes).min(data.len());
+            let header = PacketHeaderProto {
+                offset_in_block: start as i64,
+                seqno: self.seqno,
+                last_packet_in_block: ending == Ending::LastInBlock,
+                sync_block: Some(ending == Ending::Sync && end == data.len()),
+                ..PacketHeaderProto::default()
+            };
+            let part = &data[start..end];
+            // If this fails, the acknowledgments may still say who is at fault.
+            drop(
+                self.connection
+                    .send_packet(header, &JAVA_CHECKSUM.compute(part), part)
+                    .await,
+            );
+            sent.push((self.seqno, end));
+            (start, self.seqno) = (end, self.seqno + 1);
+        }
+        for (seqno, end) in sent {
+            let ack: PipelineAckProto = self.connection.message().await.map_err(|_| 0_usize)?;
+            if let Some(bad) = ack
+                .reply
+                .iter()
+                .position(|reply| *reply != i32::from(Status::Success))
+            {
+                return Err(bad);
+            }
+            assert_eq!(ack, PipelineAckProto::new(seqno, self.block.locs.len()));
+            self.acked = end;
+        }
+        Ok(())
+    }
+}

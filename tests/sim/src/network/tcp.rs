@@ -1,0 +1,261 @@
+//! Simulated TCP: a connection with a single stream and without certificates.
+//!
+//! It suffers the same faults as the other connections. That includes the idle timeout, which real
+//! TCP would outlast, but which a firewall or a NAT gateway may cause at any time. Reads and writes
+//! stop at random points, so no code can rely on message boundaries.
+
+use super::events::{wait_in, wake_all};
+use super::state::{ConnKey, Side, StreamKey};
+use super::{SimConn, SimRecv, SimSend};
+use crate::disk::SimFile;
+use crate::env::SimEnv;
+use crate::node::{NodeId, Status};
+use bytes::{Buf, Bytes, BytesMut};
+use hadal_env::{Conn, Disk, Env, File, Net, Random, Runtime, SendStream, Sockets, TcpStream};
+use std::cell::RefCell;
+use std::future::{pending, poll_fn};
+use std::io;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::task::{Poll, ready};
+
+/// Listens on the port of a shard's endpoint until the process ends.
+pub struct SimListener {
+    endpoint: usize,
+}
+
+/// One end of a TCP connection.
+pub struct SimStream {
+    env: SimEnv,
+    send: RefCell<SimSend>,
+    recv: RefCell<SimRecv>,
+    peer: SocketAddr,
+}
+
+impl SimStream {
+    fn new(env: &SimEnv, (conn, stream): (ConnKey, StreamKey), side: usize) -> Option<Self> {
+        let conn = SimConn::new(&env.shared, conn, side)?;
+        let (send, recv) = conn.halves(stream);
+        Some(Self {
+            env: env.clone(),
+            send: RefCell::new(send),
+            recv: RefCell::new(recv),
+            peer: conn.remote_addr(),
+        })
+    }
+
+    /// How many of `most` bytes a system call moves: usually all.
+    fn portion(&self, most: usize) -> usize {
+        let draw = self.env.random_u64();
+        if draw.is_multiple_of(8) {
+            1 + (draw >> 3) as usize % most
+        } else {
+            most
+        }
+    }
+}
+
+fn reset(error: hadal_env::NetError) -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionReset, error.to_string())
+}
+
+impl TcpStream for SimStream {
+    async fn read(&self, buffer: &mut BytesMut) -> io::Result<usize> {
+        let room = buffer.capacity() - buffer.len();
+        assert!(room > 0, "a read without room");
+        let most = self.portion(room);
+        let bytes = poll_fn(|cx| self.recv.borrow().poll_read(most, cx)).await;
+        let bytes = bytes.map_err(reset)?.unwrap_or_default();
+        buffer.extend_from_slice(&bytes);
+        Ok(bytes.len())
+    }
+
+    async fn write(&self, bytes: &mut impl Buf) -> io::Result<()> {
+        let length = self.portion(bytes.chunk().len());
+        let mut rest = [Bytes::copy_from_slice(&bytes.chunk()[..length])];
+        poll_fn(|cx| {
+            let written = self.send.borrow().poll_write(&mut rest, cx);
+            if rest[0].len() == length {
+                ready!(written).map_err(reset)?;
+            }
+            bytes.advance(length - rest[0].len());
+            Poll::Ready(Ok(()))
+        })
+        .await
+    }
+
+    fn shutdown(&self) {
+        self.send.borrow_mut().finish();
+    }
+
+    fn peer_addr(&self) -> SocketAddr {
+        self.peer
+    }
+
+    fn local_addr(&self) -> SocketAddr {
+        self.env.net().local_addr()
+    }
+}
+
+impl Drop for SimStream {
+    fn drop(&mut self) {
+        self.shutdown();
+    }
+}
+
+impl SimEnv {
+    /// Starts to listen for TCP connections, on the address of this shard.
+    #[must_use]
+    pub fn listen(&self) -> SimListener {
+        let endpoint = self.net().endpoint;
+        self.shared.net.borrow_mut().endpoints[endpoint]
+            .tcp_backlog
+            .get_or_insert_default();
+        SimListener { endpoint }
+    }
+
+    /// Opens a TCP connection.
+    ///
+    /// # Errors
+    /// `ConnectionRefused` if nothing listens there, and `TimedOut` if the host cannot be reached.
+    pub async fn connect_tcp(&self, address: SocketAddr) -> io::Result<SimStream> {
+        let Some(peer) = self.round_trip(address).await else {
+            self.net()
+                .sleep(self.shared.config.net.handshake_timeout_ms * 1_000_000)
+                .await;
+            return Err(io::ErrorKind::TimedOut.into());
+        };
+        let side = |node: NodeId, endpoint| {
+            let entry = &self.shared.nodes.borrow()[node.index()];
+            // Without a certificate there is none to expire.
+            Side::new(
+                node,
+                entry.incarnation,
+                endpoint,
+                entry.principal.clone(),
+                u64::MAX,
+            )
+        };
+        let mut net = self.shared.net.borrow_mut();
+        let (endpoint, limit) = (net.by_addr[&address], net.config.backlog);
+        if net.endpoints[endpoint]
+            .tcp_backlog
+            .as_ref()
+            .is_none_or(|backlog| backlog.len() >= limit)
+        {
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
+        let key = net.add_conn(
+            side(self.node, self.net().endpoint),
+            side(peer, endpoint),
+            Default::default(),
+        );
+        let conn = net.conn(key).expect("just added");
+        conn.is_tcp = true;
+        let made = (key, conn.add_stream(0));
+        let listening = &mut net.endpoints[endpoint];
+        listening
+            .tcp_backlog
+            .get_or_insert_default()
+            .push_back(made);
+        wake_all(&mut listening.waiting);
+        drop(net);
+        Ok(SimStream::new(self, made, 0).expect("just added"))
+    }
+
+    /// Sends a packet to a host. Returns its node if an answer can come back.
+    async fn round_trip(&self, address: SocketAddr) -> Option<NodeId> {
+        if !self.shared.alive(self.node, self.incarnation) {
+            return pending().await;
+        }
+        let (peer, delay) = {
+            let mut net = self.shared.net.borrow_mut();
+            let peer = net.endpoints[*net.by_addr.get(&address)?].node;
+            (peer, net.delay(self.node, peer, 0))
+        };
+        self.net().sleep(2 * delay).await;
+        let net = self.shared.net.borrow();
+        let is_reached = net.by_addr.contains_key(&address)
+            && !net.is_cut(self.node, peer)
+            && !net.is_cut(peer, self.node);
+        is_reached.then_some(peer)
+    }
+}
+
+impl Sockets for SimEnv {
+    type Listener = SimListener;
+    type Stream = SimStream;
+    type Detached = SimStream;
+
+    async fn accept(&self, listener: &SimListener) -> io::Result<SimStream> {
+        poll_fn(|cx| {
+            while self.shared.alive(self.node, self.incarnation) {
+                let mut net = self.shared.net.borrow_mut();
+                let endpoint = &mut net.endpoints[listener.endpoint];
+                let Some(made) = endpoint
+                    .tcp_backlog
+                    .as_mut()
+                    .and_then(|backlog| backlog.pop_front())
+                else {
+                    wait_in(&mut endpoint.waiting, cx.waker());
+                    break;
+                };
+                drop(net);
+                if let Some(stream) = SimStream::new(self, made, 1) {
+                    return Poll::Ready(Ok(stream));
+                }
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    fn detach(&self, stream: SimStream) -> io::Result<SimStream> {
+        Ok(stream)
+    }
+
+    fn attach(&self, detached: SimStream) -> io::Result<SimStream> {
+        Ok(detached)
+    }
+
+    async fn send_file(
+        &self,
+        stream: &SimStream,
+        head: Bytes,
+        file: &SimFile,
+        range: Range<u64>,
+    ) -> io::Result<()> {
+        let length = (range.end - range.start) as usize;
+        let (read, buf) = file
+            .read_at(self.disk().buf(length).await, 0..length, range.start)
+            .await;
+        if read.map_err(io::Error::other)? < length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        // The real call needs no buffer, so a slow reader must not hold this one.
+        let mut bytes = head.chain(Bytes::copy_from_slice(&buf.as_ref()[..length]));
+        drop(buf);
+        while bytes.has_remaining() {
+            stream.write(&mut bytes).await?;
+        }
+        Ok(())
+    }
+
+    async fn resolve(&self, host_and_port: &str) -> io::Result<Vec<SocketAddr>> {
+        Ok(vec![host_and_port.parse().map_err(io::Error::other)?])
+    }
+
+    async fn is_udp_port_closed(&self, address: SocketAddr) -> bool {
+        let status = self
+            .round_trip(address)
+            .await
+            .map(|peer| self.world().status(peer));
+        // The ICMP error is sometimes lost, or the host is down as well.
+        !matches!(status, None | Some(Status::Up | Status::Paused))
+            && !self.random_u64().is_multiple_of(4)
+    }
+
+    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        work()
+    }
+}

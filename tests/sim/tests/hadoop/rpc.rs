@@ -1,0 +1,316 @@
+//! Hadoop RPC on the NameNode.
+
+use crate::{Scene, run, run_with, thrown};
+use hadal_env::{Env, Expect, Runtime};
+use hadal_hadoop::access::Access;
+use hadal_hadoop::client::{
+    CreateFlag, CreateRequestProto, EmptyProto, FileResponseProto, TextProto,
+};
+use hadal_hadoop::exception;
+use hadal_hadoop_namenode::Options;
+use hadal_proto::admin;
+use hadal_quic::CallClient;
+use hadal_types::Role;
+use sim::daemons::{namenode_address, namenode_name};
+use sim::hadoop::{CLIENT_PROTOCOL, Connection};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+fn path(value: &str) -> TextProto {
+    TextProto {
+        value: value.into(),
+    }
+}
+
+impl Scene {
+    /// How many requests have reached the namespace.
+    async fn requests(&self) -> u64 {
+        let expect = Expect::node(Role::Namenode, namenode_name(0));
+        let dialing =
+            CallClient::<admin::AdminProtocol>::dial(self.env.net(), namenode_address(0), &expect);
+        let (_conn, client, driver) = dialing.await.unwrap();
+        self.env.spawn("calls", async { drop(driver.await) });
+        let Ok(admin::Response::NamenodeStats { stats }) =
+            client.call(&admin::Request::NamenodeStats).await
+        else {
+            panic!("no statistics");
+        };
+        stats.requests.iter().map(|shard| shard.requests).sum()
+    }
+
+    async fn is_served(&self) -> bool {
+        let found: FileResponseProto = self
+            .java("ann")
+            .call("getFileInfo", &path("/"))
+            .await
+            .unwrap();
+        found.fs.is_some()
+    }
+}
+
+/// Anything assembled from several requests would not be atomic.
+#[test]
+fn each_call_is_one_request_and_hides_no_error() {
+    let methods = [
+        "getFileInfo",
+        "getLocatedFileInfo",
+        "getListing",
+        "getContentSummary",
+        "getQuotaUsage",
+        "getPreferredBlockSize",
+        "checkAccess",
+        "getAclStatus",
+        "getXAttrs",
+        "listXAttrs",
+        "getStoragePolicy",
+        "mkdirs",
+        "delete",
+        "setPermission",
+        "setTimes",
+    ];
+    // An empty request of these fails in another way, or has an error for each of its paths.
+    let others = [
+        "getBlockLocations",
+        "getBatchedListing",
+        "getEnclosingRoot",
+        "setStoragePolicy",
+        "create",
+        "rename",
+        "rename2",
+        "concat",
+        "setReplication",
+        "setOwner",
+        "setAcl",
+        "setQuota",
+    ];
+    run(0, async move |scene| {
+        scene.dfs.mkdirs("/private/d", 0o700, true).await.unwrap();
+        scene.dfs.set_permission("/private", 0o700).await.unwrap();
+        let mut java = scene.java("ann");
+        for method in methods.iter().chain(&others) {
+            let before = scene.requests().await;
+            let outcome = java.call::<EmptyProto>(method, &path("/private/d")).await;
+            assert_eq!(scene.requests().await, before + 1, "{method}: {outcome:?}");
+            if methods.contains(method) {
+                assert_eq!(thrown(outcome), exception::ACCESS_CONTROL, "{method}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_retry_on_another_connection_runs_once_but_another_process_is_no_retry() {
+    run(0, async |scene| {
+        let request = CreateRequestProto {
+            src: "/f".into(),
+            client_name: "DFSClient_1".into(),
+            create_flag: CreateFlag::CREATE,
+            replication: 1,
+            block_size: 1 << 20,
+            ..CreateRequestProto::default()
+        };
+        let create = async |process| {
+            let mut connection = scene.connect_as(namenode_address(0), "ann").await;
+            connection
+                .send_call((process, 0), CLIENT_PROTOCOL, "create", &request)
+                .await
+                .unwrap();
+            connection.response::<FileResponseProto>().await
+        };
+        let first = create(1).await.unwrap();
+        assert_eq!(first.fs.as_ref().unwrap().owner, "ann");
+        assert!(thrown(create(2).await).ends_with("Exception"));
+        assert_eq!(create(1).await.unwrap(), first);
+    });
+}
+
+#[test]
+fn clients_that_are_not_let_in_hear_why_and_reach_no_namespace() {
+    let only_ann = Access {
+        users: Some(BTreeSet::from(["ann".to_owned()])),
+        ..Access::default()
+    };
+    let elsewhere = Access {
+        networks: vec!["10.9.0.0/16".parse().unwrap()],
+        ..Access::default()
+    };
+    for (access, user) in [
+        (&only_ann, "bob"),
+        (&only_ann, "hdfs"),
+        (&only_ann, ""),
+        (&elsewhere, "ann"),
+    ] {
+        let options = Options {
+            access: access.clone(),
+            ..Options::default()
+        };
+        run_with(0, options, async move |scene| {
+            let before = scene.requests().await;
+            let mut connection = scene.connect_as(namenode_address(0), user).await;
+            connection
+                .send_call((1, 0), CLIENT_PROTOCOL, "getFileInfo", &path("/"))
+                .await
+                .unwrap();
+            assert_eq!(
+                thrown(connection.response::<EmptyProto>().await),
+                exception::AUTHORIZATION,
+                "{user}"
+            );
+            assert_eq!(connection.read_to_end().await.unwrap(), "", "{user}");
+            assert_eq!(scene.requests().await, before, "{user}");
+        });
+    }
+    let options = Options {
+        access: only_ann,
+        ..Options::default()
+    };
+    run_with(0, options, async |scene| assert!(scene.is_served().await));
+}
+
+#[test]
+fn what_is_not_there_is_refused_by_name() {
+    run(0, async |scene| {
+        for (method, class) in [
+            ("createSnapshot", exception::UNSUPPORTED),
+            ("makeCoffee", exception::NO_SUCH_METHOD),
+        ] {
+            assert_eq!(
+                thrown(
+                    scene
+                        .java("ann")
+                        .call::<EmptyProto>(method, &EmptyProto {})
+                        .await
+                ),
+                class
+            );
+        }
+    });
+}
+
+/// Sends calls until the server stops reading. Returns how many it took.
+async fn flood(connection: &Connection) -> i32 {
+    for call in 0..1_000_000 {
+        if connection
+            .send_call((1, call), CLIENT_PROTOCOL, "getListing", &path("/"))
+            .await
+            .is_err()
+        {
+            return call;
+        }
+    }
+    panic!("the server takes calls without limit from a client that reads no response");
+}
+
+#[test]
+fn clients_that_stall_delay_nobody_and_are_dropped() {
+    run(0, async |scene| {
+        for name in 0..20 {
+            scene
+                .dfs
+                .mkdirs(&format!("/{name:0200}"), 0o755, false)
+                .await
+                .unwrap();
+        }
+        let address = namenode_address(0);
+        let silent = scene.connect(address).await;
+        let halfway = scene.connect_as(address, "ann").await;
+        halfway.send(&[0, 0, 1, 0, 7]).await.unwrap();
+        let deaf = scene.connect_as(address, "ann").await;
+        let before = scene.requests().await;
+        let others = async {
+            scene.env.world().sleep(Duration::from_secs(10)).await;
+            assert!(scene.is_served().await);
+        };
+        let (sent, ()) = futures_util::join!(flood(&deaf), others);
+        // The network holds 1 MiB in each direction, and each response has 5 KB.
+        let evaluated = scene.requests().await - before;
+        assert!(
+            sent > 5_000 && evaluated < 400,
+            "{sent} calls sent, {evaluated} evaluated"
+        );
+        // Well past the timeout, so that reading does not wake the deaf one up in time.
+        scene.env.world().sleep(Duration::from_secs(10)).await;
+        for mut stalled in [silent, halfway, deaf] {
+            stalled.read_to_end().await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn clients_that_hoard_memory_are_dropped_long_before_their_timeout() {
+    let options = Options {
+        buffered_max: 256 << 10,
+        ..Options::default()
+    };
+    run_with(0, options, async |scene| {
+        let mut hoarders = Vec::new();
+        for _ in 0..8 {
+            let connection = scene.connect_as(namenode_address(0), "ann").await;
+            connection
+                .send(&(512_u32 << 10).to_be_bytes())
+                .await
+                .unwrap();
+            connection.send(&[0; 500 << 10]).await.unwrap();
+            hoarders.push(connection);
+        }
+        assert!(scene.is_served().await);
+        scene.env.world().sleep(Duration::from_secs(5)).await;
+        let mut kept = 0;
+        for hoarder in hoarders {
+            kept += usize::from(hoarder.send(&[0]).await.is_ok());
+        }
+        assert_eq!(kept, 0);
+    });
+}
+
+#[test]
+fn idle_connections_make_room_when_there_are_too_many() {
+    let options = Options {
+        connections_max: 8,
+        ..Options::default()
+    };
+    run_with(0, options, async |scene| {
+        let mut idle = Vec::new();
+        for _ in 0..8 {
+            idle.push(
+                Connection::open(&scene.env, namenode_address(0))
+                    .await
+                    .unwrap(),
+            );
+        }
+        scene.env.world().sleep(Duration::from_secs(40)).await;
+        assert!(scene.is_served().await);
+    });
+}
+
+/// A client that insists on Kerberos gives up when it hears that there is none. Others continue with a user name.
+#[test]
+fn a_client_that_wants_kerberos_is_told_that_there_is_none() {
+    run(0, async |scene| {
+        let mut connection = scene.connect(namenode_address(0)).await;
+        // As Hadoop 3.5.0 sends it: the preamble, then a question for the available methods.
+        connection.send(b"hrpc\x09\0\xdf").await.unwrap();
+        let negotiate =
+            b"\0\0\0\x15\x11\x08\x02\x10\0\x18\x41\x22\0\x28\x01\x3a\x05\x0a\x03CLI\x02\x10\x01";
+        connection.send(negotiate).await.unwrap();
+        // The last message is RpcSaslProto { state: SUCCESS }.
+        let response = connection.response_frame().await.unwrap();
+        assert!(response.ends_with(&[2, 0x10, 0]), "{response:?}");
+    });
+}
+
+#[test]
+fn browsers_learn_that_this_is_no_web_interface() {
+    run(0, async |scene| {
+        let mut connection = scene.connect(namenode_address(0)).await;
+        connection
+            .send(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+            .await
+            .unwrap();
+        let response = connection.read_to_end().await.unwrap();
+        assert!(
+            response.starts_with(b"HTTP/1.1 404 Not Found\r\n"),
+            "{response:?}"
+        );
+    });
+}

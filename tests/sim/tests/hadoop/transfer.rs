@@ -1,0 +1,627 @@
+//! DataTransferProtocol and ClientDatanodeProtocol on the DataNodes.
+
+use crate::{Scene, run, thrown};
+use hadal_client::CreateOptions;
+use hadal_hadoop::client::{
+    AppendRequestProto, AppendResponseProto, EmptyProto, LocatedBlockResponseProto,
+    UpdateBlockForPipelineRequestProto,
+};
+use hadal_hadoop::client_datanode::{
+    GetReplicaVisibleLengthRequestProto, GetReplicaVisibleLengthResponseProto, PROTOCOL,
+};
+use hadal_hadoop::exception;
+use hadal_hadoop::hdfs::{ChecksumTypeProto, DatanodeInfoProto, LocatedBlockProto};
+use hadal_hadoop::transfer::{
+    BlockChecksumOptionsProto, BlockChecksumTypeProto, BlockConstructionStage,
+    BlockOpResponseProto, ChecksumProto, DataChecksum, HEARTBEAT, OpBlockChecksumProto,
+    OpReadBlockProto, OpTransferBlockProto, OpWriteBlockProto, Operation, PacketHeaderProto,
+    PipelineAckProto, Status,
+};
+use sim::Crash;
+use sim::daemons::{SUPERUSER, datanode_address, datanode_name};
+use sim::hadoop::{Connection, Error, JAVA_CHECKSUM as JAVA, header_of, write_request};
+use std::ops::Range;
+use std::time::Duration;
+use store_record::checksum::crc32c;
+
+const BLOCK: u64 = 1 << 20;
+
+fn bytes(range: Range<u64>) -> Vec<u8> {
+    range.map(|n| (n * 31 % 251) as u8).collect()
+}
+
+fn checksum(kind: ChecksumTypeProto, bytes_per_checksum: u32) -> DataChecksum {
+    DataChecksum::parse(&ChecksumProto {
+        r#type: kind.into(),
+        bytes_per_checksum,
+    })
+    .unwrap()
+}
+
+#[track_caller]
+fn refusal<T>(outcome: Result<T, Error>) -> BlockOpResponseProto {
+    match outcome.map(drop) {
+        Err(Error::Refused(response)) => *response,
+        other => panic!("not refused: {other:?}"),
+    }
+}
+
+/// A pipeline that a test feeds packet by packet.
+struct Pipeline {
+    connection: Connection,
+    checksum: DataChecksum,
+    nodes: usize,
+    seqno: i64,
+}
+
+impl Pipeline {
+    /// Sends a packet, which ends the block if it is empty, and returns the response.
+    async fn try_packet(&mut self, range: Range<u64>) -> PipelineAckProto {
+        let header = PacketHeaderProto {
+            offset_in_block: range.start as i64,
+            seqno: self.seqno,
+            last_packet_in_block: range.is_empty(),
+            ..PacketHeaderProto::default()
+        };
+        self.seqno += 1;
+        let data = bytes(range);
+        self.connection
+            .send_packet(header, &self.checksum.compute(&data), &data)
+            .await
+            .unwrap();
+        self.connection.message().await.unwrap()
+    }
+
+    async fn packet(&mut self, range: Range<u64>) {
+        let expected = PipelineAckProto::new(self.seqno, self.nodes);
+        assert_eq!(self.try_packet(range).await, expected);
+    }
+}
+
+impl Scene {
+    /// The first block of a new file.
+    async fn new_block(&self, path: &str, replication: u16) -> LocatedBlockProto {
+        let mut java = self.java("ann");
+        java.create(path, replication, BLOCK)
+            .await
+            .unwrap()
+            .add_block(&[])
+            .await
+            .unwrap()
+    }
+
+    async fn closed_block(&self, path: &str, replication: u16, length: u64) -> LocatedBlockProto {
+        let mut java = self.java("ann");
+        let mut writer = java.create(path, replication, BLOCK).await.unwrap();
+        writer.write(&bytes(0..length)).await.unwrap();
+        writer.close().await.unwrap();
+        java.locate(path, 0..length).await.unwrap().remove(0)
+    }
+
+    async fn to(&self, node: &DatanodeInfoProto) -> Connection {
+        Connection::to_datanode(&self.env, node).await.unwrap()
+    }
+
+    async fn begin(
+        &self,
+        block: &LocatedBlockProto,
+        request: OpWriteBlockProto,
+    ) -> Result<Pipeline, Error> {
+        let checksum = DataChecksum::parse(&request.requested_checksum).unwrap();
+        let mut connection = self.to(&block.locs[0]).await;
+        connection
+            .request(&Operation::WriteBlock(Box::new(request)))
+            .await?;
+        Ok(Pipeline {
+            connection,
+            checksum,
+            nodes: block.locs.len(),
+            seqno: 0,
+        })
+    }
+
+    async fn create(&self, block: &LocatedBlockProto, checksum: DataChecksum) -> Pipeline {
+        self.begin(block, write_request(block, checksum))
+            .await
+            .unwrap()
+    }
+
+    /// Checks that every replica has the first `length` bytes.
+    async fn assert_replicas(&self, block: &LocatedBlockProto, length: u64) {
+        for node in &block.locs {
+            assert!(self.to(node).await.read(block, 0..length).await.unwrap() == bytes(0..length));
+        }
+    }
+
+    fn node(&self, node: &DatanodeInfoProto) -> sim::NodeId {
+        let index =
+            (0..).find(|index| datanode_address(*index).ip().to_string() == node.id.ip_addr);
+        self.env
+            .world()
+            .node(&datanode_name(index.unwrap()))
+            .unwrap()
+    }
+}
+
+#[test]
+fn one_connection_reads_any_range_of_blocks_on_any_shard() {
+    run(2, async |scene| {
+        let mut reader = scene.connect(datanode_address(0)).await;
+        for length in [1, 20_000, 700_001, BLOCK] {
+            let path = format!("/{length}");
+            let block = scene.closed_block(&path, 2, length).await;
+            // The second round finds the data in the page cache.
+            for _ in 0..2 {
+                for range in [0..length, length / 3..length, length / 3..length / 2 + 1] {
+                    assert!(reader.read(&block, range.clone()).await.unwrap() == bytes(range));
+                }
+            }
+            assert_eq!(
+                refusal(reader.read(&block, length..length + 1).await).status(),
+                Status::Error
+            );
+            let native = scene
+                .dfs
+                .open(&path)
+                .await
+                .unwrap()
+                .read_to_end()
+                .await
+                .unwrap();
+            assert!(native == bytes(0..length));
+        }
+    });
+}
+
+#[test]
+fn every_chunk_size_and_checksum_type_is_accepted() {
+    use ChecksumTypeProto::{ChecksumCrc32, ChecksumCrc32c, ChecksumNull};
+    run(2, async |scene| {
+        for kind in [ChecksumCrc32, ChecksumCrc32c, ChecksumNull] {
+            for chunk in [1, 10, 100, 512, 1000, 4096, 100_000] {
+                let block = scene.new_block(&format!("/{kind:?}{chunk}"), 2).await;
+                let mut pipeline = scene.create(&block, checksum(kind, chunk)).await;
+                // After each hflush, Java starts again with the incomplete chunk.
+                let mut length = 0;
+                for end in [7, 1234, 1235, 100_001] {
+                    pipeline
+                        .packet(length - length % u64::from(chunk)..end)
+                        .await;
+                    length = end;
+                }
+                scene.assert_replicas(&block, length).await;
+            }
+        }
+    });
+}
+
+/// Hadoop's protocol does not tell an `hflush` from any other packet.
+#[test]
+fn every_acknowledged_packet_survives_the_death_of_the_process() {
+    run(1, async |scene| {
+        let world = scene.env.world();
+        for (ends, crash) in [
+            (&[700, 1000][..], Crash::Process),
+            (&[64_512, 129_024], Crash::Process),
+            (&[700], Crash::Power),
+        ] {
+            let path = format!("/{}-{crash:?}", ends[0]);
+            let block = scene.new_block(&path, 1).await;
+            let mut pipeline = scene.create(&block, JAVA).await;
+            let mut length = 0;
+            for end in ends {
+                pipeline.packet(length - length % 512..*end).await;
+                length = *end;
+            }
+            // A heartbeat, and an hsync without new data.
+            for seqno in [HEARTBEAT, pipeline.seqno]
+                .into_iter()
+                .filter(|_| crash == Crash::Power)
+            {
+                let offset_in_block = if seqno == HEARTBEAT { 0 } else { length as i64 };
+                let header = PacketHeaderProto {
+                    offset_in_block,
+                    seqno,
+                    sync_block: Some(seqno != HEARTBEAT),
+                    ..Default::default()
+                };
+                pipeline
+                    .connection
+                    .send_packet(header, &[], &[])
+                    .await
+                    .unwrap();
+                assert_eq!(
+                    pipeline
+                        .connection
+                        .message::<PipelineAckProto>()
+                        .await
+                        .unwrap(),
+                    PipelineAckProto::new(seqno, 1)
+                );
+            }
+            world.crash(scene.node(&block.locs[0]), crash);
+            world.restart(scene.node(&block.locs[0]));
+            while !scene.dfs.recover_lease(&path).await.unwrap() {
+                world.sleep(Duration::from_secs(5)).await;
+            }
+            assert!(scene.java("ann").read(&path, 0..BLOCK).await.unwrap() == bytes(0..length));
+        }
+    });
+}
+
+#[test]
+fn java_appends_to_a_block_with_larger_chunks() {
+    run(2, async |scene| {
+        let options = CreateOptions {
+            replication: Some(2),
+            block_size: Some(BLOCK),
+            ..CreateOptions::default()
+        };
+        let mut file = scene.dfs.create("/f", &options).await.unwrap();
+        file.write_all(&bytes(0..5000)).await.unwrap();
+        file.close().await.unwrap();
+        scene.dfs.set_permission("/f", 0o666).await.unwrap();
+        let mut java = scene.java("ann");
+        let client_name = java.name.clone();
+        let request = AppendRequestProto {
+            src: "/f".into(),
+            client_name: client_name.clone(),
+            flag: None,
+        };
+        let mut block = java
+            .call::<AppendResponseProto>("append", &request)
+            .await
+            .unwrap()
+            .block
+            .unwrap();
+        let request = UpdateBlockForPipelineRequestProto {
+            block: block.b.clone(),
+            client_name,
+        };
+        let updated: LocatedBlockResponseProto =
+            java.call("updateBlockForPipeline", &request).await.unwrap();
+        block.block_token = updated.block.block_token;
+        let append = OpWriteBlockProto {
+            stage: BlockConstructionStage::PipelineSetupAppend.into(),
+            min_bytes_rcvd: 5000,
+            latest_generation_stamp: updated.block.b.generation_stamp,
+            ..write_request(&block, JAVA)
+        };
+        let mut pipeline = scene.begin(&block, append).await.unwrap();
+        // First the rest of the chunk in two packets, then whole chunks.
+        for range in [5000..5050, 5000..5120, 5120..70_000, 70_000..70_000] {
+            pipeline.packet(range).await;
+        }
+        block.b = updated.block.b;
+        scene.assert_replicas(&block, 70_000).await;
+    });
+}
+
+#[test]
+fn the_node_at_fault_is_named() {
+    for bad in [1, 2] {
+        run(3, async move |scene| {
+            let (streaming, mut starting) = (
+                scene.new_block("/f", 3).await,
+                scene.new_block("/g", 3).await,
+            );
+            (starting.locs, starting.storage_ids) =
+                (streaming.locs.clone(), streaming.storage_ids.clone());
+            let mut pipeline = scene.create(&streaming, JAVA).await;
+            pipeline.packet(0..512).await;
+            let victim = &streaming.locs[bad];
+            scene.env.world().crash(scene.node(victim), Crash::Process);
+            // While data flows, the list of statuses ends with the failed node.
+            let ack = pipeline.try_packet(512..1024).await;
+            assert_eq!(
+                ack.reply,
+                PipelineAckProto::failed(1, bad, Status::Error).reply
+            );
+            assert_eq!(pipeline.connection.read_to_end().await.unwrap(), "");
+            // During setup, the node is named by its address.
+            let response = refusal(scene.begin(&starting, write_request(&starting, JAVA)).await);
+            assert_eq!(
+                response.first_bad_link,
+                Some(format!("{}:{}", victim.id.ip_addr, victim.id.xfer_port))
+            );
+        });
+    }
+}
+
+#[test]
+fn a_writer_goes_on_without_any_one_node() {
+    for (bad, more) in [(0, 90_000), (1, 90_000), (2, 90_000), (0, 0), (2, 0)] {
+        run(3, async move |scene| {
+            let mut java = scene.java("ann");
+            let mut writer = java.create("/f", 3, BLOCK).await.unwrap();
+            writer.write(&bytes(0..1000)).await.unwrap();
+            writer.flush(false).await.unwrap();
+            scene
+                .env
+                .world()
+                .crash(scene.node(&writer.pipeline()[bad]), Crash::Process);
+            writer.write(&bytes(1000..1000 + more)).await.unwrap();
+            writer.close().await.unwrap();
+            let block = java.locate("/f", 0..BLOCK).await.unwrap().remove(0);
+            scene.assert_replicas(&block, 1000 + more).await;
+        });
+    }
+}
+
+#[test]
+fn malformed_requests_and_other_protocols_end_the_connection() {
+    run(1, async |scene| {
+        let block = scene.new_block("/f", 1).await;
+        let (mut negative_chunk, mut unknown_stage) =
+            (write_request(&block, JAVA), write_request(&block, JAVA));
+        negative_chunk.requested_checksum.bytes_per_checksum = u32::MAX;
+        unknown_stage.stage = 99;
+        for request in [negative_chunk, unknown_stage] {
+            let mut connection = scene.to(&block.locs[0]).await;
+            connection
+                .send_operation(&Operation::WriteBlock(Box::new(request)))
+                .await
+                .unwrap();
+            assert_eq!(connection.read_to_end().await.unwrap(), "");
+        }
+        for words in [
+            &b"GET / HTTP/1.1\r\n"[..],
+            &[0xde, 0xad, 0xbe, 0xef],
+            &[0, 28, 80, 0xff, 0xff, 0xff, 0xff, 0x7f],
+        ] {
+            let mut connection = scene.to(&block.locs[0]).await;
+            connection.send(words).await.unwrap();
+            assert_eq!(connection.read_to_end().await.unwrap(), "", "{words:?}");
+        }
+        // None of that has created the replica.
+        scene.create(&block, JAVA).await;
+    });
+}
+
+#[test]
+fn data_that_does_not_match_its_checksum_is_refused() {
+    run(1, async |scene| {
+        for checksum in [JAVA, checksum(ChecksumTypeProto::ChecksumCrc32, 512)] {
+            let block = scene.new_block(&format!("/{}", checksum == JAVA), 1).await;
+            let mut connection = scene.create(&block, checksum).await.connection;
+            connection
+                .send_packet(PacketHeaderProto::default(), &[1, 2, 3, 4], b"hello")
+                .await
+                .unwrap();
+            let ack: PipelineAckProto = connection.message().await.unwrap();
+            assert_eq!(ack.reply, [i32::from(Status::ErrorChecksum)]);
+        }
+    });
+}
+
+fn block_checksum(block: &LocatedBlockProto) -> Operation {
+    let options = BlockChecksumOptionsProto {
+        block_checksum_type: Some(BlockChecksumTypeProto::CompositeCrc.into()),
+        stripe_length: None,
+    };
+    let request = OpBlockChecksumProto {
+        header: header_of(block).base_header,
+        block_checksum_options: Some(options),
+    };
+    Operation::BlockChecksum(Box::new(request))
+}
+
+#[test]
+fn clients_learn_a_blocks_checksum_and_how_it_was_made() {
+    run(1, async |scene| {
+        let block = scene.closed_block("/f", 1, 7000).await;
+        let response = scene
+            .to(&block.locs[0])
+            .await
+            .request(&block_checksum(&block))
+            .await
+            .unwrap();
+        let found = response.checksum_response.unwrap();
+        assert_eq!((found.bytes_per_crc, found.crc_per_block), (512, 14));
+        assert_eq!(
+            found.crc_type,
+            Some(ChecksumTypeProto::ChecksumCrc32c.into())
+        );
+        assert_eq!(
+            found.block_checksum,
+            crc32c(&bytes(0..7000)).to_be_bytes()[..]
+        );
+    });
+}
+
+fn transfer(block: &LocatedBlockProto, to: &DatanodeInfoProto) -> Operation {
+    let request = OpTransferBlockProto {
+        header: header_of(block),
+        targets: vec![to.clone()],
+        target_storage_ids: Vec::new(),
+    };
+    Operation::TransferBlock(Box::new(request))
+}
+
+/// The front end has the DataNode's rights, but lends them to nobody.
+#[test]
+fn no_operation_succeeds_without_the_right_token() {
+    use BlockConstructionStage::{PipelineCloseRecovery, PipelineSetupAppend, PipelineSetupCreate};
+    run(2, async |scene| {
+        let (right, other) = (
+            scene.closed_block("/f", 2, 7000).await,
+            scene.new_block("/g", 2).await,
+        );
+        for block_token in [Default::default(), other.block_token] {
+            let block = LocatedBlockProto {
+                block_token,
+                ..right.clone()
+            };
+            let write = |stage: BlockConstructionStage| {
+                Operation::WriteBlock(Box::new(OpWriteBlockProto {
+                    stage: stage.into(),
+                    min_bytes_rcvd: 7000,
+                    latest_generation_stamp: block.b.generation_stamp + 9,
+                    ..write_request(&block, JAVA)
+                }))
+            };
+            let read = OpReadBlockProto {
+                header: header_of(&block),
+                len: 7000,
+                ..OpReadBlockProto::default()
+            };
+            let operations = [
+                Operation::ReadBlock(Box::new(read)),
+                block_checksum(&block),
+                transfer(&block, &block.locs[1]),
+            ];
+            for operation in operations.into_iter().chain(
+                [
+                    PipelineSetupCreate,
+                    PipelineSetupAppend,
+                    PipelineCloseRecovery,
+                ]
+                .map(write),
+            ) {
+                let outcome = scene.to(&block.locs[0]).await.request(&operation).await;
+                assert_eq!(
+                    refusal(outcome).status(),
+                    Status::ErrorAccessToken,
+                    "{operation:?}"
+                );
+            }
+        }
+        scene.assert_replicas(&right, 7000).await;
+    });
+}
+
+#[test]
+fn a_node_joins_a_pipeline() {
+    run(2, async |scene| {
+        let mut block = scene.new_block("/f", 2).await;
+        let joining = block.locs.pop().unwrap();
+        block.storage_ids.pop();
+        scene.create(&block, JAVA).await.packet(0..700).await;
+        block.b.num_bytes = Some(700);
+        scene
+            .to(&block.locs[0])
+            .await
+            .request(&transfer(&block, &joining))
+            .await
+            .unwrap();
+        block.locs = vec![joining];
+        scene.assert_replicas(&block, 700).await;
+    });
+}
+
+#[test]
+fn readers_learn_how_much_of_an_open_block_there_is() {
+    run(1, async |scene| {
+        let (block, unwritten) = (
+            scene.new_block("/f", 1).await,
+            scene.new_block("/g", 1).await,
+        );
+        let mut pipeline = scene.create(&block, JAVA).await;
+        pipeline.packet(0..700).await;
+        // Readers cannot present their token, and state the name of the block as their user.
+        let mut reader = scene.connect_as(datanode_address(0), "blk_1_1001").await;
+        let mut visible_length = async |block: &LocatedBlockProto, recorded| {
+            let mut block = block.b.clone();
+            block.num_bytes = Some(recorded);
+            let request = GetReplicaVisibleLengthRequestProto { block };
+            reader
+                .send_call((1, 0), PROTOCOL, "getReplicaVisibleLength", &request)
+                .await?;
+            reader
+                .response::<GetReplicaVisibleLengthResponseProto>()
+                .await
+        };
+        assert_eq!(visible_length(&block, 0).await.unwrap().length, 700);
+        assert!(thrown(visible_length(&unwritten, 0).await).ends_with(".ReplicaNotFoundException"));
+        // That exception would make Java treat a block that has bytes as empty.
+        assert_eq!(thrown(visible_length(&unwritten, 1).await), exception::IO);
+    });
+}
+
+#[test]
+fn only_superusers_command_a_datanode() {
+    run(1, async |scene| {
+        let call = async |user, method| {
+            let mut connection = scene.connect_as(datanode_address(0), user).await;
+            connection
+                .send_call((1, 0), PROTOCOL, method, &EmptyProto {})
+                .await?;
+            connection.response::<EmptyProto>().await
+        };
+        for method in [
+            "evictWriters",
+            "refreshNamenodes",
+            "triggerBlockReport",
+            "shutdownDatanode",
+            "getVolumeReport",
+            "deleteBlockPool",
+        ] {
+            assert_eq!(
+                thrown(call("ann", method).await),
+                exception::ACCESS_CONTROL,
+                "{method}"
+            );
+        }
+        assert_eq!(
+            thrown(call(SUPERUSER, "queryDiskBalancerPlan").await),
+            exception::UNSUPPORTED
+        );
+        assert_eq!(
+            thrown(call(SUPERUSER, "nothing").await),
+            exception::NO_SUCH_METHOD
+        );
+        let mut pipeline = scene.create(&scene.new_block("/f", 1).await, JAVA).await;
+        for method in ["triggerBlockReport", "getVolumeReport", "evictWriters"] {
+            call(SUPERUSER, method).await.unwrap();
+        }
+        pipeline
+            .connection
+            .read_to_end()
+            .await
+            .expect("the writer is evicted");
+    });
+}
+
+#[test]
+fn short_circuit_reads_are_refused_over_tcp() {
+    run(1, async |scene| {
+        let operation = Operation::RequestShortCircuitFds(Box::default());
+        let outcome = scene
+            .connect(datanode_address(0))
+            .await
+            .request(&operation)
+            .await;
+        assert_eq!(refusal(outcome).status(), Status::ErrorUnsupported);
+    });
+}
+
+#[test]
+fn silent_and_slow_clients_hold_nobody_up() {
+    run(1, async |scene| {
+        let block = scene.closed_block("/f", 1, BLOCK).await;
+        let read = OpReadBlockProto {
+            header: header_of(&block),
+            len: BLOCK,
+            ..OpReadBlockProto::default()
+        };
+        let mut stalled = Vec::new();
+        for number in 0..40 {
+            stalled.push(scene.to(&block.locs[0]).await);
+            // A reader that takes nothing, and a writer that stops within a packet.
+            let reader = scene.to(&block.locs[0]).await;
+            reader
+                .send_operation(&Operation::ReadBlock(Box::new(read.clone())))
+                .await
+                .unwrap();
+            let writer = scene
+                .create(&scene.new_block(&format!("/{number}"), 1).await, JAVA)
+                .await
+                .connection;
+            writer.send(&[0, 0xf0, 0, 0, 0, 25]).await.unwrap();
+            stalled.extend([reader, writer]);
+        }
+        scene
+            .assert_replicas(&scene.closed_block("/g", 1, BLOCK).await, BLOCK)
+            .await;
+    });
+}
