@@ -6,8 +6,8 @@ use hadal_bench::environment::Environment;
 use hadal_bench::report::{DOCUMENT_VERSION, Document, Question};
 use hadal_bench::settings::{Settings, normalise, parse_bytes};
 use hadal_bench::{
-    background, balancer, block_report, compare, cores, curves, disk, doors, edits, endurance,
-    failover, fairness, flush, goals, image, memory, namespace, pipeline, plot, quic, recovery,
+    background, balancer, block_report, compare, cores, curves, disk, edits, endurance, failover,
+    fairness, flush, goals, hdfs, image, memory, namespace, pipeline, plot, quic, recovery,
     restart, small_files, standby, tokens, watching,
 };
 use std::path::PathBuf;
@@ -76,8 +76,6 @@ enum Measured {
     Tokens,
     /// What metrics and the audit log add to a call.
     Watching,
-    /// Hadoop's Java client on Hadal and on Apache HDFS. Takes a JDK and Maven.
-    Doors,
 }
 
 #[derive(Subcommand)]
@@ -90,6 +88,8 @@ enum Ask {
     Curves,
     /// Goals beside what HDFS does and what is measured here, into `--out`.
     Goals,
+    /// Hadal beside Apache HDFS with the same Java programs, into `--out`. Needs root, iproute2, a JDK and Maven.
+    Hdfs,
     /// What `memory` starts this program as.
     #[command(hide = true)]
     Footprint,
@@ -116,7 +116,7 @@ struct Options {
     /// Seconds of one run of a row that is measured by time.
     #[arg(long, global = true, default_value_t = 2.0)]
     seconds: f64,
-    /// Where curves and goals are written; the model is `SCALE.md` beside it.
+    /// Where curves, goals and hdfs are written; the model is `SCALE.md` beside it.
     #[arg(
         long,
         global = true,
@@ -151,7 +151,7 @@ struct Options {
     /// Calls per second in all, beside which checkpoints are made (standby): by default half of what the callers can make.
     #[arg(long, global = true)]
     rate: Option<f64>,
-    /// Operations of namespace: mkdirs, create, open, fileStatus, rename, delete.
+    /// Operations of namespace: mkdirs, create, open, fileStatus, rename, delete. Or workloads of hdfs.
     #[arg(long, global = true, value_delimiter = ',')]
     op: Vec<String>,
     /// Blocks of one storage, one row each (block-report).
@@ -164,6 +164,7 @@ struct Options {
     #[arg(long, global = true)]
     reports: Option<usize>,
     /// Bytes of UDP payload per datagram, in clusters of its own (`cluster.mtu`): as the path allows by default.
+    /// For hdfs: only the network with this MTU, 1500 or 9000.
     #[arg(long, global = true)]
     mtu: Option<u16>,
     /// Leave what namespace made.
@@ -231,11 +232,10 @@ fn measure(question: Measured, settings: &Settings) -> Result<Question> {
         Measured::Cores => cores::run(settings),
         Measured::Tokens => tokens::run(settings),
         Measured::Watching => watching::run(settings),
-        Measured::Doors => doors::run(settings),
     }
 }
 
-/// What `all` measures, limits first. `doors` is not part of it, as it also measures another system.
+/// What `all` measures, limits first.
 const ALL: [Measured; 21] = [
     Measured::Disk,
     Measured::Quic,
@@ -314,6 +314,24 @@ fn ask(questions: &[Measured], options: &Options, command: String) -> Result<Exi
     })
 }
 
+fn beside_hdfs(options: &Options, command: String) -> Result<ExitCode> {
+    let settings = options.settings()?;
+    let environment = Environment::read(&settings.dir);
+    begin(&environment);
+    let date = chrono::Utc::now().date_naive().to_string();
+    let results = hdfs::Results {
+        command,
+        date,
+        environment,
+        tables: hdfs::run(&settings)?,
+    };
+    // A selection must not replace the published page.
+    if settings.operations.is_empty() && settings.mtu.is_none() {
+        results.save(&options.out)?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
 fn grow(options: &Options, command: String) -> Result<ExitCode> {
     let settings = options.settings()?;
     let environment = Environment::read(&settings.dir);
@@ -372,6 +390,7 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
         Ask::One(question) => ask(&[*question], &arguments.options, command),
         Ask::All => ask(&ALL, &arguments.options, command),
         Ask::Goals => reach(&arguments.options, command),
+        Ask::Hdfs => beside_hdfs(&arguments.options, command),
         Ask::Curves => grow(&arguments.options, command),
         Ask::Footprint => {
             let files = arguments.options.files.context("--files is missing")?;

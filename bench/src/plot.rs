@@ -61,7 +61,7 @@ fn largest(row: &Row) -> f64 {
     row.runs.iter().copied().fold(row.median, f64::max)
 }
 
-fn text(x: f64, y: f64, size: f64, content: &str) -> Text {
+pub(crate) fn text(x: f64, y: f64, size: f64, content: &str) -> Text {
     Text::new(content)
         .set("x", x)
         .set("y", y)

@@ -1,0 +1,134 @@
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Random;
+import java.util.concurrent.ThreadLocalRandom;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.FSDataInputStream;
+import org.apache.hadoop.fs.FSDataOutputStream;
+import org.apache.hadoop.fs.FileSystem;
+import org.apache.hadoop.fs.Path;
+
+/** Single kinds of calls of Hadoop's FileSystem. Reads use what the writes before them left. */
+public class FileSystemCalls extends Program {
+  /** Threads share this many clients, each with a connection of its own. */
+  private static final int CLIENTS = 8;
+  private static final int ENTRIES_PER_DIRECTORY = 1000;
+  private static final Path ROOT = new Path("/calls");
+
+  /** The content of every file, repeated. */
+  private final byte[] pattern = new byte[1 << 20];
+  private final List<FileSystem> clients = new ArrayList<>();
+  /** The size of the largest file, on which positioned reads work. */
+  private long largest;
+
+  FileSystemCalls() throws IOException {
+    new Random(1).nextBytes(pattern);
+    while (clients.size() < CLIENTS) {
+      clients.add(FileSystem.newInstance(new Configuration()));
+    }
+  }
+
+  public static void main(String[] arguments) {
+    serve(FileSystemCalls::new);
+  }
+
+  @Override
+  double run(Workload workload) throws Exception {
+    long bytes = workload.bytes();
+    byte[][] buffers = new byte[workload.threads()][(int) Math.min(bytes, pattern.length)];
+    return switch (workload.operation()) {
+      case "write" -> {
+        largest = Math.max(largest, bytes);
+        yield inParallel(workload, (thread, index) -> write(fs(thread), file(bytes, index), bytes));
+      }
+      case "read" -> inParallel(workload, (thread, index) -> read(fs(thread), file(bytes, index), bytes, buffers[thread]));
+      case "pread" -> readAtRandom(workload, buffers);
+      case "hflush", "hsync" -> appendToLogs(workload);
+      case "mkdirs" -> inParallel(workload, (thread, index) -> fs(thread).mkdirs(entry("dirs", index)));
+      case "create" -> inParallel(workload, (thread, index) -> fs(thread).create(entry("empty", index)).close());
+      case "stat" ->
+          inParallel(workload, (thread, index) -> fs(thread).getFileStatus(entry("dirs", index % ENTRIES_PER_DIRECTORY)));
+      case "list" -> inParallel(workload, (thread, index) ->
+          check(fs(thread).listStatus(entry("dirs", 0).getParent()).length == ENTRIES_PER_DIRECTORY, "a short listing"));
+      case "clean" -> seconds(() -> fs(0).delete(ROOT, true));
+      default -> throw new IllegalArgumentException(workload.operation());
+    };
+  }
+
+  private FileSystem fs(int thread) {
+    return clients.get(thread % CLIENTS);
+  }
+
+  private static Path file(long bytes, int index) {
+    return new Path(ROOT, bytes + "/" + index);
+  }
+
+  private static Path entry(String kind, int index) {
+    return new Path(ROOT, kind + "/" + index / ENTRIES_PER_DIRECTORY + "/" + index);
+  }
+
+  private static void check(boolean holds, String otherwise) throws IOException {
+    if (!holds) {
+      throw new IOException(otherwise);
+    }
+  }
+
+  private void write(FileSystem fs, Path path, long bytes) throws IOException {
+    try (FSDataOutputStream out = fs.create(path)) {
+      while (out.getPos() < bytes) {
+        out.write(pattern, 0, (int) Math.min(pattern.length, bytes - out.getPos()));
+      }
+    }
+  }
+
+  /** Only the first byte of each read is compared: the client has verified checksums, and its CPU time is scarce. */
+  private void read(FileSystem fs, Path path, long bytes, byte[] buffer) throws IOException {
+    try (FSDataInputStream in = fs.open(path)) {
+      for (long at = 0; at < bytes; at = in.getPos()) {
+        check(in.read(buffer) > 0 && buffer[0] == expected(at), "wrong data");
+      }
+    }
+  }
+
+  private byte expected(long position) {
+    return pattern[(int) (position % pattern.length)];
+  }
+
+  private double readAtRandom(Workload workload, byte[][] buffers) throws Exception {
+    List<FSDataInputStream> streams = new ArrayList<>();
+    while (streams.size() < workload.threads()) {
+      streams.add(fs(streams.size()).open(file(largest, 0)));
+    }
+    double seconds = inParallel(workload, (thread, index) -> {
+      long at = ThreadLocalRandom.current().nextLong(largest - workload.bytes());
+      streams.get(thread).readFully(at, buffers[thread]);
+      check(buffers[thread][0] == expected(at), "wrong data");
+    });
+    for (FSDataInputStream stream : streams) {
+      stream.close();
+    }
+    return seconds;
+  }
+
+  private double appendToLogs(Workload workload) throws Exception {
+    List<FSDataOutputStream> logs = new ArrayList<>();
+    while (logs.size() < workload.threads()) {
+      logs.add(fs(logs.size()).create(entry("logs", logs.size())));
+    }
+    boolean sync = workload.operation().equals("hsync");
+    double seconds = inParallel(workload, (thread, index) -> {
+      FSDataOutputStream log = logs.get(thread);
+      log.write(pattern, 0, (int) workload.bytes());
+      if (sync) {
+        log.hsync();
+      } else {
+        log.hflush();
+      }
+    });
+    for (FSDataOutputStream log : logs) {
+      log.close();
+    }
+    return seconds;
+  }
+}

@@ -1,0 +1,59 @@
+import java.io.File;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.hbase.HBaseConfiguration;
+import org.apache.hadoop.hbase.LocalHBaseCluster;
+import org.apache.hadoop.hbase.PerformanceEvaluation;
+import org.apache.hadoop.hbase.TableName;
+import org.apache.hadoop.hbase.client.Admin;
+import org.apache.hadoop.hbase.client.ConnectionFactory;
+import org.apache.hadoop.hbase.zookeeper.MiniZooKeeperCluster;
+import org.apache.hadoop.util.ToolRunner;
+
+/** HBase's PerformanceEvaluation on a master and a region server, which run in this JVM. */
+public class HBaseEvaluation extends Program {
+  private static final TableName TABLE = TableName.valueOf(PerformanceEvaluation.TABLE_NAME);
+
+  private final Configuration conf = HBaseConfiguration.create();
+  private final Admin admin;
+
+  HBaseEvaluation() throws Exception {
+    conf.set("hbase.rootdir", conf.get("fs.defaultFS") + "/hbase");
+    conf.set("hbase.tmp.dir", new File("hbase").getAbsolutePath());
+    // Both systems' HBases run on one host, so they take any free ports.
+    conf.setInt("hbase.zookeeper.property.clientPort", new MiniZooKeeperCluster(conf).startup(new File("zookeeper")));
+    for (String server : new String[] {"master", "regionserver"}) {
+      conf.setInt("hbase." + server + ".port", 0);
+      conf.setInt("hbase." + server + ".info.port", -1);
+    }
+    // The table is much smaller than a real one. With the default cache no read would reach the file system.
+    conf.setFloat("hfile.block.cache.size", 0.005f);
+    new LocalHBaseCluster(conf).startup();
+    admin = ConnectionFactory.createConnection(conf).getAdmin();
+    admin.listTableNames();
+  }
+
+  public static void main(String[] arguments) {
+    serve(HBaseEvaluation::new);
+  }
+
+  @Override
+  double run(Workload workload) throws Exception {
+    if (workload.operation().equals("clean")) {
+      // Later rounds overwrite the same rows. Creating the table again would count as writing.
+      return 0;
+    }
+    // Each put is sent at once, and so waits for the write-ahead log.
+    String[] arguments = {
+      "--nomapred", "--autoFlush=true", "--rows=" + workload.count() / workload.threads(), "--valueSize=" + workload.bytes(),
+      workload.operation(), String.valueOf(workload.threads())
+    };
+    double seconds = seconds(() -> {
+      if (ToolRunner.run(new PerformanceEvaluation(conf), arguments) != 0) {
+        throw new IllegalStateException("PerformanceEvaluation failed");
+      }
+      return null;
+    });
+    admin.flush(TABLE);
+    return seconds;
+  }
+}

@@ -1,0 +1,150 @@
+//! `hdfs`: Hadal beside Apache HDFS, the way users run them.
+//!
+//! Each system has three hosts, which are network namespaces on a bridge with Ethernet's MTU. The
+//! load comes from unmodified Java programs with Hadoop's native library. Both clusters run all the
+//! time, and take turns under load, so that a slow minute of the machine hits both.
+
+mod apache;
+mod hadal;
+mod hosts;
+mod java;
+mod plan;
+mod results;
+
+pub use results::{Results, Table};
+
+use crate::cpu::{ThreadTimes, process_seconds};
+use crate::settings::Settings;
+use anyhow::{Context, Result, ensure};
+use hosts::{Hosts, Process};
+use java::{Java, Program};
+use plan::{Section, Setup, Workload};
+use results::{Comparison, Measurement};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Rounds that do not count. With none, HDFS takes three times the CPU time for a write.
+const WARM_UP_ROUNDS: usize = 2;
+/// The pause between rounds, in which the DataNodes delete what the last one wrote.
+const SETTLE: Duration = Duration::from_secs(6);
+
+/// A running cluster of either system.
+struct System {
+    /// Its logs and data.
+    dir: PathBuf,
+    /// The configuration for its clients.
+    conf: PathBuf,
+    servers: Vec<Process>,
+}
+
+/// Runs the comparison. `settings.operations` selects workloads, and `settings.mtu` the network.
+///
+/// # Errors
+/// When it is not run by root, a cluster does not start, Maven cannot download a program, or a workload fails.
+pub fn run(settings: &Settings) -> Result<Vec<Table>> {
+    ensure!(
+        rustix::process::geteuid().is_root(),
+        "network namespaces need root"
+    );
+    let java = Java::new()?;
+    let mut tables = Vec::new();
+    for setup in plan::setups(&settings.operations, settings.mtu)? {
+        let dir = tempfile::tempdir_in(&settings.dir)?;
+        match run_setup(
+            &setup,
+            &java,
+            &std::path::absolute(dir.path())?,
+            settings.runs,
+        ) {
+            Ok(more) => tables.extend(more),
+            Err(error) => {
+                return Err(error.context(format!("the logs are in {}", dir.keep().display())));
+            }
+        }
+    }
+    Ok(tables)
+}
+
+fn run_setup(setup: &Setup, java: &Java, dir: &Path, rounds: usize) -> Result<Vec<Table>> {
+    let hosts = Hosts::create(setup.mtu)?;
+    let systems = [
+        hadal::start(&hosts, &dir.join("hadal"))?,
+        apache::start(&hosts, java, &dir.join("hdfs"), setup.is_hdfs_encrypted)?,
+    ];
+    let run = |section: &Section| {
+        let start = |system| java.start(section.program, &hosts, section.host, system);
+        let programs = [start(&systems[0])?, start(&systems[1])?];
+        let table = Table {
+            title: section.title(setup),
+            rows: run_section(section, &systems, programs, rounds)?,
+        };
+        println!("{table}");
+        Ok(table)
+    };
+    setup.sections.iter().map(run).collect()
+}
+
+fn run_section(
+    section: &Section,
+    systems: &[System; 2],
+    mut programs: [Program; 2],
+    rounds: usize,
+) -> Result<Vec<Comparison>> {
+    let mut rows: Vec<_> = section.workloads.iter().map(Comparison::of).collect();
+    for round in 0..WARM_UP_ROUNDS + rounds {
+        for (workload, row) in section.workloads.iter().zip(&mut rows) {
+            for turn in [round % 2, 1 - round % 2] {
+                let measurement = measure(&systems[turn], &mut programs[turn], workload)?;
+                if round >= WARM_UP_ROUNDS {
+                    [&mut row.hadal, &mut row.hdfs][turn].push(measurement);
+                }
+            }
+        }
+        for program in &mut programs {
+            program.run(&plan::CLEAN)?;
+        }
+        std::thread::sleep(SETTLE);
+    }
+    Ok(rows)
+}
+
+fn measure(system: &System, program: &mut Program, workload: &Workload) -> Result<Measurement> {
+    let pids = || system.servers.iter().map(Process::pid);
+    let cpu = || pids().map(process_seconds).sum::<Result<f64>>();
+    let threads = || pids().map(ThreadTimes::read).collect::<Result<Vec<_>>>();
+    let (cpu_before, threads_before, requests_before) =
+        (cpu()?, threads()?, disk_requests(&system.dir)?);
+    let seconds = program.run(workload)?;
+    let by_process = threads()?
+        .into_iter()
+        .zip(&threads_before)
+        .map(|(now, before)| now.since(before));
+    let (_, busiest, all) = by_process
+        .max_by(|a, b| a.2.total_cmp(&b.2))
+        .context("there are servers")?;
+    Ok(Measurement {
+        seconds,
+        cpu_seconds: cpu()? - cpu_before,
+        disk_requests: disk_requests(&system.dir)? - requests_before,
+        busiest_thread: busiest / all.max(f64::MIN_POSITIVE),
+    })
+}
+
+/// The reads and writes that the device under `dir` has completed.
+fn disk_requests(dir: &Path) -> Result<u64> {
+    let device = dir.metadata()?.dev();
+    let path = format!(
+        "/sys/dev/block/{}:{}/stat",
+        rustix::fs::major(device),
+        rustix::fs::minor(device)
+    );
+    let text = std::fs::read_to_string(&path)
+        .with_context(|| format!("cannot read {path}: --dir must be on a block device"))?;
+    // The first and the fifth field, as in the kernel's Documentation/block/stat.rst.
+    text.split_whitespace()
+        .step_by(4)
+        .take(2)
+        .map(|field| Ok(field.parse::<u64>()?))
+        .sum()
+}

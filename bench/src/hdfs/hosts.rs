@@ -1,0 +1,181 @@
+//! Hosts on one Ethernet switch, made of network namespaces, and the processes on them.
+
+use anyhow::{Context, Result, bail, ensure};
+use std::ffi::OsStr;
+use std::fmt::Write as _;
+use std::fs::{self, File};
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// How long a cluster may take to come up. Java starts slowly on a small machine.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// A host, by the last byte of its address.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Host(pub(super) u8);
+
+impl Host {
+    /// Each runs a JournalNode and a DataNode of both systems.
+    pub(super) const SERVERS: [Self; 3] = [Self(1), Self(2), Self(3)];
+    /// It also runs the active NameNodes.
+    pub(super) const FIRST: Self = Self::SERVERS[0];
+    /// It runs no server.
+    pub(super) const CLIENT: Self = Self(4);
+    const SWITCH: Self = Self(0);
+
+    fn all() -> impl Iterator<Item = Self> {
+        Self::SERVERS.into_iter().chain([Self::CLIENT])
+    }
+
+    pub(super) fn ip(self) -> Ipv4Addr {
+        Ipv4Addr::new(10, 99, 0, self.0)
+    }
+
+    fn namespace(self) -> String {
+        format!("hadal-bench-{}-{}", std::process::id(), self.0)
+    }
+
+    /// `ip netns exec` mounts the files in here over those in `/etc`.
+    fn etc(self) -> PathBuf {
+        Path::new("/etc/netns").join(self.namespace())
+    }
+}
+
+/// The network. It is removed when this is dropped.
+pub(super) struct Hosts {
+    /// For Unix sockets. HDFS refuses a directory below a world-writable one such as `/tmp`.
+    sockets: tempfile::TempDir,
+}
+
+impl Hosts {
+    pub(super) fn create(mtu: u16) -> Result<Self> {
+        let hosts = Self {
+            sockets: tempfile::Builder::new()
+                .prefix("hadal-bench")
+                .tempdir_in("/run")?,
+        };
+        let ip = |line: String| finish(Command::new("ip").args(line.split(' '))).map(drop);
+        let (switch, own_name) = (Host::SWITCH.namespace(), nix::sys::utsname::uname()?);
+        ip(format!("netns add {switch}"))?;
+        ip(format!(
+            "-n {switch} link add switch mtu {mtu} up type bridge"
+        ))?;
+        for host in Host::all() {
+            let (name, port) = (host.namespace(), format!("port{}", host.0));
+            ip(format!("netns add {name}"))?;
+            ip(format!(
+                "-n {switch} link add {port} mtu {mtu} master switch up type veth peer name eth0 mtu {mtu} netns {name}"
+            ))?;
+            ip(format!("-n {name} address add {}/24 dev eth0", host.ip()))?;
+            ip(format!("-n {name} link set eth0 up"))?;
+            ip(format!("-n {name} link set lo up"))?;
+            // HDFS insists on resolving its DataNodes, and Java on resolving the machine's name.
+            let mut names = String::from("127.0.0.1 localhost\n");
+            for other in Host::all() {
+                let alias = if other == host {
+                    own_name.nodename().to_string_lossy()
+                } else {
+                    "".into()
+                };
+                writeln!(names, "{} host{} {alias}", other.ip(), other.0)?;
+            }
+            fs::create_dir_all(host.etc())?;
+            fs::write(host.etc().join("hosts"), names)?;
+        }
+        Ok(hosts)
+    }
+
+    /// A program on a host. Hadoop's clients in it act as the superuser.
+    #[expect(
+        clippy::unused_self,
+        reason = "the namespace exists only as long as `self`"
+    )]
+    pub(super) fn command(&self, host: Host, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new("ip");
+        command
+            .args(["netns", "exec", &host.namespace()])
+            .arg(program);
+        command.env("HADOOP_USER_NAME", "hdfs").stdin(Stdio::null());
+        command
+    }
+
+    /// The socket for short-circuit reads of a system's DataNode. The hosts share one file system.
+    pub(super) fn socket(&self, system: &str, host: Host) -> String {
+        format!("{}/{system}{}", self.sockets.path().display(), host.0)
+    }
+}
+
+impl Drop for Hosts {
+    fn drop(&mut self) {
+        for host in Host::all().chain([Host::SWITCH]) {
+            // Creating them may have failed halfway.
+            drop(finish(Command::new("ip").args([
+                "netns",
+                "delete",
+                &host.namespace(),
+            ])));
+            drop(fs::remove_dir_all(host.etc()));
+        }
+    }
+}
+
+/// A process that is killed when this is dropped.
+pub(super) struct Process(pub(super) Child);
+
+impl Process {
+    /// Starts a process whose standard error goes to `log`.
+    pub(super) fn start(command: &mut Command, log: &Path) -> Result<Self> {
+        let child = command.stderr(File::create(log)?).spawn();
+        Ok(Self(
+            child.with_context(|| format!("cannot run {command:?}"))?,
+        ))
+    }
+
+    pub(super) fn pid(&self) -> i32 {
+        self.0.id().cast_signed()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // It may have ended already.
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+/// Runs a program to its end, and returns what it printed.
+pub(super) fn finish(command: &mut Command) -> Result<String> {
+    let output = command
+        .output()
+        .with_context(|| format!("cannot run {}", command.get_program().display()))?;
+    let printed = String::from_utf8_lossy(&output.stdout);
+    ensure!(
+        output.status.success(),
+        "{command:?} failed: {printed}{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(printed.into_owned())
+}
+
+/// Runs a program until it succeeds and prints `wanted`.
+pub(super) fn retry(command: &mut Command, wanted: &str) -> Result<()> {
+    let deadline = Instant::now() + START_TIMEOUT;
+    loop {
+        match finish(command) {
+            Ok(printed) if printed.contains(wanted) => return Ok(()),
+            outcome if Instant::now() > deadline => {
+                bail!("{command:?} did not print `{wanted}': {}", outcome?)
+            }
+            _ => std::thread::sleep(RETRY_PAUSE),
+        }
+    }
+}
+
+/// What `dfsadmin -report` of either system prints once the cluster is complete.
+pub(super) fn all_datanodes() -> String {
+    format!("Live datanodes ({})", Host::SERVERS.len())
+}

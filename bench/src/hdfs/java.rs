@@ -1,0 +1,222 @@
+//! The Java programs in `bench/hdfs`, and the libraries that Maven downloads for them.
+
+use super::System;
+use super::hosts::{Host, Hosts, Process, finish};
+use super::plan::Workload;
+use anyhow::{Context, Result};
+use std::fs;
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::path::{Path, PathBuf};
+use std::process::{ChildStdin, ChildStdout, Command, Stdio};
+
+const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/hdfs");
+/// Apache publishes no native library with its jars. Trino's build of Hadoop has one.
+const NATIVE_JAR: &str = "io.trino.hadoop:hadoop-apache:3.3.5-3";
+/// Spark and HBase reach into these packages, as their own scripts allow.
+const OPENED: [&str; 7] = [
+    "java.lang",
+    "java.lang.invoke",
+    "java.lang.reflect",
+    "java.nio",
+    "java.util",
+    "sun.nio.ch",
+    "jdk.internal.misc",
+];
+
+/// A program's main class, and its libraries as `GROUP:ARTIFACT:VERSION[:TYPE]`.
+#[derive(Debug)]
+pub(super) struct Source {
+    pub(super) title: &'static str,
+    class: &'static str,
+    libraries: &'static [&'static str],
+}
+
+/// Its libraries include HDFS's servers.
+pub(super) const CALLS: Source = Source {
+    title: "Hadoop 3.5.0's client",
+    class: "FileSystemCalls",
+    libraries: &[
+        "org.apache.hadoop:hadoop-common:3.5.0",
+        "org.apache.hadoop:hadoop-hdfs:3.5.0",
+        "org.apache.hadoop:hadoop-hdfs-client:3.5.0",
+    ],
+};
+
+pub(super) const SPARK: Source = Source {
+    title: "Spark 3.5.10",
+    class: "SparkParquet",
+    libraries: &["org.apache.spark:spark-sql_2.12:3.5.10"],
+};
+
+pub(super) const HBASE: Source = Source {
+    title: "HBase 2.5.10",
+    class: "HBaseEvaluation",
+    libraries: &[
+        "org.apache.hbase:hbase-mapreduce:2.5.10-hadoop3",
+        "org.apache.hbase:hbase-mapreduce:2.5.10-hadoop3:test-jar",
+        "org.apache.hbase:hbase-server:2.5.10-hadoop3:test-jar",
+        "org.apache.hbase:hbase-common:2.5.10-hadoop3:test-jar",
+        "org.slf4j:slf4j-reload4j:1.7.36",
+    ],
+};
+
+/// Downloads, in a directory beside this program.
+pub(super) struct Java {
+    dir: PathBuf,
+}
+
+impl Java {
+    /// Downloads the native library if it is missing.
+    pub(super) fn new() -> Result<Self> {
+        let dir = std::env::current_exe()?.with_file_name("hdfs-comparison");
+        if !dir.join("libhadoop.so").exists() {
+            let unpacked = dir.join("native");
+            fs::create_dir_all(&unpacked)?;
+            let mut maven = maven(&unpacked, "dependency:unpack");
+            finish(maven.arg(format!("-Dartifact={NATIVE_JAR}")))?;
+            let machine = if cfg!(target_arch = "aarch64") {
+                "aarch64"
+            } else {
+                "amd64"
+            };
+            let library = unpacked.join(format!("nativelib/Linux-{machine}/libhadoop.so"));
+            fs::rename(&library, dir.join("libhadoop.so"))
+                .with_context(|| format!("{NATIVE_JAR} lacks {}", library.display()))?;
+            fs::remove_dir_all(unpacked)?;
+        }
+        Ok(Self { dir })
+    }
+
+    /// The directory with a program's libraries, which are downloaded if they are missing.
+    fn libraries(&self, source: &Source) -> Result<PathBuf> {
+        let dir = self.dir.join(source.class);
+        let (wanted, done) = (pom(source.libraries), dir.join("downloaded.xml"));
+        if fs::read_to_string(&done).ok().as_ref() != Some(&wanted) {
+            drop(fs::remove_dir_all(&dir));
+            fs::create_dir_all(&dir)?;
+            fs::write(dir.join("pom.xml"), wanted)?;
+            finish(&mut maven(&dir, "dependency:copy-dependencies"))?;
+            fs::rename(dir.join("pom.xml"), done)?;
+        }
+        Ok(dir)
+    }
+
+    /// `java` with all options, but without the main class.
+    fn command(&self, hosts: &Hosts, host: Host, conf: &Path, libraries: &Path) -> Command {
+        let (conf, libraries) = (conf.display(), libraries.display());
+        let mut java = hosts.command(host, "java");
+        java.args([
+            "-Xmx2g",
+            "-cp",
+            &format!("{conf}:{SOURCES}:{libraries}:{libraries}/*"),
+        ]);
+        java.arg(format!("-Djava.library.path={}", self.dir.display()));
+        java.args(OPENED.map(|package| format!("--add-opens=java.base/{package}=ALL-UNNAMED")));
+        java
+    }
+
+    /// As [`Self::command`], for HDFS's own programs.
+    pub(super) fn hdfs(&self, hosts: &Hosts, host: Host, conf: &Path) -> Result<Command> {
+        Ok(self.command(hosts, host, conf, &self.libraries(&CALLS)?))
+    }
+
+    /// Compiles a program, and starts it as a client of `system`.
+    pub(super) fn start(
+        &self,
+        source: &Source,
+        hosts: &Hosts,
+        host: Host,
+        system: &System,
+    ) -> Result<Program> {
+        let libraries = self.libraries(source)?;
+        let mut compiler = Command::new("javac");
+        compiler
+            .args(["-proc:none", "-cp"])
+            .arg(libraries.join("*"))
+            .arg("-d")
+            .arg(&libraries);
+        finish(
+            compiler
+                .current_dir(SOURCES)
+                .args(["Program.java", &format!("{}.java", source.class)]),
+        )?;
+        let log = system.dir.join(format!("{}.log", source.class));
+        let mut java = self.command(hosts, host, &system.conf, &libraries);
+        java.arg(source.class)
+            .current_dir(&system.dir)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut process = Process::start(&mut java, &log)?;
+        let (input, output) = process
+            .0
+            .stdin
+            .take()
+            .zip(process.0.stdout.take())
+            .context("both are pipes")?;
+        let mut program = Program {
+            _process: process,
+            input,
+            output: BufReader::new(output).lines(),
+            log,
+        };
+        program.next_line()?;
+        Ok(program)
+    }
+}
+
+fn maven(dir: &Path, goal: &str) -> Command {
+    let mut maven = Command::new("mvn");
+    maven
+        .current_dir(dir)
+        .args(["-q", "-B", goal])
+        .arg(format!("-DoutputDirectory={}", dir.display()));
+    maven
+}
+
+fn pom(libraries: &[&str]) -> String {
+    let dependency = |library: &&str| {
+        let tags = ["groupId", "artifactId", "version", "type"]
+            .into_iter()
+            .zip(library.split(':'));
+        format!(
+            "<dependency>{}</dependency>\n",
+            tags.map(|(tag, value)| format!("<{tag}>{value}</{tag}>"))
+                .collect::<String>()
+        )
+    };
+    format!(
+        "<project><modelVersion>4.0.0</modelVersion><groupId>hadal</groupId><artifactId>bench</artifactId><version>1</version>
+<dependencies>\n{}</dependencies></project>\n",
+        libraries.iter().map(dependency).collect::<String>()
+    )
+}
+
+/// A running `Program.java`.
+pub(super) struct Program {
+    _process: Process,
+    input: ChildStdin,
+    output: Lines<BufReader<ChildStdout>>,
+    log: PathBuf,
+}
+
+impl Program {
+    /// Runs a workload, and returns how many seconds it took.
+    pub(super) fn run(&mut self, workload: &Workload) -> Result<f64> {
+        let Workload {
+            operation,
+            threads,
+            count,
+            bytes,
+            ..
+        } = workload;
+        writeln!(self.input, "{operation} {threads} {count} {bytes}")?;
+        Ok(self.next_line()?.parse()?)
+    }
+
+    fn next_line(&mut self) -> Result<String> {
+        Ok(self
+            .output
+            .next()
+            .with_context(|| format!("a Java program failed: see {}", self.log.display()))??)
+    }
+}

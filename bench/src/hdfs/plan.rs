@@ -1,0 +1,208 @@
+//! What is compared, and under which conditions.
+
+use super::hosts::Host;
+use super::java::{CALLS, HBASE, SPARK, Source};
+use anyhow::{Result, bail, ensure};
+
+const KIB: u64 = 1 << 10;
+const MIB: u64 = 1 << 20;
+/// Operations of at least this size are reported in MB/s.
+const BULK: u64 = MIB;
+
+/// `count` operations of `bytes` each, shared by `threads`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Workload {
+    pub(super) name: &'static str,
+    /// Its name in the Java program.
+    pub(super) operation: &'static str,
+    pub(super) threads: usize,
+    pub(super) count: usize,
+    pub(super) bytes: u64,
+    /// The workload that makes its data.
+    after: Option<&'static str>,
+}
+
+impl Workload {
+    const fn new(
+        name: &'static str,
+        operation: &'static str,
+        threads: usize,
+        count: usize,
+        bytes: u64,
+    ) -> Self {
+        Self {
+            name,
+            operation,
+            threads,
+            count,
+            bytes,
+            after: None,
+        }
+    }
+
+    const fn after(self, name: &'static str) -> Self {
+        Self {
+            after: Some(name),
+            ..self
+        }
+    }
+
+    /// How much one run does, and the unit of that per second.
+    pub(super) fn amount(&self) -> (f64, &'static str) {
+        match self.bytes {
+            BULK.. => ((self.bytes * self.count as u64) as f64 / 1e6, "MB/s"),
+            _ => (self.count as f64, "ops/s"),
+        }
+    }
+}
+
+/// Removes what a round has left.
+pub(super) const CLEAN: Workload = Workload::new("clean", "clean", 1, 1, 0);
+
+const OF_CALLS: [Workload; 15] = [
+    Workload::new("write", "write", 1, 1, 768 * MIB),
+    Workload::new("read", "read", 1, 1, 768 * MIB).after("write"),
+    Workload::new("write-8", "write", 8, 8, 64 * MIB),
+    Workload::new("read-8", "read", 8, 8, 64 * MIB).after("write-8"),
+    Workload::new("pread-4k", "pread", 1, 5_000, 4 * KIB).after("write"),
+    Workload::new("pread-64k-16", "pread", 16, 10_000, 64 * KIB).after("write"),
+    Workload::new("hflush", "hflush", 1, 3_000, 512),
+    Workload::new("hflush-16", "hflush", 16, 10_000, 512),
+    Workload::new("hsync", "hsync", 1, 600, 512),
+    Workload::new("small-write", "write", 16, 600, 64 * KIB),
+    Workload::new("small-read", "read", 16, 600, 64 * KIB).after("small-write"),
+    Workload::new("mkdirs", "mkdirs", 32, 12_000, 0),
+    Workload::new("stat", "stat", 32, 40_000, 0).after("mkdirs"),
+    Workload::new("list-1000", "list", 8, 500, 0).after("mkdirs"),
+    Workload::new("create", "create", 32, 4_000, 0),
+];
+/// Those that the MTU, encryption and the client's host make a difference to.
+const OF_DATA: [&str; 4] = ["write", "read", "pread-4k", "hflush"];
+
+const OF_SPARK: [Workload; 2] = [
+    Workload::new("parquet-write", "write", 4, 2_000_000, 0),
+    Workload::new("parquet-scan", "scan", 4, 2_000_000, 0).after("parquet-write"),
+];
+
+const OF_HBASE: [Workload; 2] = [
+    Workload::new("hbase-write", "randomWrite", 4, 12_000, 4 * KIB),
+    Workload::new("hbase-read", "randomRead", 4, 12_000, 4 * KIB).after("hbase-write"),
+];
+
+/// A network with both clusters on it.
+pub(super) struct Setup {
+    pub(super) mtu: u16,
+    /// Hadal always encrypts between its nodes, and never to Hadoop's clients.
+    pub(super) is_hdfs_encrypted: bool,
+    pub(super) sections: Vec<Section>,
+}
+
+/// The workloads of one program on one host.
+pub(super) struct Section {
+    pub(super) program: &'static Source,
+    pub(super) host: Host,
+    pub(super) workloads: Vec<Workload>,
+}
+
+impl Section {
+    pub(super) fn title(&self, setup: &Setup) -> String {
+        let place = if self.host == Host::CLIENT {
+            "a host of its own"
+        } else {
+            "a DataNode's host"
+        };
+        let hdfs = if setup.is_hdfs_encrypted {
+            "with"
+        } else {
+            "without"
+        };
+        format!(
+            "{} on {place}, MTU {}, HDFS {hdfs} encryption",
+            self.program.title, setup.mtu
+        )
+    }
+}
+
+/// Everything; or only the workloads with these `names` and those that they need, at this `mtu`.
+pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
+    let all: Vec<_> = [&OF_CALLS[..], &OF_SPARK, &OF_HBASE].concat();
+    if let Some(unknown) = names
+        .iter()
+        .find(|name| all.iter().all(|workload| workload.name != *name))
+    {
+        let known: Vec<_> = all.iter().map(|workload| workload.name).collect();
+        bail!("--op {unknown}: the workloads are {}", known.join(", "));
+    }
+    let is_named =
+        |workload: &&Workload| names.is_empty() || names.iter().any(|name| name == workload.name);
+    let section = |program, host, offered: &[Workload]| {
+        let needed: Vec<_> = offered
+            .iter()
+            .filter(is_named)
+            .flat_map(|it| [Some(it.name), it.after])
+            .flatten()
+            .collect();
+        let workloads: Vec<_> = offered
+            .iter()
+            .filter(|it| needed.contains(&it.name))
+            .copied()
+            .collect();
+        (!workloads.is_empty()).then_some(Section {
+            program,
+            host,
+            workloads,
+        })
+    };
+    let setup = |mtu, is_hdfs_encrypted, sections: Vec<Option<Section>>| Setup {
+        mtu,
+        is_hdfs_encrypted,
+        sections: sections.into_iter().flatten().collect(),
+    };
+    let of_data: Vec<_> = OF_CALLS
+        .into_iter()
+        .filter(|it| OF_DATA.contains(&it.name))
+        .collect();
+    let data_on = |host| section(&CALLS, host, &of_data);
+    let usual = vec![
+        section(&CALLS, Host::CLIENT, &OF_CALLS),
+        data_on(Host::FIRST),
+        section(&SPARK, Host::FIRST, &OF_SPARK),
+        section(&HBASE, Host::FIRST, &OF_HBASE),
+    ];
+    let mut setups = vec![
+        setup(1500, false, usual),
+        setup(1500, true, vec![data_on(Host::CLIENT)]),
+        setup(
+            9000,
+            false,
+            vec![data_on(Host::CLIENT), data_on(Host::FIRST)],
+        ),
+    ];
+    setups.retain(|setup| !setup.sections.is_empty() && mtu.is_none_or(|mtu| mtu == setup.mtu));
+    ensure!(
+        !setups.is_empty(),
+        "nothing to measure: all workloads run with --mtu 1500, and {OF_DATA:?} with 9000"
+    );
+    Ok(setups)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_selected_workload_brings_the_one_that_makes_its_data() {
+        let [setup] = &setups(&["list-1000".into()], None).unwrap()[..] else {
+            panic!("one setup has listings")
+        };
+        let names: Vec<_> = setup
+            .sections
+            .iter()
+            .flat_map(|section| &section.workloads)
+            .map(|it| it.name)
+            .collect();
+        assert_eq!(names, ["mkdirs", "list-1000"]);
+        assert!(setups(&["lsit".into()], None).is_err());
+        assert!(setups(&["stat".into()], Some(9000)).is_err());
+    }
+}

@@ -1,0 +1,286 @@
+//! The results of the comparison, as Markdown, as a chart, and as JSON.
+
+use super::plan::Workload;
+use crate::environment::Environment;
+use crate::plot::text;
+use crate::report::number;
+use crate::stats::median;
+use anyhow::{Context, Result};
+use serde::Serialize;
+use std::fmt;
+use std::path::Path;
+use svg::node::element::{Line, Rectangle};
+
+/// CPU time is read in clock ticks. Less than one counts as one, which keeps the ratios finite.
+const CPU_RESOLUTION: f64 = 0.01;
+
+/// One run of a workload on one system.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct Measurement {
+    pub(super) seconds: f64,
+    /// Of all servers together, without the client.
+    pub(super) cpu_seconds: f64,
+    pub(super) disk_requests: u64,
+    /// The share that one thread has of the CPU time of the busiest server.
+    pub(super) busiest_thread: f64,
+}
+
+/// All runs of a workload. Those with the same index ran back to back.
+#[derive(Debug, Serialize)]
+pub(super) struct Comparison {
+    name: &'static str,
+    threads: usize,
+    operations: usize,
+    amount: f64,
+    unit: &'static str,
+    pub(super) hadal: Vec<Measurement>,
+    pub(super) hdfs: Vec<Measurement>,
+}
+
+fn median_of(values: impl IntoIterator<Item = f64>) -> f64 {
+    median(&values.into_iter().collect::<Vec<_>>()).expect("there are at least three runs")
+}
+
+impl Comparison {
+    pub(super) fn of(workload: &Workload) -> Self {
+        let (amount, unit) = workload.amount();
+        let Workload {
+            name,
+            threads,
+            count: operations,
+            ..
+        } = *workload;
+        Self {
+            name,
+            threads,
+            operations,
+            amount,
+            unit,
+            hadal: Vec::new(),
+            hdfs: Vec::new(),
+        }
+    }
+
+    /// HDFS's cost over Hadal's, run by run.
+    fn ratios(&self, cost: fn(&Measurement) -> f64) -> impl Iterator<Item = f64> {
+        self.hadal
+            .iter()
+            .zip(&self.hdfs)
+            .map(move |(hadal, hdfs)| cost(hdfs) / cost(hadal))
+    }
+
+    fn speed_ratio(&self) -> f64 {
+        median_of(self.ratios(|run| run.seconds))
+    }
+
+    fn cpu_ratio(&self) -> f64 {
+        median_of(self.ratios(|run| run.cpu_seconds.max(CPU_RESOLUTION)))
+    }
+
+    /// The medians of a figure, as "Hadal's / HDFS's".
+    fn both(&self, figure: impl Fn(&Measurement) -> f64) -> String {
+        [&self.hadal, &self.hdfs]
+            .map(|runs| number(median_of(runs.iter().map(&figure))))
+            .join(" / ")
+    }
+}
+
+impl fmt::Display for Comparison {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (least, most) = self
+            .ratios(|run| run.seconds)
+            .fold((f64::MAX, 0.0_f64), |(a, b), ratio| {
+                (a.min(ratio), b.max(ratio))
+            });
+        let cells = [
+            self.name.into(),
+            self.threads.to_string(),
+            format!(
+                "{} {}",
+                self.both(|run| self.amount / run.seconds),
+                self.unit
+            ),
+            format!("**{:.2}** ({least:.2} to {most:.2})", self.speed_ratio()),
+            self.both(|run| run.cpu_seconds),
+            format!("**{:.2}**", self.cpu_ratio()),
+            self.both(|run| run.disk_requests as f64 / self.operations as f64),
+            format!(
+                "{:.0} %",
+                100.0 * median_of(self.hadal.iter().map(|run| run.busiest_thread))
+            ),
+        ];
+        write!(f, "| {} |", cells.join(" | "))
+    }
+}
+
+/// The comparisons under one set of conditions. It displays as Markdown.
+#[derive(Debug, Serialize)]
+pub struct Table {
+    pub(super) title: String,
+    pub(super) rows: Vec<Comparison>,
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "## {}\n", self.title)?;
+        writeln!(
+            f,
+            "| Workload | Threads | Rate | Speed ratio | Servers' CPU seconds | CPU ratio | Disk requests per operation | Busiest thread |"
+        )?;
+        writeln!(f, "|---|--:|--:|--:|--:|--:|--:|--:|")?;
+        self.rows.iter().try_for_each(|row| writeln!(f, "{row}"))
+    }
+}
+
+/// A whole comparison.
+#[derive(Debug, Serialize)]
+pub struct Results {
+    /// The arguments of `hadal-bench`.
+    pub command: String,
+    /// The day of the measurement.
+    pub date: String,
+    /// The machine and the commit.
+    pub environment: Environment,
+    /// What [`run`](super::run) returned.
+    pub tables: Vec<Table>,
+}
+
+impl Results {
+    /// Writes the page, the chart and the raw figures into `dir`.
+    ///
+    /// # Errors
+    /// When a file cannot be written.
+    pub fn save(&self, dir: &Path) -> Result<()> {
+        let json = serde_json::to_string(self)? + "\n";
+        std::fs::create_dir_all(dir)?;
+        for (name, content) in [
+            ("hdfs.md", self.page()),
+            ("hdfs.svg", self.chart().to_string()),
+            ("hdfs.json", json),
+        ] {
+            let path = dir.join(name);
+            std::fs::write(&path, content)
+                .with_context(|| format!("cannot write {}", path.display()))?;
+        }
+        Ok(())
+    }
+
+    fn page(&self) -> String {
+        let tables: Vec<_> = self.tables.iter().map(Table::to_string).collect();
+        format!(
+            "# Hadal beside Apache HDFS 3.5.0
+
+Generated on {} by `hadal-bench {}`; do not edit.
+
+Machine: {}
+
+Pairs of figures are Hadal's and HDFS's, as medians. **Ratios above 1 mean that Hadal is better.** Both systems keep three replicas, sync blocks on close,
+and use block tokens. Hadal always encrypts between its nodes. All servers and the client share the machine's cores and one disk, so the client's JVM
+limits the speed ratios, and the servers' CPU time says more. The last column is the share of one thread in the work of Hadal's busiest server.
+
+![Speed and CPU ratios](hdfs.svg)
+
+{}",
+            self.date,
+            self.command,
+            self.environment.line(),
+            tables.join("\n")
+        )
+    }
+
+    /// Bars from 1 to each ratio, on a logarithmic scale.
+    fn chart(&self) -> svg::Document {
+        const WIDTH: f64 = 900.0;
+        const ROW: f64 = 18.0;
+        /// The width of a factor of two, and the most factors shown on either side.
+        const OCTAVE: f64 = 40.0;
+        const OCTAVES: f64 = 3.0;
+        type Ratio = fn(&Comparison) -> f64;
+        let columns: [(f64, &str, Ratio); 2] = [
+            (300.0, "Speed", Comparison::speed_ratio),
+            (660.0, "Work per CPU second", Comparison::cpu_ratio),
+        ];
+        let heading = format!(
+            "Hadal {} relative to Apache HDFS 3.5.0, {}",
+            self.environment.hadal, self.date
+        );
+        let background = Rectangle::new()
+            .set("width", "100%")
+            .set("height", "100%")
+            .set("fill", "white");
+        let mut chart = svg::Document::new()
+            .add(background)
+            .add(text(10.0, 22.0, 15.0, &heading));
+        for (axis, title, _) in columns {
+            chart = chart.add(text(axis, 46.0, 13.0, title));
+        }
+        let mut y = 50.0;
+        for table in &self.tables {
+            chart = chart.add(text(10.0, y + ROW, 13.0, &table.title).set("font-weight", "bold"));
+            y += 1.5 * ROW;
+            for row in &table.rows {
+                chart = chart.add(text(20.0, y + 13.0, 12.0, row.name));
+                for (axis, _, ratio) in columns {
+                    let ratio = ratio(row);
+                    let length = ratio.log2().clamp(-OCTAVES, OCTAVES) * OCTAVE;
+                    let bar = Rectangle::new()
+                        .set("x", axis + length.min(0.0))
+                        .set("width", length.abs());
+                    let color = if ratio < 1.0 { "#c8703c" } else { "#4a7ba6" };
+                    let line = Line::new()
+                        .set("x1", axis)
+                        .set("x2", axis)
+                        .set("y1", y)
+                        .set("y2", y + ROW);
+                    chart = chart
+                        .add(
+                            bar.set("y", y + 2.0)
+                                .set("height", ROW - 4.0)
+                                .set("fill", color),
+                        )
+                        .add(line.set("stroke", "#1c2f40"))
+                        .add(text(
+                            axis + length.max(0.0) + 6.0,
+                            y + 13.0,
+                            12.0,
+                            &format!("{ratio:.2}"),
+                        ));
+                }
+                y += ROW;
+            }
+        }
+        chart
+            .set("viewBox", (0, 0, WIDTH, y + ROW))
+            .set("width", WIDTH)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::hdfs::plan::CLEAN;
+
+    #[test]
+    fn ratios_pair_the_runs_and_favor_the_cheaper_system() {
+        let runs = |costs: [(f64, f64); 3]| {
+            costs
+                .map(|(seconds, cpu_seconds)| Measurement {
+                    seconds,
+                    cpu_seconds,
+                    disk_requests: 0,
+                    busiest_thread: 0.5,
+                })
+                .into()
+        };
+        let row = Comparison {
+            hadal: runs([(1.0, 0.0), (10.0, 0.0), (2.0, 0.0)]),
+            hdfs: runs([(2.0, 0.04), (20.0, 0.04), (1.0, 0.04)]),
+            ..Comparison::of(&CLEAN)
+        };
+        let line = row.to_string();
+        assert!(
+            line.contains("| **2.00** (0.50 to 2.00) |") && line.contains("| **4.00** |"),
+            "{line}"
+        );
+    }
+}
