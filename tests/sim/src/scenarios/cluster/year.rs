@@ -141,6 +141,8 @@ const FAULTS_FOR: Duration = Duration::from_secs(15);
 const FAULTS_END: Duration = Duration::from_secs(20);
 
 const NAMENODES: usize = 2;
+/// How long block recovery takes at most in a cluster without faults.
+const RECOVERY_TIME: Duration = Duration::from_secs(3);
 /// About how long it takes until the clients rest and the cluster is whole.
 const SETTLING: Duration = Duration::from_secs(10);
 /// The longest time between two steps of an operator, in ms.
@@ -277,6 +279,12 @@ impl Life {
         if !self.becomes_whole() {
             return false;
         }
+        if matches!(episode, Episode::DeadDisk(Role::Datanode)) {
+            self.close_open_files();
+            if !self.becomes_whole() {
+                return false;
+            }
+        }
         let end = self.world.now() + self.span;
         self.let_pass(self.span.as_millis() as u64);
         match episode {
@@ -314,6 +322,20 @@ impl Life {
             });
         self.ctx.rests.set(false);
         whole
+    }
+
+    /// An open block is not replicated again, so it would lose a replica with every disk. In the weeks
+    /// between two dead disks its lease would expire, but those weeks pass on the wall clocks alone.
+    fn close_open_files(&self) {
+        self.ctx.rests.set(true);
+        let (dfs, world) = (self.dfs.clone(), self.world.clone());
+        self.answer_of(async move {
+            for file in dfs.list_open_files("/").await.ok()? {
+                dfs.recover_lease(&file.path).await.ok()?;
+            }
+            world.sleep(RECOVERY_TIME).await;
+            None
+        });
     }
 
     /// Whether a JournalNode votes and has all acknowledged edits.
