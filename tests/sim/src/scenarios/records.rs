@@ -77,6 +77,7 @@ fn check(world: &Handle, model: &mut Model, contents: &Contents) {
     model.durable = model.durable.max(found);
 }
 
+/// Opens the record, checks it, and stores a number of new versions.
 async fn live(env: &SimEnv, model: &RefCell<Model>) -> Result<(), RecordError> {
     let (world, disk) = (env.world(), env.disk());
     disk.create_dir_all(Path::new("/current")).await?;
@@ -92,6 +93,10 @@ async fn live(env: &SimEnv, model: &RefCell<Model>) -> Result<(), RecordError> {
         world.count("records stored", 1);
         model.borrow_mut().durable = version;
         env.sleep_until(env.now().after_ms(wait_ms)).await;
+        // A lost write shows only until the next one, and few crashes fall into that window.
+        if model.borrow_mut().rng.chance(1, 32) {
+            return Ok(());
+        }
     }
 }
 
@@ -129,8 +134,10 @@ impl Scenario for Records {
         let start = move |env: SimEnv| -> Pin<Box<dyn Future<Output = ()>>> {
             let model = Rc::clone(&kept);
             Box::pin(async move {
-                if let Err(error) = live(&env, &model).await {
-                    env.stop(74, &error.to_string());
+                loop {
+                    if let Err(error) = live(&env, &model).await {
+                        return env.stop(74, &error.to_string());
+                    }
                 }
             })
         };
