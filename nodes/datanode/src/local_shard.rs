@@ -17,6 +17,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use store_replica::{Borrower, CachePolicy, Loan};
 
+/// How long a request waits for the DataNode to start (HDFS: `dfs.datanode.bp-ready.timeout`).
+const START_TIMEOUT_MS: u64 = 20_000;
+const START_POLL_MS: u64 = 20;
+
 /// Serves requests for the blocks of one shard, without a connection in between.
 ///
 /// A front end cannot tell who its clients are, so a valid block token is enough. Methods that take
@@ -48,6 +52,19 @@ impl<E: Env> LocalShard<E> {
     pub fn owner_of(&self, block: BlockId) -> Option<u16> {
         let shard = self.pools.first();
         Some(shard_of(block, shard.config.shards)).filter(|owner| *owner != shard.index)
+    }
+
+    /// Waits while the DataNode is still starting and may yet serve this pool. HDFS does the same, and
+    /// its clients would otherwise give up on a node that has just restarted.
+    pub async fn await_pool(&self, pool: &BlockPoolId) {
+        for _ in 0..START_TIMEOUT_MS / START_POLL_MS {
+            if self.pools.of(pool).is_open() {
+                return;
+            }
+            self.env()
+                .sleep_until(self.env().now().after_ms(START_POLL_MS))
+                .await;
+        }
     }
 
     /// Opens a range of a replica.

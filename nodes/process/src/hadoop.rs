@@ -59,6 +59,7 @@ pub(crate) fn of_datanode(config: &Config, shards: u16) -> Result<Vec<DatanodeFr
     let port = config.datanode.address.port();
     let options = hadal_hadoop_datanode::Options {
         access: access(&config.hadoop),
+        is_stopping: crate::process::is_stopping,
         is_superuser: superuser_check(config),
         sync_on_close: config.client.sync_on_close,
         stream_timeout_ms: config.datanode.stream_timeout.0.max(1),

@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use std::num::NonZeroU8;
 use std::path::Path;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -262,8 +263,16 @@ where
 /// How long a thread goes on after it has closed its connections.
 const CLOSE_WAIT: Duration = Duration::from_millis(10);
 
+static IS_STOPPING: AtomicBool = AtomicBool::new(false);
+
+/// Whether any shard of this process has begun to close its connections.
+pub(crate) fn is_stopping() -> bool {
+    IS_STOPPING.load(Ordering::Relaxed)
+}
+
 /// Closes all connections, so that peers need not wait for a time-out.
 async fn tell_peers(net: &QuicNet) {
+    IS_STOPPING.store(true, Ordering::Relaxed);
     net.close(0, "stopping");
     // Each connection's own task sends the last datagram, at its next turn. The endpoint becomes idle much later.
     drop(tokio::time::timeout(CLOSE_WAIT, net.wait_idle()).await);

@@ -100,6 +100,13 @@ async fn perform<E: Sockets>(
     input: &mut Input,
     operation: Operation,
 ) -> Result<bool, ClientError> {
+    if let Some(header) = operation.header() {
+        client
+            .front_end
+            .shard
+            .await_pool(&header.block.pool())
+            .await;
+    }
     let not_here = "short-circuit reads need the Unix socket in dfs.domain.socket.path";
     // The larger futures are boxed, because a reader's connection gets a new task whenever it moves.
     match operation {

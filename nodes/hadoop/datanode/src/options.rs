@@ -13,6 +13,8 @@ pub struct Options {
     pub access: Access,
     /// Who may make administrative calls. `None`: permissions are disabled, and everybody may.
     pub is_superuser: Option<SuperuserCheck>,
+    /// Whether the process has begun to close its connections to other nodes.
+    pub is_stopping: fn() -> bool,
     /// Whether complete blocks are durable on every node before the client gets the acknowledgement (HDFS:
     /// `dfs.datanode.synconclose`, off by default there).
     pub sync_on_close: bool,
@@ -40,6 +42,7 @@ impl Default for Options {
         Self {
             access: Access::default(),
             is_superuser: Some(Arc::new(|_| Ok(false))),
+            is_stopping: || false,
             sync_on_close: true,
             stream_timeout_ms: 60_000,
             client_timeout_ms: 480_000,

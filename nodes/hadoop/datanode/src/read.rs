@@ -15,8 +15,8 @@ use hadal_proto::{Fault, FaultClass};
 use std::io;
 use store_replica::{CachedPart, ReadPart};
 
-/// The most data in one packet. HDFS sends 64 KiB, which takes four times the system calls on both sides.
-const PACKET_BYTES: usize = 256 << 10;
+/// The most data in one packet. HDFS sends 64 KiB, which takes twice the system calls on both sides.
+const PACKET_BYTES: usize = 128 << 10;
 /// How long a client may take for a part before the rest of it is copied out of its disk buffer.
 const BUFFER_HOLD_MS: u64 = 100;
 

@@ -84,12 +84,25 @@ pub(crate) async fn write_block<E: Sockets>(
     futures_util::join!(pipeline.fail(failure), receiving).0
 }
 
+/// A node that stops loses its connection to the next one, which is not to blame for that.
+fn blame<E: Sockets>(client: &Client<E>, failure: Failure) -> Failure {
+    if (client.front_end.options().is_stopping)() {
+        Failure::here(Fault::new(
+            FaultClass::Retry,
+            "this DataNode is shutting down",
+        ))
+    } else {
+        failure
+    }
+}
+
 /// Tells the client that its pipeline could not be set up.
 async fn refuse<E: Sockets>(
     client: &Client<E>,
     request: &OpWriteBlockProto,
     failure: Failure,
 ) -> Result<(), ClientError> {
+    let failure = blame(client, failure);
     let mut response = client.failed(failure.status, failure.reason);
     if let Some(bad) = failure
         .node
@@ -135,6 +148,7 @@ impl<E: Sockets> Pipeline<'_, E> {
 
     /// Reports the first failure to the client.
     async fn fail(&self, failure: Failure) -> Result<(), ClientError> {
+        let failure = blame(self.client, failure);
         let (address, node) = (self.client.stream.peer_addr(), failure.node);
         tracing::debug!(
             "the pipeline of {address} failed at node {node}: {}",
