@@ -197,6 +197,8 @@ async fn beans<S: Source>(
     State(console): Shared<S>,
     Query(wanted): Query<jmx::Wanted>,
 ) -> Response {
+    // HDFS's beans are live, and scripts read them right after a change.
+    console.source.refresh().await;
     let snapshot = console.source.snapshot().await;
     wanted.answer(jmx::namenode::beans(&snapshot))
 }

@@ -27,6 +27,11 @@ const NOBODY: &str = "dr.who";
 
 /// Where the data of a NameNode's console comes from. Tests have their own source.
 pub(crate) trait Source: Send + Sync + 'static {
+    /// Asks the NameNode itself now, instead of waiting for the next poll.
+    fn refresh(&self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// A recent snapshot of everything.
     fn snapshot(&self) -> impl Future<Output = Snapshot> + Send;
     /// When the NameNode's certificate expires, in seconds since 1970.
@@ -302,6 +307,11 @@ impl Watch {
 }
 
 impl Source for Arc<Watch> {
+    async fn refresh(&self) {
+        let own = self.ask_own().await;
+        lock(&self.known).own = own;
+    }
+
     async fn snapshot(&self) -> Snapshot {
         let report = self.report().await;
         let known = lock(&self.known);
