@@ -42,6 +42,17 @@ pub(super) const CALLS: Source = Source {
     ],
 };
 
+/// Short-circuit reads need `NativeIO`, which Hadoop 3.4 and later cannot initialize from [`NATIVE_JAR`]. Their JVM
+/// crashes if a DataNode offers shared memory all the same.
+pub(super) const LOCAL_CALLS: Source = Source {
+    title: "Hadoop 3.3.6's client",
+    libraries: &[
+        "org.apache.hadoop:hadoop-common:3.3.6",
+        "org.apache.hadoop:hadoop-hdfs-client:3.3.6",
+    ],
+    ..CALLS
+};
+
 pub(super) const SPARK: Source = Source {
     title: "Spark 3.5.10",
     class: "SparkParquet",
@@ -89,7 +100,7 @@ impl Java {
 
     /// The directory with a program's libraries, which are downloaded if they are missing.
     fn libraries(&self, source: &Source) -> Result<PathBuf> {
-        let dir = self.dir.join(source.class);
+        let dir = self.dir.join(source.libraries[0].replace(':', "-"));
         let (wanted, done) = (pom(source.libraries), dir.join("downloaded.xml"));
         if fs::read_to_string(&done).ok().as_ref() != Some(&wanted) {
             drop(fs::remove_dir_all(&dir));

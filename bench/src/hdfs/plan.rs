@@ -1,7 +1,7 @@
 //! What is compared, and under which conditions.
 
 use super::hosts::Host;
-use super::java::{CALLS, HBASE, SPARK, Source};
+use super::java::{CALLS, HBASE, LOCAL_CALLS, SPARK, Source};
 use anyhow::{Result, bail, ensure};
 
 const KIB: u64 = 1 << 10;
@@ -162,7 +162,14 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
         .into_iter()
         .filter(|it| OF_DATA.contains(&it.name))
         .collect();
-    let data_on = |host| section(&CALLS, host, &of_data);
+    let data_on = |host| {
+        let program = if host == Host::CLIENT {
+            &CALLS
+        } else {
+            &LOCAL_CALLS
+        };
+        section(program, host, &of_data)
+    };
     let usual = vec![
         section(&CALLS, Host::CLIENT, &OF_CALLS),
         data_on(Host::FIRST),
