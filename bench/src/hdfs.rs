@@ -1,4 +1,4 @@
-//! `hdfs`: Hadal beside Apache HDFS, the way users run them.
+//! `hdfs`: Hadal compared with Apache HDFS, the way users run them.
 //!
 //! Each system has three hosts, which are network namespaces on a bridge with Ethernet's MTU. The
 //! load comes from unmodified Java programs with Hadoop's native library. Both clusters run all the

@@ -88,7 +88,7 @@ enum Ask {
     Curves,
     /// Goals beside what HDFS does and what is measured here, into `--out`.
     Goals,
-    /// Hadal beside Apache HDFS with the same Java programs, into `--out`. Needs root, iproute2, a JDK and Maven.
+    /// Hadal compared with Apache HDFS with the same Java programs, into `--out`. Needs root, iproute2, a JDK and Maven.
     Hdfs,
     /// What `memory` starts this program as.
     #[command(hide = true)]

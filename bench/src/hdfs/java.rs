@@ -71,7 +71,7 @@ pub(super) const HBASE: Source = Source {
     ],
 };
 
-/// Downloads, in a directory beside this program.
+/// Downloads, in a directory next to this program.
 pub(super) struct Java {
     dir: PathBuf,
 }

@@ -168,7 +168,7 @@ impl Results {
     fn page(&self) -> String {
         let tables: Vec<_> = self.tables.iter().map(Table::to_string).collect();
         format!(
-            "# Hadal beside Apache HDFS 3.5.0
+            "# Hadal compared with Apache HDFS 3.5.0
 
 Generated on {} by `hadal-bench {}`; do not edit.
 

@@ -89,7 +89,7 @@ pub type Reading = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send + S
 pub struct LocalFiles {
     /// The bytes of the block.
     pub data: Arc<dyn LocalFile>,
-    /// Its checksums.
+    /// The `.meta` file: headers, tail records, and one CRC32C per chunk.
     pub meta: Arc<dyn LocalFile>,
 }
 

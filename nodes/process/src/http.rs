@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::sync::mpsc;
 use tokio::net::TcpListener;
 
-/// Serves WebHDFS and the web UI beside a NameNode.
+/// Serves WebHDFS and the web UI for a NameNode.
 pub(crate) fn beside_namenode(config: &Config, member: &Member, identity: &Identity) -> Result<()> {
     let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
     let Some(http) = member.http.filter(|_| hadoop || console) else {
@@ -53,7 +53,7 @@ pub(crate) fn beside_namenode(config: &Config, member: &Member, identity: &Ident
     )
 }
 
-/// Serves WebHDFS and the web UI beside a DataNode.
+/// Serves WebHDFS and the web UI for a DataNode.
 pub(crate) fn beside_datanode(config: &Config, id: &str, identity: &Identity) -> Result<()> {
     let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
     if !hadoop && !console {
@@ -87,7 +87,7 @@ pub(crate) fn beside_datanode(config: &Config, id: &str, identity: &Identity) ->
     )
 }
 
-/// Serves browsers and monitoring beside a JournalNode.
+/// Serves browsers and monitoring for a JournalNode.
 pub(crate) fn beside_journalnode(
     config: &Config,
     member: &Member,

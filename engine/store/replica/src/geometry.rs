@@ -28,7 +28,7 @@ pub(crate) const fn round_up(value: u64, to: u64) -> u64 {
 /// * A **group** is about 1 MiB of data, which is one write or read. Its head has the checksums of its chunks.
 /// * The incomplete last unit lives in a **tail record**: data and checksums together, written to a tail slot that
 ///   holds neither the durable nor the last flushed tail. A torn write therefore never costs acknowledged bytes. The tail
-///   stays there when the replica is finalised, so append and truncation never rewrite data. The data file of a
+///   stays there when the replica is finalized, so append and truncation never rewrite data. The data file of a
 ///   FINALIZED replica ends with a copy of these bytes for other programs; the store never relies on it.
 /// * A stored checksum is the CRC32C of its chunk xor a salt of block id and chunk index. Data and checksums that a
 ///   misdirected write put into another block or place therefore do not verify.

@@ -1,5 +1,5 @@
 //! Writes and reads over Hadoop's protocols. The files are part of the same model, so native
-//! clients go on to read, append to and recover them.
+//! clients later read, append to and recover them.
 
 use super::super::durability::Witness;
 use super::super::model::content;
