@@ -23,6 +23,7 @@ mod panic;
 mod pool;
 mod region;
 mod ring;
+mod shared_words;
 mod start;
 mod systemd;
 mod tcp;
@@ -37,6 +38,7 @@ pub use env::ShardEnv;
 pub use file::ShardFile;
 pub use panic::PANIC_EXIT_CODE;
 pub use pool::{Pool, ShardBuf, pool_bytes_for};
+pub use shared_words::SharedWords;
 pub use start::StartError;
 pub use tcp::{DetachedStream, ShardListener, ShardStream};
 pub use thread::{

@@ -19,6 +19,9 @@ pub(crate) struct ClientConfigArgs {
     /// Write core-site.xml and hdfs-site.xml into this directory, for HADOOP_CONF_DIR, instead of printing all in one
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Let short-circuit readers cache replicas until the DataNode invalidates them. Their libhadoop.so must match their jars
+    #[arg(long)]
+    shared_memory: bool,
 }
 
 /// Names and values of one file.
@@ -28,6 +31,7 @@ type Properties = Vec<(String, String)>;
 pub(crate) fn run(global: &Global, console: &Console, args: &ClientConfigArgs) -> Result<i32> {
     let config = global.load(console)?.config;
     let (core, hdfs) = (core_site(&config)?, hdfs_site(&config));
+    let hdfs = [hdfs, short_circuit(&config, args.shared_memory)].concat();
     let Some(dir) = &args.dir else {
         console.line(document([core, hdfs].concat()).trim_end());
         console.flush();
@@ -61,13 +65,6 @@ fn hdfs_site(config: &Config) -> Properties {
         ("dfs.replication".into(), namenode.replication.to_string()),
         ("dfs.blocksize".into(), namenode.block_size.0.to_string()),
     ];
-    let socket = &config.hadoop.domain_socket;
-    if !socket.is_empty() {
-        properties.extend([
-            ("dfs.client.read.shortcircuit".into(), "true".into()),
-            ("dfs.domain.socket.path".into(), socket.clone()),
-        ]);
-    }
     if cluster.nameservice.is_empty() {
         return properties;
     }
@@ -82,6 +79,34 @@ fn hdfs_site(config: &Config) -> Properties {
         properties.extend(nameservice(&seen));
     }
     properties
+}
+
+fn short_circuit(config: &Config, uses_shared_memory: bool) -> Properties {
+    let socket = config.hadoop.domain_socket.as_str();
+    if socket.is_empty() {
+        return Vec::new();
+    }
+    let mut properties = vec![
+        ("dfs.client.read.shortcircuit", "true"),
+        ("dfs.domain.socket.path", socket),
+    ];
+    if !uses_shared_memory {
+        // Shared memory crashes a JVM whose jars are newer than the host's libhadoop.so. Without
+        // it a client cannot learn that a replica has changed, so it must reopen replicas soon:
+        // until then its reads of a changed one fail over or are retried, for at least 9 s.
+        properties.extend([
+            (
+                "dfs.short.circuit.shared.memory.watcher.interrupt.check.ms",
+                "0",
+            ),
+            (
+                "dfs.client.read.short.circuit.replica.stale.threshold.ms",
+                "3000",
+            ),
+        ]);
+    }
+    let owned = |(name, value): (&str, &str)| (name.into(), value.into());
+    properties.into_iter().map(owned).collect()
 }
 
 /// How clients reach the NameNodes of one nameservice.

@@ -14,6 +14,7 @@ use hadal_hadoop::transfer::short_circuit::{
 use hadal_hadoop::transfer::{BlockOpResponseProto, Operation, Status, take_operation};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::ConnectionCounts;
+use hadal_shard::SharedWords;
 use lease::{Lease, Slot, new_segment};
 use prost::Message;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
@@ -38,6 +39,8 @@ const CONNECTIONS_PER_USER_MAX: usize = 1024;
 const LEASES_KIB_MAX: usize = 1 << 20;
 /// The least that a lease is charged, which also bounds their number and so their descriptors.
 const LEASE_KIB_MIN: usize = 128;
+/// How often leases without a slot are checked for whether their client has closed the files.
+const SWEEP_INTERVAL_MS: u64 = 1_000;
 
 /// The socket on which clients ask for short-circuit reads (`dfs.domain.socket.path`).
 #[derive(Debug)]
@@ -82,7 +85,7 @@ impl DomainSocket {
 
 /// A client's shared memory, and the leases that it tracks there.
 struct Segment {
-    memory: Arc<File>,
+    memory: Arc<SharedWords>,
     /// By slot.
     leases: BTreeMap<u64, Arc<Lease>>,
 }
@@ -90,6 +93,8 @@ struct Segment {
 struct Registry<E: Sockets> {
     front_end: Rc<FrontEnd<E>>,
     segments: RefCell<BTreeMap<ShortCircuitShmIdProto, Segment>>,
+    /// Clients without shared memory never release these.
+    without_slot: RefCell<Vec<Arc<Lease>>>,
     /// One permit per KiB of [`LEASES_KIB_MAX`].
     memory: Arc<Semaphore>,
 }
@@ -100,14 +105,27 @@ impl<E: Sockets> FrontEnd<E> {
         let registry = Rc::new(Registry {
             front_end: Rc::clone(self),
             segments: RefCell::default(),
+            without_slot: RefCell::default(),
             memory: Arc::new(Semaphore::new(LEASES_KIB_MAX)),
         });
+        self.env()
+            .spawn("short-circuit sweeper", Rc::clone(&registry).sweep());
         self.env()
             .spawn("short-circuit listener", registry.accept(socket.0));
     }
 }
 
 impl<E: Sockets> Registry<E> {
+    async fn sweep(self: Rc<Self>) {
+        let env = self.front_end.env();
+        loop {
+            env.sleep_until(env.now().after_ms(SWEEP_INTERVAL_MS)).await;
+            self.without_slot
+                .borrow_mut()
+                .retain(|lease| !lease.is_closed());
+        }
+    }
+
     async fn accept(self: Rc<Self>, listener: UnixListener) {
         let env = self.front_end.env();
         let (all, users) = (ConnectionCounts::default(), ConnectionCounts::default());
@@ -232,14 +250,14 @@ impl<E: Sockets> Registry<E> {
 
     /// Gives the client a segment, which lasts as long as this connection.
     async fn hold_segment(&self, stream: &mut UnixStream) -> io::Result<()> {
-        let memory = Arc::new(new_segment()?);
+        let (memory, file) = new_segment()?;
         let random = || self.front_end.env().random_u64().cast_signed();
         let id = ShortCircuitShmIdProto {
             hi: random(),
             lo: random(),
         };
         let segment = Segment {
-            memory: Arc::clone(&memory),
+            memory: Arc::new(memory),
             leases: BTreeMap::new(),
         };
         self.segments.borrow_mut().insert(id, segment);
@@ -247,9 +265,10 @@ impl<E: Sockets> Registry<E> {
             .respond(
                 stream,
                 &ShortCircuitShmResponseProto::granted(Some(id)),
-                &[&memory],
+                &[&file],
             )
             .await;
+        drop(file);
         if outcome.is_ok() {
             // The client sends nothing more, so this waits until it is gone.
             drop(stream.read_u8().await);
@@ -288,11 +307,10 @@ impl<E: Sockets> Registry<E> {
             segment: Arc::clone(&segment.memory),
             index,
         };
-        // Without a slot, the DataNode would never learn when the client is done, nor could it tell the client of a change.
-        let slot_id = request
+        let slot = request
             .slot_id
-            .ok_or_else(|| refuse("short-circuit reads need a shared memory slot".into()))?;
-        let slot = self.with_slot(slot_id, slot_of)?;
+            .map(|id| self.with_slot(id, slot_of))
+            .transpose()?;
         let lease = Arc::new(Lease::new(slot).map_err(|error| refuse(error.to_string()))?);
         let (header, borrower) = (request.header, Arc::clone(&lease));
         let block = header.block.block();
@@ -317,9 +335,12 @@ impl<E: Sockets> Registry<E> {
             .blocking(move || opening.open(&loan, permit))
             .await;
         let files = files.map_err(|error| refuse(format!("cannot open {block}: {error}")))?;
-        self.with_slot(slot_id, |segment, index| {
-            segment.leases.insert(index, lease)
-        })?;
+        match request.slot_id {
+            Some(id) => self.with_slot(id, |segment, index| {
+                drop(segment.leases.insert(index, lease))
+            })?,
+            None => self.without_slot.borrow_mut().push(lease),
+        }
         Ok(files)
     }
 }

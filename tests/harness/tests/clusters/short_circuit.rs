@@ -146,10 +146,6 @@ fn a_reader_with_a_token_gets_exactly_its_block_and_cannot_write() {
                 Status::ErrorAccessToken
             );
         }
-        assert_eq!(
-            socket.open(&block, None).unwrap_err(),
-            Status::ErrorUnsupported
-        );
         let [data, checksums] = socket.open(&block, slot).unwrap();
         assert!(content_of(&data) == content);
         // Version 1, CRC32C, 4096 bytes per checksum.
@@ -208,4 +204,23 @@ fn a_reader_learns_of_every_change_and_never_sees_another_block() {
             }
         }
     }
+}
+
+#[test]
+fn a_reader_without_shared_memory_never_reads_an_outdated_copy() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    let (mut socket, content) = (Socket::to(&cluster), Random::default().bytes(50_001));
+    let block = put(&cluster, "f", &content);
+    let [data, checksums] = socket.open(&block, None).unwrap();
+    let [closed_data, closed_checksums] = socket.open(&block, None).unwrap();
+    drop(closed_checksums);
+    eventually("the closed replica's memory is free", SOON, || {
+        let length = closed_data.metadata().unwrap().len();
+        (length == 0).then_some(()).ok_or(format!("{length} bytes"))
+    });
+    assert!(content_of(&data) == content);
+    cluster.dfs(&["-truncate", "-w", "1000", "/f"]).ok();
+    assert!(content_of(&data).is_empty());
+    assert_eq!(checksums.metadata().unwrap().len(), CHECKSUM_HEADER_BYTES);
 }

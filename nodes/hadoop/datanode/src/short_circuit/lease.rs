@@ -3,7 +3,8 @@
 use hadal_hadoop::transfer::short_circuit::{
     CHECKSUM_HEADER_BYTES, SEGMENT_BYTES, SLOT_BYTES, checksum_file,
 };
-use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
+use hadal_shard::SharedWords;
+use rustix::fs::{FlockOperation, MemfdFlags, SealFlags, fcntl_add_seals, flock, memfd_create};
 use std::fs::{File, Permissions};
 use std::io;
 use std::os::fd::AsRawFd;
@@ -13,15 +14,19 @@ use std::sync::{Arc, OnceLock};
 use store_replica::{Borrower, LentData, Loan, Recall};
 use tokio::sync::OwnedSemaphorePermit;
 
+/// The flags of a slot are its first word.
+const WORD_BYTES: u64 = 8;
+
 /// A slot in a client's shared memory.
 pub(super) struct Slot {
-    pub(super) segment: Arc<File>,
+    pub(super) segment: Arc<SharedWords>,
     pub(super) index: u64,
 }
 
 /// One replica that a client has open.
 pub(super) struct Lease {
-    slot: Slot,
+    /// `None` if the client does not use shared memory.
+    slot: Option<Slot>,
     checksums: File,
     /// The data of a replica that has no file of its own.
     copy: OnceLock<File>,
@@ -42,12 +47,12 @@ fn memory_file(name: &str) -> io::Result<File> {
     Ok(memfd_create(name, MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?.into())
 }
 
-/// Shared memory for slots. The client may write to it, but cannot change its size.
-pub(super) fn new_segment() -> io::Result<File> {
-    let file = memory_file("hadal-short-circuit-slots")?;
-    file.set_len(SEGMENT_BYTES)?;
-    fcntl_add_seals(&file, SealFlags::SHRINK | SealFlags::GROW | SealFlags::SEAL)?;
-    Ok(file)
+/// Shared memory for slots, and the file for the client.
+pub(super) fn new_segment() -> io::Result<(SharedWords, File)> {
+    SharedWords::new(
+        "hadal-short-circuit-slots",
+        (SEGMENT_BYTES / WORD_BYTES) as usize,
+    )
 }
 
 /// Fills a memory file, seals it against all changes but shrinking, and opens it again for reading only.
@@ -59,7 +64,7 @@ fn publish(file: &File, content: &[u8]) -> io::Result<File> {
 }
 
 impl Lease {
-    pub(super) fn new(slot: Slot) -> io::Result<Self> {
+    pub(super) fn new(slot: Option<Slot>) -> io::Result<Self> {
         Ok(Self {
             slot,
             checksums: memory_file("hadal-checksums")?,
@@ -81,11 +86,18 @@ impl Lease {
         };
         let content = checksum_file(loan.bytes_per_checksum, &loan.checksums);
         let checksums = publish(&self.checksums, &content)?;
+        // The lock travels with the descriptor, and ends when the client closes that.
+        flock(&checksums, FlockOperation::NonBlockingLockShared)?;
         // Checked last: a later recall finds the files complete, and the path still led to this replica.
         if self.is_recalled.load(Ordering::SeqCst) {
             return Err(io::Error::other("the replica has changed"));
         }
         Ok([data, checksums])
+    }
+
+    /// Whether the client has closed the files. If it unlocks them without closing, they are truncated.
+    pub(super) fn is_closed(&self) -> bool {
+        flock(&self.checksums, FlockOperation::NonBlockingLockExclusive).is_ok()
     }
 }
 
@@ -103,15 +115,18 @@ impl Drop for Lease {
 impl Borrower for Lease {
     fn recall(&self, reason: Recall) {
         self.is_recalled.store(true, Ordering::SeqCst);
-        let Slot { segment, index } = &self.slot;
-        let mut outcome = segment.write_all_at(&[0; 8], index * SLOT_BYTES);
-        if reason == Recall::Changed {
-            // Java checks the slot only when it starts to read. A stream that is under way would
-            // take the changed data for corrupt. Without checksums it gets an I/O error instead, on
-            // which it opens the replica again.
-            outcome = outcome.and(self.checksums.set_len(CHECKSUM_HEADER_BYTES));
+        if let Some(Slot { segment, index }) = &self.slot {
+            segment[(index * SLOT_BYTES / WORD_BYTES) as usize].store(0, Ordering::SeqCst);
         }
-        if let Err(error) = outcome {
+        if reason == Recall::Removed {
+            return;
+        }
+        // Java checks the slot only when it starts to read. A stream that is under way would take
+        // the changed data for corrupt. Without checksums it gets an I/O error instead, on which it
+        // opens the block again. Without a slot, even new streams would read an outdated copy.
+        let copy = self.copy.get().filter(|_| self.slot.is_none());
+        let copy = copy.map_or(Ok(()), |copy| copy.set_len(0));
+        if let Err(error) = self.checksums.set_len(CHECKSUM_HEADER_BYTES).and(copy) {
             tracing::warn!(
                 "cannot tell a short-circuit reader that its replica has changed: {error}"
             );

@@ -1,0 +1,60 @@
+//! Memory that is shared with another process.
+
+use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
+use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
+use std::fs::File;
+use std::io;
+use std::num::NonZeroUsize;
+use std::ops::Deref;
+use std::ptr::NonNull;
+use std::sync::atomic::AtomicU64;
+
+/// Words that an untrusted process may also read and write.
+///
+/// They are mapped, because a `write` would wait for the file's lock, which that process can hold.
+#[derive(Debug)]
+pub struct SharedWords(NonNull<[AtomicU64]>);
+
+// SAFETY: the mapping belongs to this value, and all access to it is atomic.
+unsafe impl Send for SharedWords {}
+// SAFETY: as above.
+unsafe impl Sync for SharedWords {}
+
+impl SharedWords {
+    /// Creates `count` zeroed words, and the file through which the other process maps them.
+    ///
+    /// # Errors
+    /// Those of the system; `InvalidInput` if `count` is zero.
+    pub fn new(name: &str, count: usize) -> io::Result<(Self, File)> {
+        let bytes = count.checked_mul(size_of::<AtomicU64>());
+        let bytes = bytes.and_then(NonZeroUsize::new);
+        let bytes = bytes.ok_or(io::ErrorKind::InvalidInput)?;
+        let file = memfd_create(name, MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
+        let file = File::from(file);
+        file.set_len(bytes.get() as u64)?;
+        // Touching a page that was truncated away would kill this process.
+        fcntl_add_seals(&file, SealFlags::SHRINK | SealFlags::GROW | SealFlags::SEAL)?;
+        let access = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
+        // SAFETY: a new mapping at an address of the kernel's choice.
+        let start = unsafe { mmap(None, bytes, access, MapFlags::MAP_SHARED, &file, 0) }?;
+        let words = NonNull::slice_from_raw_parts(start.cast(), count);
+        Ok((Self(words), file))
+    }
+}
+
+impl Deref for SharedWords {
+    type Target = [AtomicU64];
+
+    fn deref(&self) -> &[AtomicU64] {
+        // SAFETY: the mapping is aligned, lives as long as `self`, and any bits are a valid word.
+        unsafe { self.0.as_ref() }
+    }
+}
+
+impl Drop for SharedWords {
+    fn drop(&mut self) {
+        let bytes = size_of_val(&**self);
+        // SAFETY: this is the mapping from `new`, and no reference to it outlives `self`.
+        unsafe { munmap(self.0.cast(), bytes) }.expect("the range is mapped");
+    }
+}
