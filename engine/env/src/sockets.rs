@@ -28,15 +28,18 @@ pub trait Sockets: Env {
     /// Takes over a connection from another shard.
     fn attach(&self, detached: Self::Detached) -> io::Result<Self::Stream>;
 
-    /// Sends `head`, and then `range` of the file straight from the page cache. The whole shard
-    /// waits for any page that is not there, so check [`crate::File::is_cached`] first. Not
-    /// cancel-safe.
+    /// Sends `head`, and then the first `length` bytes of `cached` straight from the page cache.
+    /// Not cancel-safe.
+    ///
+    /// The whole shard waits for any page that is not there, so [`crate::File::is_cached`] must
+    /// have confirmed `cached`. If the peer pauses, that range is loaded again in the background.
     fn send_file(
         &self,
         stream: &Self::Stream,
         head: Bytes,
         file: &<Self::Disk as Disk>::File,
-        range: Range<u64>,
+        cached: Range<u64>,
+        length: usize,
     ) -> impl Future<Output = io::Result<()>>;
 
     /// The addresses of `host:port`.

@@ -6,10 +6,11 @@ use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
 use nix::unistd::{SysconfVar, sysconf};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
 use rustix::io::{ReadWriteFlags, preadv2};
-use std::io::IoSliceMut;
+use std::io::{self, IoSliceMut};
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// Opens an existing file if the kernel has cached every component of its path.
@@ -55,6 +56,12 @@ pub(crate) fn holds(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
     // SAFETY: this is the mapping from above, and nothing refers to it.
     unsafe { munmap(address, length.get()) }.expect("the range is mapped");
     status == 0 && pages.iter().all(|flags| flags & 1 == 1)
+}
+
+/// Reads `range` into the cache. This blocks.
+pub(crate) fn load(file: OwnedFd, range: Range<u64>) -> io::Result<()> {
+    let mut bytes = vec![0; (range.end - range.start) as usize];
+    std::fs::File::from(file).read_exact_at(&mut bytes, range.start)
 }
 
 /// Starts writing the dirty pages of `range`. This can block while the device's queue is full.

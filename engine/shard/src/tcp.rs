@@ -1,7 +1,7 @@
 //! TCP on a shard. Like QUIC's sockets, these are driven by the shard's epoll instance.
 
 use crate::directory::blocking;
-use crate::{ShardEnv, ShardFile};
+use crate::{ShardEnv, ShardFile, page_cache};
 use bytes::{Buf, Bytes, BytesMut};
 use hadal_env::{Net, Sockets, TcpStream};
 use rustix::net::SendFlags;
@@ -12,8 +12,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, ToSocketAddrs};
 use std::ops::Range;
 use std::pin::pin;
-use std::task::{Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UdpSocket;
 
@@ -21,6 +20,8 @@ use tokio::net::UdpSocket;
 const BACKLOG: i32 = 4096;
 /// How often TCP checks whether a silent peer still exists.
 const KEEPALIVE: Duration = Duration::from_secs(60);
+/// Pages that were cached this long ago may have been evicted.
+const EVICTION_TIME: Duration = Duration::from_millis(100);
 /// How long a probe waits for an ICMP error.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -71,22 +72,13 @@ pub struct DetachedStream {
 }
 
 impl ShardStream {
-    /// Runs a system call that sends, once the socket has room. Returns how many bytes it sent.
-    async fn send_with(
+    /// Runs a system call that sends, without waiting. Returns how many bytes it sent.
+    fn try_send(
         &self,
-        mut send: impl FnMut(&tokio::net::TcpStream) -> rustix::io::Result<usize>,
+        send: impl FnOnce(&tokio::net::TcpStream) -> rustix::io::Result<usize>,
     ) -> io::Result<usize> {
-        poll_fn(|cx| {
-            let socket = self.socket.borrow();
-            loop {
-                ready!(socket.poll_write_ready(cx))?;
-                match socket.try_io(Interest::WRITABLE, || Ok(send(&socket)?)) {
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                    outcome => return Poll::Ready(outcome),
-                }
-            }
-        })
-        .await
+        let socket = self.socket.borrow();
+        socket.try_io(Interest::WRITABLE, || Ok(send(&socket)?))
     }
 }
 
@@ -171,26 +163,39 @@ impl<N: Net> Sockets for ShardEnv<N> {
         stream: &ShardStream,
         mut head: Bytes,
         file: &ShardFile,
-        range: Range<u64>,
+        mut cached: Range<u64>,
+        length: usize,
     ) -> io::Result<()> {
-        while !head.is_empty() {
-            let flags = SendFlags::MORE | SendFlags::NOSIGNAL;
-            let sent = stream
-                .send_with(|socket| rustix::net::send(socket, &head, flags))
-                .await?;
-            head.advance(sent);
-        }
-        let mut offset = range.start;
-        while offset < range.end {
-            let sent = stream.send_with(|socket| {
-                let count = usize::try_from(range.end - offset).unwrap_or(usize::MAX);
-                rustix::fs::sendfile(socket, file.fd(), Some(&mut offset), count)
-            });
-            if sent.await? == 0 {
-                return Err(io::Error::new(
-                    io::ErrorKind::UnexpectedEof,
-                    "the file was truncated",
-                ));
+        let end = cached.start + length as u64;
+        while !head.is_empty() || cached.start < end {
+            let sent = if head.is_empty() {
+                let count = (end - cached.start) as usize;
+                let offset = Some(&mut cached.start);
+                stream.try_send(|socket| rustix::fs::sendfile(socket, file.fd(), offset, count))
+            } else {
+                let flags = SendFlags::MORE | SendFlags::NOSIGNAL;
+                let sent = stream.try_send(|socket| rustix::net::send(socket, &head, flags));
+                sent.inspect(|bytes| head.advance(*bytes))
+            };
+            match sent {
+                Ok(0) => {
+                    return Err(io::Error::new(
+                        io::ErrorKind::UnexpectedEof,
+                        "the file was truncated",
+                    ));
+                }
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    let began = Instant::now();
+                    poll_fn(|cx| stream.socket.borrow().poll_write_ready(cx)).await?;
+                    if began.elapsed() > EVICTION_TIME
+                        && !page_cache::holds(file.fd(), cached.clone())
+                    {
+                        let (file, range) = (file.fd().try_clone_to_owned()?, cached.clone());
+                        blocking(move || page_cache::load(file, range)).await?;
+                    }
+                }
+                Err(error) => return Err(error),
             }
         }
         // A fast reader never makes this task wait, and the shard has other work.

@@ -169,9 +169,12 @@ async fn send_cached<E: Sockets>(
     let (env, timeout_ms) = (client.env(), client.front_end.options().client_timeout_ms);
     debug_assert_eq!(packets.position, part.range.start);
     for checksums in part.checksums.chunks(packets.chunks_per_packet()) {
-        let start = packets.position;
-        let head = packets.head(checksums.len() * packets.chunk, checksums);
-        let sending = env.send_file(&client.stream, head, &part.file, start..packets.position);
+        let (rest, length) = (
+            packets.position..part.range.end,
+            checksums.len() * packets.chunk,
+        );
+        let head = packets.head(length, checksums);
+        let sending = env.send_file(&client.stream, head, &part.file, rest, length);
         within(env, timeout_ms, sending)
             .await
             .ok_or(io::ErrorKind::TimedOut)??;

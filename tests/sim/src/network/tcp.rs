@@ -223,11 +223,11 @@ impl Sockets for SimEnv {
         stream: &SimStream,
         head: Bytes,
         file: &SimFile,
-        range: Range<u64>,
+        cached: Range<u64>,
+        length: usize,
     ) -> io::Result<()> {
-        let length = (range.end - range.start) as usize;
         let (read, buf) = file
-            .read_at(self.disk().buf(length).await, 0..length, range.start)
+            .read_at(self.disk().buf(length).await, 0..length, cached.start)
             .await;
         if read.map_err(io::Error::other)? < length {
             return Err(io::ErrorKind::UnexpectedEof.into());
