@@ -16,7 +16,7 @@ use hadal_env::{Disk, DiskError};
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::rc::Rc;
-use store_record::checksum::crc32c_append;
+use store_record::checksum::{crc32c, crc32c_append};
 
 /// What a write is of.
 pub(crate) enum WriteKind<D: Disk> {
@@ -86,6 +86,14 @@ struct Pieces<'a> {
 }
 
 impl<'a> Pieces<'a> {
+    fn copy_to(&mut self, target: &mut [u8]) {
+        let mut at = 0;
+        self.each(target.len(), |slice| {
+            target[at..at + slice.len()].copy_from_slice(slice);
+            at += slice.len();
+        });
+    }
+
     /// Calls `f` with the next `bytes` bytes, slice by slice.
     fn each(&mut self, mut bytes: usize, mut f: impl FnMut(&'a [u8])) {
         while bytes > 0 {
@@ -415,8 +423,17 @@ impl<D: Disk> Body<D> {
             at: 0,
         };
         let mut position = offset;
-        for (index, wire) in checksums.chunks_exact(4).enumerate() {
-            let expected = u32::from_le_bytes(wire.try_into().expect("four bytes"));
+        let (checksums, _) = checksums.as_chunks();
+        let mut index = 0;
+        while index < checksums.len() {
+            let whole = ((end - position) / chunk) as usize;
+            if whole > 0 && position == self.received() && position.is_multiple_of(chunk) {
+                let expected = &checksums[index..index + whole];
+                index += self.append_chunks(replica, &mut pieces, expected).await?;
+                position = self.received();
+                continue;
+            }
+            let expected = u32::from_le_bytes(checksums[index]);
             let piece_end = ((first + index as u64 + 1) * chunk).min(end);
             let known = self.received();
             let computed = if piece_end <= known {
@@ -445,9 +462,59 @@ impl<D: Disk> Body<D> {
                 });
             }
             position = piece_end;
+            index += 1;
             replica.meta.borrow_mut().received = self.received();
         }
         Ok(())
+    }
+
+    /// Appends whole chunks with these checksums, as far as they fit into the group. Returns how
+    /// many. Bulk data takes this path: one large copy is faster than one per chunk.
+    async fn append_chunks(
+        &mut self,
+        replica: &Replica<D>,
+        pieces: &mut Pieces<'_>,
+        expected: &[[u8; 4]],
+    ) -> Result<usize, StoreError> {
+        if self.fill == self.geometry.group {
+            self.close_group(replica).await?;
+        }
+        let chunk = self.geometry.bytes_per_checksum;
+        let bytes = (expected.len() * chunk).min(self.geometry.group - self.fill);
+        self.ensure_gather(replica, self.fill + bytes).await?;
+        let (start, before) = (self.front + self.fill, self.checksums.len());
+        let target = &mut self.gather.as_mut().expect("ensured").as_mut()[start..start + bytes];
+        pieces.copy_to(target);
+        let mut mismatch = None;
+        for (data, expected) in target.chunks(chunk).zip(expected) {
+            let (computed, expected) = (crc32c(data), u32::from_le_bytes(*expected));
+            if computed != expected {
+                mismatch = Some((computed, expected));
+                break;
+            }
+            self.checksums.push(computed);
+        }
+        let count = self.checksums.len() - before;
+        self.took(replica, count * chunk);
+        match mismatch {
+            None => Ok(count),
+            Some((computed, expected)) => Err(StoreError::ChecksumMismatch {
+                id: replica.id,
+                chunk: self.received() / chunk as u64,
+                expected,
+                computed,
+            }),
+        }
+    }
+
+    /// Counts bytes that were copied into the gather buffer and have passed verification.
+    fn took(&mut self, replica: &Replica<D>, bytes: usize) {
+        self.fill += bytes;
+        replica.meta.borrow_mut().received = self.received();
+        replica.volume.counters.update(|c| {
+            c.bytes_copied += bytes as u64;
+            c.bytes_stored += bytes as u64;
+        });
     }
 
     /// Appends `bytes` bytes, all within one chunk, if they match `expected`. With `alone` that checksum covers just these
@@ -473,13 +540,8 @@ impl<D: Disk> Body<D> {
         };
         let start = self.front + self.fill;
         let target = &mut self.gather.as_mut().expect("ensured").as_mut()[start..start + bytes];
-        let (mut at, mut crc) = (0, if alone { 0 } else { before });
-        pieces.each(bytes, |slice| {
-            let place = &mut target[at..at + slice.len()];
-            place.copy_from_slice(slice);
-            crc = crc32c_append(crc, place);
-            at += slice.len();
-        });
+        pieces.copy_to(target);
+        let crc = crc32c_append(if alone { 0 } else { before }, target);
         if crc != expected {
             // `fill` has not moved, so the bytes do not count.
             return Ok(crc);
@@ -497,11 +559,7 @@ impl<D: Disk> Body<D> {
                 .last_mut()
                 .expect("a begun chunk has a checksum") = whole;
         }
-        self.fill += bytes;
-        replica.volume.counters.update(|c| {
-            c.bytes_copied += bytes as u64;
-            c.bytes_stored += bytes as u64;
-        });
+        self.took(replica, bytes);
         Ok(crc)
     }
 }
