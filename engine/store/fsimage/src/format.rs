@@ -2,8 +2,11 @@
 
 use hadal_env::ALIGN;
 use hadal_types::{BlockPoolId, ClusterId, FormatVersion, NamespaceInfo, TxId};
+use store_record::block;
 use store_record::checksum::{crc32c, crc32c_append};
 use xxhash_rust::xxh3::Xxh3;
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 /// A digest, 16 opaque bytes.
 pub type Digest = [u8; 16];
@@ -21,8 +24,7 @@ pub const IDENTITY_BYTES_MAX: usize = 1024;
 
 /// Header and footer are one block each.
 pub(crate) const BLOCK_LEN: usize = ALIGN;
-pub(crate) const CHUNK_HEAD_LEN: usize = 16;
-const ENTRY_LEN: usize = 40;
+pub(crate) const CHUNK_HEAD_LEN: usize = size_of::<ChunkHead>();
 const HEADER_MAGIC: [u8; 8] = *b"HADALIMG";
 const FOOTER_MAGIC: [u8; 8] = *b"HADALEND";
 
@@ -61,46 +63,56 @@ pub struct ImageInfo {
     pub sections: Vec<SectionInfo>,
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+/// The fields of the header, which is a [`block`]. The cluster id and the block pool id follow them.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+struct HeaderLayout {
+    txid: U64,
+    namespace_id: U64,
+    /// When the namespace was formatted, in milliseconds since 1970.
+    created_ms: U64,
+    cluster_id_length: U32,
+    block_pool_id_length: U32,
 }
 
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+/// The fields of the footer, which is a [`block`].
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+struct FooterLayout {
+    /// The same as in the header.
+    txid: U64,
+    file_length: U64,
+    table_offset: U64,
+    sections: U32,
+    table_crc: U32,
+    file_digest: Digest,
+    content_digest: Digest,
 }
 
-fn digest_at(bytes: &[u8], at: usize) -> Digest {
-    bytes[at..at + 16].try_into().expect("sixteen bytes")
+/// One section in the table.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+struct TableEntry {
+    id: U32,
+    /// Bit 0: a side section.
+    flags: U32,
+    offset: U64,
+    length: U64,
+    digest: Digest,
 }
 
-/// Checksum of a header or footer block, without the bytes 12..16 that hold it.
-fn block_crc(block: &[u8]) -> u32 {
-    crc32c_append(crc32c(&block[..12]), &block[16..BLOCK_LEN])
+/// What precedes the content of a chunk.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+struct ChunkHead {
+    section: U32,
+    ordinal: U32,
+    length: U32,
+    /// CRC32C of the other fields and the content.
+    crc: U32,
 }
 
-fn seal(block: &mut [u8]) {
-    let crc = block_crc(block);
-    block[12..16].copy_from_slice(&crc.to_le_bytes());
-}
-
-fn sealed(block: &[u8], magic: [u8; 8]) -> bool {
-    block.len() >= BLOCK_LEN && block[..8] == magic && u32_at(block, 12) == block_crc(block)
-}
-
-/// The header block.
-///
-/// | offset | field, little-endian |
-/// |---|---|
-/// | 0 | magic `HADALIMG` |
-/// | 8 | format version u16, zeros u16 |
-/// | 12 | CRC32C u32 over the block except these four bytes |
-/// | 16 | txid u64 |
-/// | 24 | namespace id u64 |
-/// | 32 | time of the format u64, ms since 1970 |
-/// | 40 | length u32 of the cluster id, length u32 of the block pool id |
-/// | 48 | cluster id, block pool id, zeros |
-///
-/// Identity is in the header, so that an image of another namespace is refused before anything else is read.
+/// The first block. It names the namespace, so that a foreign image is refused before more is read.
 pub(crate) struct Header {
     pub(crate) version: FormatVersion,
     pub(crate) txid: TxId,
@@ -117,75 +129,63 @@ impl Header {
             cluster.len() <= IDENTITY_BYTES_MAX && pool.len() <= IDENTITY_BYTES_MAX,
             "cluster and block pool ids are short"
         );
-        let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("capped").to_le_bytes();
-        let mut block = vec![0; BLOCK_LEN];
-        block[..8].copy_from_slice(&HEADER_MAGIC);
-        block[8..10].copy_from_slice(&version.0.to_le_bytes());
-        block[16..24].copy_from_slice(&txid.0.to_le_bytes());
-        block[24..32].copy_from_slice(&namespace.namespace_id.to_le_bytes());
-        block[32..40].copy_from_slice(&namespace.created_ms.to_le_bytes());
-        block[40..44].copy_from_slice(&length(cluster));
-        block[44..48].copy_from_slice(&length(pool));
-        block[48..48 + cluster.len()].copy_from_slice(cluster);
-        block[48 + cluster.len()..48 + cluster.len() + pool.len()].copy_from_slice(pool);
-        seal(&mut block);
-        block
+        let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("capped").into();
+        let fields = HeaderLayout {
+            txid: txid.0.into(),
+            namespace_id: namespace.namespace_id.into(),
+            created_ms: namespace.created_ms.into(),
+            cluster_id_length: length(cluster),
+            block_pool_id_length: length(pool),
+        };
+        let mut out = vec![0; BLOCK_LEN];
+        block::write(
+            &mut out,
+            HEADER_MAGIC,
+            version.0.into(),
+            &fields,
+            &[cluster, pool].concat(),
+        );
+        out
     }
 
-    pub(crate) fn decode(block: &[u8]) -> Option<Self> {
-        if !sealed(block, HEADER_MAGIC) {
-            return None;
-        }
-        let (cluster, pool) = (u32_at(block, 40) as usize, u32_at(block, 44) as usize);
-        if cluster > IDENTITY_BYTES_MAX || pool > IDENTITY_BYTES_MAX {
-            return None;
-        }
-        let text = |from: usize, length: usize| {
-            core::str::from_utf8(&block[from..from + length])
-                .ok()
-                .map(str::to_owned)
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (version, fields, mut rest) = block::read::<HeaderLayout>(bytes, HEADER_MAGIC)?;
+        let mut text = |length: U32| {
+            let length = Some(length.get() as usize).filter(|it| *it <= IDENTITY_BYTES_MAX)?;
+            String::from_utf8(rest.split_off(..length)?.to_vec()).ok()
         };
         let namespace = NamespaceInfo {
-            namespace_id: u64_at(block, 24),
-            cluster_id: ClusterId(text(48, cluster)?),
-            block_pool_id: BlockPoolId(text(48 + cluster, pool)?),
-            created_ms: u64_at(block, 32),
+            namespace_id: fields.namespace_id.get(),
+            cluster_id: ClusterId(text(fields.cluster_id_length)?),
+            block_pool_id: BlockPoolId(text(fields.block_pool_id_length)?),
+            created_ms: fields.created_ms.get(),
         };
         Some(Self {
-            version: FormatVersion(u32_at(block, 8) as u16),
-            txid: TxId(u64_at(block, 16)),
+            version: FormatVersion(version.try_into().ok()?),
+            txid: TxId(fields.txid.get()),
             namespace,
         })
     }
 }
 
-/// The table: per section `{id u32, flags u32 (bit 0: side), offset u64, length u64, digest 16 bytes}`.
+/// The table of sections, which precedes the footer.
 pub(crate) fn encode_table(sections: &[SectionInfo]) -> Vec<u8> {
-    let mut table = Vec::with_capacity(sections.len() * ENTRY_LEN);
-    for section in sections {
-        table.extend_from_slice(&section.id.0.to_le_bytes());
-        table.extend_from_slice(&u32::from(section.side).to_le_bytes());
-        table.extend_from_slice(&section.offset.to_le_bytes());
-        table.extend_from_slice(&section.length.to_le_bytes());
-        table.extend_from_slice(&section.digest);
-    }
-    table
+    let entry = |section: &SectionInfo| TableEntry {
+        id: section.id.0.into(),
+        flags: u32::from(section.side).into(),
+        offset: section.offset.into(),
+        length: section.length.into(),
+        digest: section.digest,
+    };
+    sections
+        .iter()
+        .map(entry)
+        .collect::<Vec<_>>()
+        .as_bytes()
+        .to_vec()
 }
 
-/// The footer block: the offset of the table, and what is known only at the end.
-///
-/// | offset | field, little-endian |
-/// |---|---|
-/// | 0 | magic `HADALEND` |
-/// | 8 | format version u16, zeros u16 |
-/// | 12 | CRC32C u32 over the block except these four bytes |
-/// | 16 | txid u64: the header's |
-/// | 24 | file length u64 |
-/// | 32 | table offset u64 |
-/// | 40 | sections u32 |
-/// | 44 | CRC32C u32 of the table |
-/// | 48 | digest of all bytes before this block |
-/// | 64 | digest of the compared content |
+/// The last block: the offset of the table, and what is known only at the end.
 pub(crate) struct Footer {
     pub(crate) version: FormatVersion,
     pub(crate) txid: TxId,
@@ -199,40 +199,38 @@ pub(crate) struct Footer {
 
 impl Footer {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut block = vec![0; BLOCK_LEN];
-        block[..8].copy_from_slice(&FOOTER_MAGIC);
-        block[8..10].copy_from_slice(&self.version.0.to_le_bytes());
-        block[16..24].copy_from_slice(&self.txid.0.to_le_bytes());
-        block[24..32].copy_from_slice(&self.length.to_le_bytes());
-        block[32..40].copy_from_slice(&self.table_offset.to_le_bytes());
-        block[40..44].copy_from_slice(&u32::try_from(self.sections).expect("capped").to_le_bytes());
-        block[44..48].copy_from_slice(&self.table_crc.to_le_bytes());
-        block[48..64].copy_from_slice(&self.file_digest);
-        block[64..80].copy_from_slice(&self.content_digest);
-        seal(&mut block);
-        block
+        let fields = FooterLayout {
+            txid: self.txid.0.into(),
+            file_length: self.length.into(),
+            table_offset: self.table_offset.into(),
+            sections: u32::try_from(self.sections).expect("capped").into(),
+            table_crc: self.table_crc.into(),
+            file_digest: self.file_digest,
+            content_digest: self.content_digest,
+        };
+        let mut out = vec![0; BLOCK_LEN];
+        block::write(&mut out, FOOTER_MAGIC, self.version.0.into(), &fields, &[]);
+        out
     }
 
-    pub(crate) fn decode(block: &[u8]) -> Option<Self> {
-        if !sealed(block, FOOTER_MAGIC) {
-            return None;
-        }
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (version, fields, _) = block::read::<FooterLayout>(bytes, FOOTER_MAGIC)?;
         let footer = Self {
-            version: FormatVersion(u32_at(block, 8) as u16),
-            txid: TxId(u64_at(block, 16)),
-            length: u64_at(block, 24),
-            table_offset: u64_at(block, 32),
-            sections: u32_at(block, 40) as usize,
-            table_crc: u32_at(block, 44),
-            file_digest: digest_at(block, 48),
-            content_digest: digest_at(block, 64),
+            version: FormatVersion(version.try_into().ok()?),
+            txid: TxId(fields.txid.get()),
+            length: fields.file_length.get(),
+            table_offset: fields.table_offset.get(),
+            sections: fields.sections.get() as usize,
+            table_crc: fields.table_crc.get(),
+            file_digest: fields.file_digest,
+            content_digest: fields.content_digest,
         };
         (footer.sections <= SECTIONS_MAX).then_some(footer)
     }
 
     /// Bytes of the table.
     pub(crate) fn table_len(&self) -> usize {
-        self.sections * ENTRY_LEN
+        self.sections * size_of::<TableEntry>()
     }
 
     /// The sections in the table. `None` when the table does not verify, or a section does not lie before it.
@@ -240,36 +238,40 @@ impl Footer {
         if table.len() != self.table_len() || crc32c(table) != self.table_crc {
             return None;
         }
-        let entry = |entry: &[u8]| {
-            let (offset, length) = (u64_at(entry, 8), u64_at(entry, 16));
+        let entry = |entry: &TableEntry| {
+            let (offset, length) = (entry.offset.get(), entry.length.get());
             let inside =
                 offset >= BLOCK_LEN as u64 && offset.checked_add(length)? <= self.table_offset;
-            let flags = u32_at(entry, 4);
+            let flags = entry.flags.get();
             (inside && flags <= 1).then(|| SectionInfo {
-                id: SectionId(u32_at(entry, 0)),
+                id: SectionId(entry.id.get()),
                 side: flags == 1,
                 length,
-                digest: digest_at(entry, 24),
+                digest: entry.digest,
                 offset,
             })
         };
-        table.chunks_exact(ENTRY_LEN).map(entry).collect()
+        <[TableEntry]>::ref_from_bytes(table)
+            .ok()?
+            .iter()
+            .map(entry)
+            .collect()
     }
 }
 
-/// The head of a chunk; `crc` covers the other fields and the content.
+/// The encoded head of a chunk.
 pub(crate) fn chunk_head(section: SectionId, ordinal: u32, content: &[u8]) -> [u8; CHUNK_HEAD_LEN] {
-    let mut head = [0; CHUNK_HEAD_LEN];
-    head[..4].copy_from_slice(&section.0.to_le_bytes());
-    head[4..8].copy_from_slice(&ordinal.to_le_bytes());
-    head[8..12].copy_from_slice(
-        &u32::try_from(content.len())
+    let mut head = ChunkHead {
+        section: section.0.into(),
+        ordinal: ordinal.into(),
+        length: u32::try_from(content.len())
             .expect("a chunk is short")
-            .to_le_bytes(),
-    );
-    let crc = crc32c_append(crc32c(&head[..12]), content);
-    head[12..].copy_from_slice(&crc.to_le_bytes());
-    head
+            .into(),
+        crc: U32::ZERO,
+    };
+    let fields = &head.as_bytes()[..std::mem::offset_of!(ChunkHead, crc)];
+    head.crc = crc32c_append(crc32c(fields), content).into();
+    zerocopy::transmute!(head)
 }
 
 /// Digest of all sections but side sections.
@@ -288,6 +290,15 @@ pub(crate) fn content_digest(sections: &[SectionInfo]) -> Digest {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Gives a changed block a valid checksum.
+    fn seal(bytes: &mut [u8]) {
+        let (magic, body) = (
+            *bytes.first_chunk().unwrap(),
+            bytes[BLOCK_LEN - block::BODY_LEN..].to_vec(),
+        );
+        block::write(bytes, magic, 1, &(), &body);
+    }
 
     /// A block whose checksum matches may hold any values, if a peer sent it. Reading it must not panic, and every section
     /// accepted lies before the table.
@@ -320,7 +331,7 @@ mod tests {
             }
             seal(&mut block);
             let read = Header::decode(&block).is_some();
-            let mut table = vec![0; 2 * ENTRY_LEN];
+            let mut table = vec![0; 2 * size_of::<TableEntry>()];
             for _ in 0..1 + next() % 6 {
                 let value = [0, 1, 0xff, next() as u8][(next() % 4) as usize];
                 table[(next() % 64) as usize] = value;

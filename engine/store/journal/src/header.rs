@@ -3,27 +3,26 @@
 use crate::Digest;
 use hadal_env::ALIGN;
 use hadal_types::{Epoch, FormatVersion, TxId};
-use store_record::checksum::{crc32c, crc32c_append};
+use store_record::block;
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 /// Bytes of the header block; the first record starts here.
 pub(crate) const HEADER_LEN: usize = ALIGN;
 const MAGIC: [u8; 8] = *b"HADALEDT";
 
+/// The fields of a [`SegmentHeader`] on disk, in a [`block`].
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+struct HeaderLayout {
+    namespace_id: U64,
+    first: U64,
+    writer_epoch: U64,
+    digest_before: Digest,
+    initial_length: U64,
+}
+
 /// The first block of a segment.
-///
-/// On disk, little-endian, 4096 bytes:
-///
-/// | offset | field |
-/// |---|---|
-/// | 0 | magic `HADALEDT` |
-/// | 8 | format version u16, zeros u16 |
-/// | 12 | CRC32C u32 over the whole block except these four bytes |
-/// | 16 | namespace id u64 |
-/// | 24 | first txid u64 |
-/// | 32 | writer epoch u64: who started the segment |
-/// | 40 | running digest before the first record, 16 bytes |
-/// | 56 | file length u64 at creation |
-/// | 64 | zeros |
 ///
 /// Everything stands in the first 512 bytes, so the block cannot be torn; the segment gets its name only after the
 /// header is durable, so under an `edits_` name a bad header is damage, never a crash during creation.
@@ -47,42 +46,28 @@ pub struct SegmentHeader {
 
 impl SegmentHeader {
     pub(crate) fn encode(&self, out: &mut [u8]) {
-        let out = &mut out[..HEADER_LEN];
-        out.fill(0);
-        out[..8].copy_from_slice(&MAGIC);
-        out[8..10].copy_from_slice(&self.version.0.to_le_bytes());
-        out[16..24].copy_from_slice(&self.namespace_id.to_le_bytes());
-        out[24..32].copy_from_slice(&self.first.0.to_le_bytes());
-        out[32..40].copy_from_slice(&self.writer_epoch.0.to_le_bytes());
-        out[40..56].copy_from_slice(&self.digest_before);
-        out[56..64].copy_from_slice(&self.initial_length.to_le_bytes());
-        let crc = block_crc(out);
-        out[12..16].copy_from_slice(&crc.to_le_bytes());
+        let fields = HeaderLayout {
+            namespace_id: self.namespace_id.into(),
+            first: self.first.0.into(),
+            writer_epoch: self.writer_epoch.0.into(),
+            digest_before: self.digest_before,
+            initial_length: self.initial_length.into(),
+        };
+        block::write(out, MAGIC, self.version.0.into(), &fields, &[]);
     }
 
     /// `None` when the block is not a whole header.
-    pub(crate) fn decode(block: &[u8]) -> Option<Self> {
-        let block = block.get(..HEADER_LEN)?;
-        let u32_at =
-            |at: usize| u32::from_le_bytes(block[at..at + 4].try_into().expect("four bytes"));
-        let u64_at =
-            |at: usize| u64::from_le_bytes(block[at..at + 8].try_into().expect("eight bytes"));
-        if block[..8] != MAGIC || u32_at(12) != block_crc(block) {
-            return None;
-        }
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (version, fields, _) = block::read::<HeaderLayout>(bytes, MAGIC)?;
         Some(Self {
-            version: FormatVersion(u32_at(8) as u16),
-            namespace_id: u64_at(16),
-            first: TxId(u64_at(24)),
-            writer_epoch: Epoch(u64_at(32)),
-            digest_before: block[40..56].try_into().expect("sixteen bytes"),
-            initial_length: u64_at(56),
+            version: FormatVersion(version.try_into().ok()?),
+            namespace_id: fields.namespace_id.get(),
+            first: TxId(fields.first.get()),
+            writer_epoch: Epoch(fields.writer_epoch.get()),
+            digest_before: fields.digest_before,
+            initial_length: fields.initial_length.get(),
         })
     }
-}
-
-fn block_crc(block: &[u8]) -> u32 {
-    crc32c_append(crc32c(&block[..12]), &block[16..HEADER_LEN])
 }
 
 /// What a file of the directory is, by its name.

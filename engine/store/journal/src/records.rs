@@ -5,9 +5,31 @@ use bytes::Bytes;
 use hadal_types::{Epoch, TxId};
 use store_record::checksum::{crc32c, crc32c_append};
 use xxhash_rust::xxh3::xxh3_128;
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
+
+/// What precedes a record's payload. It comes first, so that a scan knows where the next record
+/// starts before it has read the payload. A head of zeros is never a record, as txids count from 1.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+struct RecordHead {
+    payload_length: U32,
+    /// CRC32C of the other fields and the payload.
+    crc: U32,
+    epoch: U64,
+    txid: U64,
+}
+
+impl RecordHead {
+    fn at_start_of(bytes: &[u8]) -> Option<&Self> {
+        Self::ref_from_prefix(bytes).ok().map(|(head, _)| head)
+    }
+}
 
 /// Bytes before a record's payload.
-pub const RECORD_HEAD_LEN: usize = 24;
+pub const RECORD_HEAD_LEN: usize = size_of::<RecordHead>();
+/// Where the bytes start that both the checksum and the digest cover.
+const CONTENT_AT: usize = std::mem::offset_of!(RecordHead, epoch);
 /// Largest payload of one record, in bytes.
 pub const PAYLOAD_BYTES_MAX: usize = 1 << 20;
 /// Largest batch, in bytes.
@@ -27,7 +49,7 @@ pub const EMPTY_DIGEST: Digest = [0; 16];
 fn chain(before: &Digest, framed: &[u8]) -> Digest {
     let mut link = [0; 32];
     link[..16].copy_from_slice(before);
-    link[16..].copy_from_slice(&xxh3_128(&framed[8..]).to_le_bytes());
+    link[16..].copy_from_slice(&xxh3_128(&framed[CONTENT_AT..]).to_le_bytes());
     xxh3_128(&link).to_le_bytes()
 }
 
@@ -40,11 +62,7 @@ pub fn digest_after(before: &Digest, epoch: Epoch, txid: TxId, payload: &[u8]) -
     chain(before, &framed)
 }
 
-/// Appends one framed record to `out`: `{length u32, crc32c u32, epoch u64, txid u64, payload}`, little-endian.
-///
-/// `length` counts the payload only; `crc32c` covers everything else in the record, `length` included. Head first,
-/// so that a scan knows where the next record starts before it has read the payload; txid is at least 1, so a head
-/// of zeros is never a record.
+/// Appends a record to `out`: its head, then `payload`.
 ///
 /// # Panics
 /// When `payload` exceeds [`PAYLOAD_BYTES_MAX`] or `txid` is zero: a writer's bug.
@@ -57,25 +75,24 @@ pub fn frame(out: &mut Vec<u8>, epoch: Epoch, txid: TxId, payload: &[u8]) {
     assert!(txid.0 > 0, "transactions count from 1");
     let start = out.len();
     let length = u32::try_from(payload.len()).expect("capped above");
-    out.extend_from_slice(&length.to_le_bytes());
-    out.extend_from_slice(&[0; 4]);
-    out.extend_from_slice(&epoch.0.to_le_bytes());
-    out.extend_from_slice(&txid.0.to_le_bytes());
+    let head = RecordHead {
+        payload_length: length.into(),
+        crc: U32::ZERO,
+        epoch: epoch.0.into(),
+        txid: txid.0.into(),
+    };
+    out.extend_from_slice(head.as_bytes());
     out.extend_from_slice(payload);
-    let crc = record_crc(&out[start..]);
-    out[start + 4..start + 8].copy_from_slice(&crc.to_le_bytes());
+    let crc = record_crc(&head, &out[start..]);
+    let (head, _) = RecordHead::mut_from_prefix(&mut out[start..]).expect("just appended");
+    head.crc = crc.into();
 }
 
-fn record_crc(framed: &[u8]) -> u32 {
-    crc32c_append(crc32c(&framed[..4]), &framed[8..])
-}
-
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
-}
-
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+fn record_crc(head: &RecordHead, framed: &[u8]) -> u32 {
+    crc32c_append(
+        crc32c(head.payload_length.as_bytes()),
+        &framed[CONTENT_AT..],
+    )
 }
 
 /// One record, found at the start of some bytes.
@@ -104,14 +121,13 @@ pub(crate) enum Parsed {
 
 /// Looks at the record at the start of `bytes`.
 pub(crate) fn parse(bytes: &[u8]) -> Parsed {
-    if bytes.len() < RECORD_HEAD_LEN {
+    let Some(head) = RecordHead::at_start_of(bytes) else {
         return Parsed::Short(RECORD_HEAD_LEN);
-    }
-    let head = &bytes[..RECORD_HEAD_LEN];
-    if head.iter().all(|&b| b == 0) {
+    };
+    if head.as_bytes() == [0; RECORD_HEAD_LEN] {
         return Parsed::Zero;
     }
-    let payload = u32_at(head, 0) as usize;
+    let payload = head.payload_length.get() as usize;
     if payload > PAYLOAD_BYTES_MAX {
         return Parsed::TooLong(payload);
     }
@@ -120,10 +136,10 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed {
         return Parsed::Short(length);
     }
     let framed = &bytes[..length];
-    if record_crc(framed) != u32_at(head, 4) {
+    if head.crc != record_crc(head, framed) {
         return Parsed::Bad;
     }
-    let (epoch, txid) = (Epoch(u64_at(head, 8)), TxId(u64_at(head, 16)));
+    let (epoch, txid) = (Epoch(head.epoch.get()), TxId(head.txid.get()));
     if txid.0 == 0 {
         return Parsed::Bad;
     }
@@ -329,12 +345,12 @@ impl Batch {
     pub fn records(&self) -> impl Iterator<Item = Record> + '_ {
         let mut at = 0;
         core::iter::from_fn(move || {
-            let head = self.bytes.get(at..at + RECORD_HEAD_LEN)?;
+            let head = RecordHead::at_start_of(&self.bytes[at..])?;
             let start = at + RECORD_HEAD_LEN;
-            at = start + u32_at(head, 0) as usize;
+            at = start + head.payload_length.get() as usize;
             Some(Record {
-                epoch: Epoch(u64_at(head, 8)),
-                txid: TxId(u64_at(head, 16)),
+                epoch: Epoch(head.epoch.get()),
+                txid: TxId(head.txid.get()),
                 payload: self.bytes.slice(start..at),
             })
         })

@@ -5,6 +5,7 @@
 //! reaction: never written, readable, and written but lost ([`Contents`]).
 #![forbid(unsafe_code)]
 
+pub mod block;
 pub mod checksum;
 mod record;
 mod slot;

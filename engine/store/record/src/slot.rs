@@ -1,42 +1,36 @@
 //! The format of one slot, and which of two slots to believe.
 
-use crate::checksum::{crc32c, crc32c_append};
+use crate::block;
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 /// Bytes of a slot: one block of direct I/O.
 pub const SLOT_LEN: usize = hadal_env::ALIGN;
-/// Bytes before the payload.
-const HEAD_LEN: usize = 40;
 /// Largest payload of a record, in bytes.
-pub const PAYLOAD_MAX: usize = SLOT_LEN - HEAD_LEN;
+pub const PAYLOAD_MAX: usize = block::BODY_LEN - size_of::<SlotLayout>();
 
 const MAGIC: [u8; 8] = *b"HADALREC";
 const LAYOUT: u32 = 1;
 
+/// The fields of a slot, which is a [`block`]. The payload follows them.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+struct SlotLayout {
+    /// 0: created and never stored to. Stores count from 1.
+    sequence: U64,
+    /// CRC32C of the file name, to reject a slot that strayed in from another record.
+    name_crc: U32,
+    /// The slot's position in its file, to reject one that was written to the other's place.
+    index: U32,
+    payload_length: U32,
+    reserved: U32,
+}
+
 /// A readable slot.
-///
-/// On disk, little-endian, [`SLOT_LEN`] bytes:
-///
-/// | offset | field |
-/// |---|---|
-/// | 0 | magic `HADALREC` |
-/// | 8 | layout u32 = 1 |
-/// | 12 | CRC32C u32 over the whole slot except these four bytes |
-/// | 16 | sequence u64: 0 = created and never stored, then 1, 2, ... |
-/// | 24 | CRC32C u32 of the file name: a slot that strayed in from another record is not believed |
-/// | 28 | index u32 of the slot in its file: nor one from the other slot's place |
-/// | 32 | payload length u32 |
-/// | 36 | zero u32 |
-/// | 40 | payload, then zeros |
-///
-/// The checksum stands early and covers the padding too, so that no bit of the block can change unnoticed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Slot {
     pub(crate) sequence: u64,
     pub(crate) payload: Vec<u8>,
-}
-
-fn slot_crc(bytes: &[u8]) -> u32 {
-    crc32c_append(crc32c(&bytes[..12]), &bytes[16..SLOT_LEN])
 }
 
 impl Slot {
@@ -46,36 +40,25 @@ impl Slot {
             self.payload.len() <= PAYLOAD_MAX,
             "payload was checked against the cap"
         );
-        let out = &mut out[..SLOT_LEN];
-        out.fill(0);
-        out[..8].copy_from_slice(&MAGIC);
-        out[8..12].copy_from_slice(&LAYOUT.to_le_bytes());
-        out[16..24].copy_from_slice(&self.sequence.to_le_bytes());
-        out[24..28].copy_from_slice(&name_crc.to_le_bytes());
-        out[28..32].copy_from_slice(&index.to_le_bytes());
-        let length = u32::try_from(self.payload.len()).expect("capped");
-        out[32..36].copy_from_slice(&length.to_le_bytes());
-        out[HEAD_LEN..HEAD_LEN + self.payload.len()].copy_from_slice(&self.payload);
-        let crc = slot_crc(out);
-        out[12..16].copy_from_slice(&crc.to_le_bytes());
+        let fields = SlotLayout {
+            sequence: self.sequence.into(),
+            name_crc: name_crc.into(),
+            index: index.into(),
+            payload_length: u32::try_from(self.payload.len()).expect("capped").into(),
+            reserved: U32::ZERO,
+        };
+        block::write(out, MAGIC, LAYOUT, &fields, &self.payload);
     }
 
     /// Reads a slot; `None` when it is anything but a whole slot of this file and place.
     pub(crate) fn decode(bytes: &[u8], name_crc: u32, index: u32) -> Option<Self> {
-        let bytes = bytes.get(..SLOT_LEN)?;
-        let u32_at =
-            |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
-        if bytes[..8] != MAGIC || u32_at(12) != slot_crc(bytes) || u32_at(8) != LAYOUT {
+        let (layout, fields, rest) = block::read::<SlotLayout>(bytes, MAGIC)?;
+        if layout != LAYOUT || fields.name_crc != name_crc || fields.index != index {
             return None;
         }
-        if u32_at(24) != name_crc || u32_at(28) != index {
-            return None;
-        }
-        let length = u32_at(32) as usize;
-        let payload = bytes.get(HEAD_LEN..HEAD_LEN + length)?.to_vec();
         Some(Self {
-            sequence: u64::from_le_bytes(bytes[16..24].try_into().expect("eight bytes")),
-            payload,
+            sequence: fields.sequence.get(),
+            payload: rest.get(..fields.payload_length.get() as usize)?.to_vec(),
         })
     }
 }
@@ -340,9 +323,13 @@ mod tests {
         for length in [0, 99, PAYLOAD_MAX + 1, SLOT_LEN, u32::MAX as usize] {
             let mut bytes = vec![0; SLOT_LEN];
             slot.encode(11, 0, &mut bytes);
-            bytes[32..36].copy_from_slice(&(length as u32).to_le_bytes());
-            let crc = slot_crc(&bytes);
-            bytes[12..16].copy_from_slice(&crc.to_le_bytes());
+            let (_, fields, _) = block::read::<SlotLayout>(&bytes, MAGIC).unwrap();
+            let payload_length = (length as u32).into();
+            let fields = SlotLayout {
+                payload_length,
+                ..*fields
+            };
+            block::write(&mut bytes, MAGIC, LAYOUT, &fields, &slot.payload);
             let read = Slot::decode(&bytes, 11, 0).map(|slot| slot.payload.len());
             assert_eq!(read, (length <= PAYLOAD_MAX).then_some(length));
         }

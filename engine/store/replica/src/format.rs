@@ -6,15 +6,19 @@ use hadal_types::{
     Block, BlockId, CrcType, GenerationStamp, StorageUuid, TxId, WriterCrc, chunk_salt,
 };
 use store_record::checksum::{crc32c, crc32c_append};
+use zerocopy::little_endian::{U32, U64, U128};
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout};
 
 const VERSION: u32 = 1;
-const FILE_MAGIC: &[u8; 8] = b"HADALREP";
-const TAIL_MAGIC: &[u8; 8] = b"HADALTAI";
-const SLOT_MAGIC: &[u8; 8] = b"HADALSLT";
+const FILE_MAGIC: [u8; 8] = *b"HADALREP";
+const TAIL_MAGIC: [u8; 8] = *b"HADALTAI";
+const SLOT_MAGIC: [u8; 8] = *b"HADALSLT";
 /// A file header is one sector: it is there or not, never half.
 pub(crate) const FILE_HEADER: usize = 512;
 /// Checksums of a tail record start here.
-const TAIL_FIXED: usize = 64;
+const TAIL_FIXED: usize = size_of::<TailLayout>();
+const _: () =
+    assert!(size_of::<FileLayout>() == FILE_HEADER && size_of::<SlotLayout>() == SLOT_FIXED);
 
 /// State of a replica as stored. RWR is what RBW is after a restart, and RUR is never stored: a recovery that a
 /// restart interrupted is begun again by its primary (as in HDFS).
@@ -44,29 +48,102 @@ impl StoredState {
     }
 }
 
-/// Offsets of the type and the chunk size of the writer's CRC, in both kinds of header.
-const WRITER_CRC_TYPE_AT: usize = 14;
-const WRITER_CRC_CHUNK_AT: usize = 112;
-/// The upgrade for which a slot is set aside.
-const UPGRADE_AT: usize = 104;
+/// A [`FileHeader`] on disk.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+struct FileLayout {
+    magic: [u8; 8],
+    version: U32,
+    state: u8,
+    settled: u8,
+    writer_crc_type: u8,
+    reserved_0: u8,
+    id: U64,
+    stamp: U64,
+    length: U64,
+    synced_length: U64,
+    sequence: U64,
+    tail_sequence: U64,
+    bytes_per_checksum: U32,
+    group_bytes: U32,
+    storage: U128,
+    tail_floor: U64,
+    reserved_1: [u8; 16],
+    writer_crc_chunk: U32,
+    reserved_2: [u8; 392],
+    crc: U32,
+}
 
-fn put_writer_crc(header: &mut [u8], chosen: Option<WriterCrc>) {
-    let Some(chosen) = chosen else { return };
-    header[WRITER_CRC_TYPE_AT] = match chosen.crc_type {
+/// A [`TailRecord`] on disk, up to its checksums.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+struct TailLayout {
+    magic: [u8; 8],
+    version: U32,
+    bytes: U32,
+    id: U64,
+    unit: U64,
+    sequence: U64,
+    synced_length: U64,
+    checksums_crc: U32,
+    reserved: [u8; 8],
+    crc: U32,
+}
+
+/// A [`SlotHeader`] on disk, up to its checksums.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+struct SlotLayout {
+    magic: [u8; 8],
+    version: U32,
+    state: u8,
+    reserved_0: u8,
+    writer_crc_type: u8,
+    reserved_1: u8,
+    id: U64,
+    stamp: U64,
+    length: U64,
+    synced_length: U64,
+    sequence: U64,
+    synced_sequence: U64,
+    bytes_per_checksum: U32,
+    reserved_2: U32,
+    checksums_crc: U32,
+    extent: U32,
+    class: U32,
+    slot: U32,
+    storage: U128,
+    upgrade: U64,
+    writer_crc_chunk: U32,
+    reserved_3: [u8; 8],
+    crc: U32,
+}
+
+/// What belongs in `crc`, the last field of each layout.
+fn crc_of(layout: &(impl IntoBytes + Immutable)) -> U32 {
+    let (fields, _) = layout
+        .as_bytes()
+        .split_last_chunk::<4>()
+        .expect("it ends in its CRC");
+    crc32c(fields).into()
+}
+
+/// The type and the chunk size; zeros if the writer did not choose.
+fn encode_writer_crc(chosen: Option<WriterCrc>) -> (u8, U32) {
+    let Some(chosen) = chosen else {
+        return (0, U32::ZERO);
+    };
+    let crc_type = match chosen.crc_type {
         CrcType::Crc32 => 1,
         CrcType::Crc32c => 2,
         CrcType::Null => 3,
     };
-    put(
-        header,
-        WRITER_CRC_CHUNK_AT,
-        &chosen.bytes_per_crc.to_le_bytes(),
-    );
+    (crc_type, chosen.bytes_per_crc.into())
 }
 
 /// An unknown type counts as no choice. Only the checksum of the file depends on it, not the data.
-fn writer_crc(header: &[u8]) -> Option<WriterCrc> {
-    let crc_type = match header[WRITER_CRC_TYPE_AT] {
+fn decode_writer_crc(crc_type: u8, chunk: U32) -> Option<WriterCrc> {
+    let crc_type = match crc_type {
         1 => CrcType::Crc32,
         2 => CrcType::Crc32c,
         3 => CrcType::Null,
@@ -74,7 +151,7 @@ fn writer_crc(header: &[u8]) -> Option<WriterCrc> {
     };
     Some(WriterCrc {
         crc_type,
-        bytes_per_crc: u32_at(header, WRITER_CRC_CHUNK_AT),
+        bytes_per_crc: chunk.get(),
     })
 }
 
@@ -89,24 +166,8 @@ pub(crate) enum Found<T> {
     Valid(T),
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
-}
-
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
-}
-
-fn put(bytes: &mut [u8], at: usize, value: &[u8]) {
-    bytes[at..at + value.len()].copy_from_slice(value);
-}
-
 /// Header of a replica's meta file, one 512-byte sector, in two pages written in turn; the valid one with the higher
 /// sequence counts.
-///
-/// `0 magic[8] | 8 version u32 | 12 state u8 | 13 settled u8 | 14 writer's crc u8 | 16 id u64 | 24 stamp u64 | 32 length u64 |
-/// 40 synced length u64 | 48 sequence u64 | 56 tail sequence u64 | 64 bytes per checksum u32 | 68 group bytes u32 |
-/// 72 storage u128 | 88 tail floor u64 | 112 writer's chunk u32 | 508 crc32c of 0..508`
 ///
 /// *length* is exact for FINALIZED and 0 otherwise. *Synced length* was known durable when the header was
 /// written. *Tail sequence* names the tail record of a FINALIZED replica (0: none). *Tail floor* is the least sequence
@@ -132,69 +193,59 @@ pub(crate) struct FileHeader {
 
 impl FileHeader {
     pub(crate) fn encode(&self, sector: &mut [u8]) {
-        let sector = &mut sector[..FILE_HEADER];
-        sector.fill(0);
-        put(sector, 0, FILE_MAGIC);
-        put(sector, 8, &VERSION.to_le_bytes());
-        sector[12] = self.state.code();
-        sector[13] = u8::from(self.settled);
-        put_writer_crc(sector, self.writer_crc);
-        for (at, value) in [
-            (16, self.id.0),
-            (24, self.stamp.0),
-            (32, self.length),
-            (40, self.synced_length),
-            (48, self.sequence),
-            (56, self.tail_sequence),
-            (88, self.tail_floor),
-        ] {
-            put(sector, at, &value.to_le_bytes());
-        }
-        put(sector, 64, &self.bytes_per_checksum.to_le_bytes());
-        put(sector, 68, &self.group_bytes.to_le_bytes());
-        put(sector, 72, &self.storage.0.to_le_bytes());
-        let crc = crc32c(&sector[..508]);
-        put(sector, 508, &crc.to_le_bytes());
+        let (writer_crc_type, writer_crc_chunk) = encode_writer_crc(self.writer_crc);
+        let mut layout = FileLayout {
+            magic: FILE_MAGIC,
+            version: VERSION.into(),
+            state: self.state.code(),
+            settled: self.settled.into(),
+            writer_crc_type,
+            id: self.id.0.into(),
+            stamp: self.stamp.0.into(),
+            length: self.length.into(),
+            synced_length: self.synced_length.into(),
+            sequence: self.sequence.into(),
+            tail_sequence: self.tail_sequence.into(),
+            bytes_per_checksum: self.bytes_per_checksum.into(),
+            group_bytes: self.group_bytes.into(),
+            storage: self.storage.0.into(),
+            tail_floor: self.tail_floor.into(),
+            writer_crc_chunk,
+            ..FileLayout::new_zeroed()
+        };
+        layout.crc = crc_of(&layout);
+        layout.write_to_prefix(sector).expect("a whole sector");
     }
 
     pub(crate) fn decode(sector: &[u8]) -> Found<Self> {
-        let sector = &sector[..FILE_HEADER];
-        if sector.iter().all(|byte| *byte == 0) {
+        let (layout, _) = FileLayout::ref_from_prefix(sector).expect("a whole sector");
+        if layout.as_bytes() == [0; FILE_HEADER] {
             return Found::Empty;
         }
-        if crc32c(&sector[..508]) != u32_at(sector, 508)
-            || &sector[..8] != FILE_MAGIC
-            || u32_at(sector, 8) != VERSION
-        {
-            return Found::Damaged(None);
-        }
-        let Some(state) = StoredState::parse(sector[12]) else {
+        let is_sound =
+            layout.crc == crc_of(layout) && layout.magic == FILE_MAGIC && layout.version == VERSION;
+        let (Some(state), true) = (StoredState::parse(layout.state), is_sound) else {
             return Found::Damaged(None);
         };
         Found::Valid(Self {
             state,
-            settled: sector[13] == 1,
-            id: BlockId(u64_at(sector, 16)),
-            stamp: GenerationStamp(u64_at(sector, 24)),
-            length: u64_at(sector, 32),
-            synced_length: u64_at(sector, 40),
-            sequence: u64_at(sector, 48),
-            tail_sequence: u64_at(sector, 56),
-            tail_floor: u64_at(sector, 88),
-            bytes_per_checksum: u32_at(sector, 64),
-            writer_crc: writer_crc(sector),
-            group_bytes: u32_at(sector, 68),
-            storage: StorageUuid(u128::from_le_bytes(
-                sector[72..88].try_into().expect("sixteen bytes"),
-            )),
+            settled: layout.settled == 1,
+            id: BlockId(layout.id.get()),
+            stamp: GenerationStamp(layout.stamp.get()),
+            length: layout.length.get(),
+            synced_length: layout.synced_length.get(),
+            sequence: layout.sequence.get(),
+            tail_sequence: layout.tail_sequence.get(),
+            tail_floor: layout.tail_floor.get(),
+            bytes_per_checksum: layout.bytes_per_checksum.get(),
+            writer_crc: decode_writer_crc(layout.writer_crc_type, layout.writer_crc_chunk),
+            group_bytes: layout.group_bytes.get(),
+            storage: StorageUuid(layout.storage.get()),
         })
     }
 }
 
 /// The incomplete last unit of a replica with its checksums: one page, then the unit's data.
-///
-/// `0 magic[8] | 8 version u32 | 12 bytes u32 | 16 id u64 | 24 unit u64 | 32 sequence u64 | 40 synced length u64 |
-/// 48 crc32c of the checksums u32 | 60 crc32c of 0..60 | 64 checksums (salted u32 each)`
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct TailRecord {
     pub(crate) id: BlockId,
@@ -212,43 +263,40 @@ pub(crate) struct TailRecord {
 impl TailRecord {
     pub(crate) fn encode(&self, geometry: &Geometry, page: &mut [u8]) {
         page.fill(0);
-        put(page, 0, TAIL_MAGIC);
-        put(page, 8, &VERSION.to_le_bytes());
-        put(page, 12, &self.bytes.to_le_bytes());
-        for (at, value) in [
-            (16, self.id.0),
-            (24, self.unit),
-            (32, self.sequence),
-            (40, self.synced_length),
-        ] {
-            put(page, at, &value.to_le_bytes());
-        }
+        let (fixed, checksums) = page.split_at_mut(TAIL_FIXED);
         let first = self.unit * geometry.chunks(geometry.unit) as u64;
-        encode_checksums(self.id, first, &self.checksums, &mut page[TAIL_FIXED..]);
-        let crc = crc32c(&page[TAIL_FIXED..TAIL_FIXED + self.checksums.len() * 4]);
-        put(page, 48, &crc.to_le_bytes());
-        let crc = crc32c(&page[..60]);
-        put(page, 60, &crc.to_le_bytes());
+        encode_checksums(self.id, first, &self.checksums, checksums);
+        let mut layout = TailLayout {
+            magic: TAIL_MAGIC,
+            version: VERSION.into(),
+            bytes: self.bytes.into(),
+            id: self.id.0.into(),
+            unit: self.unit.into(),
+            sequence: self.sequence.into(),
+            synced_length: self.synced_length.into(),
+            checksums_crc: crc32c(&checksums[..self.checksums.len() * 4]).into(),
+            ..TailLayout::new_zeroed()
+        };
+        layout.crc = crc_of(&layout);
+        fixed.copy_from_slice(layout.as_bytes());
     }
 
     /// Reads the page. The caller verifies the data behind it.
     pub(crate) fn decode(geometry: &Geometry, page: &[u8]) -> Option<Self> {
-        if crc32c(&page[..60]) != u32_at(page, 60)
-            || &page[..8] != TAIL_MAGIC
-            || u32_at(page, 8) != VERSION
-        {
+        let (layout, checksums) = TailLayout::ref_from_prefix(page).ok()?;
+        if layout.crc != crc_of(layout) || layout.magic != TAIL_MAGIC || layout.version != VERSION {
             return None;
         }
         let (bytes, id, unit) = (
-            u32_at(page, 12),
-            BlockId(u64_at(page, 16)),
-            u64_at(page, 24),
+            layout.bytes.get(),
+            BlockId(layout.id.get()),
+            layout.unit.get(),
         );
         if bytes == 0 || bytes as usize >= geometry.unit {
             return None;
         }
         let count = geometry.chunks(bytes as usize);
-        if crc32c(&page[TAIL_FIXED..TAIL_FIXED + count * 4]) != u32_at(page, 48) {
+        if layout.checksums_crc != crc32c(&checksums[..count * 4]) {
             return None;
         }
         let first = unit.checked_mul(geometry.chunks(geometry.unit) as u64)?;
@@ -256,18 +304,14 @@ impl TailRecord {
             id,
             unit,
             bytes,
-            sequence: u64_at(page, 32),
-            synced_length: u64_at(page, 40),
-            checksums: decode_checksums(id, first, count, &page[TAIL_FIXED..]),
+            sequence: layout.sequence.get(),
+            synced_length: layout.synced_length.get(),
+            checksums: decode_checksums(id, first, count, checksums),
         })
     }
 }
 
 /// Header of a slot: 128 bytes, then the checksums (salted u32 each); zeros are a free slot.
-///
-/// `0 magic[8] | 8 version u32 | 12 state u8 | 14 writer's crc u8 | 16 id u64 | 24 stamp u64 | 32 length u64 | 40 synced length u64 |
-/// 48 sequence u64 | 56 synced sequence u64 | 64 bytes per checksum u32 | 72 crc32c of the checksums u32 | 76 extent u32 |
-/// 80 class u32 | 84 slot u32 | 88 storage u128 | 104 upgrade u64 | 112 writer's chunk u32 | 124 crc32c of 0..124`
 ///
 /// *Upgrade* is 0, or the upgrade for which a deleted replica is set aside (see `trash`). Only this is ever changed in place.
 /// A slot is written once, header and data in one write; every change writes another slot and then frees this one.
@@ -303,123 +347,111 @@ pub(crate) struct SlotPlace {
 impl SlotHeader {
     pub(crate) fn encode(&self, out: &mut [u8]) {
         out.fill(0);
-        put(out, 0, SLOT_MAGIC);
-        put(out, 8, &VERSION.to_le_bytes());
-        out[12] = self.state.code();
-        put_writer_crc(out, self.writer_crc);
-        for (at, value) in [
-            (16, self.id.0),
-            (24, self.stamp.0),
-            (32, self.length),
-            (40, self.synced_length),
-            (48, self.sequence),
-            (56, self.synced_sequence),
-        ] {
-            put(out, at, &value.to_le_bytes());
-        }
-        put(out, 64, &self.bytes_per_checksum.to_le_bytes());
-        encode_checksums(self.id, 0, &self.checksums, &mut out[SLOT_FIXED..]);
-        let crc = crc32c(&out[SLOT_FIXED..SLOT_FIXED + self.checksums.len() * 4]);
-        put(out, 72, &crc.to_le_bytes());
-        put(out, 76, &self.place.extent.to_le_bytes());
-        put(out, 80, &u32::from(self.place.class).to_le_bytes());
-        put(out, 84, &self.place.slot.to_le_bytes());
-        put(out, 88, &self.place.storage.0.to_le_bytes());
-        Self::seal(out, self.upgrade);
+        let (fixed, checksums) = out.split_at_mut(SLOT_FIXED);
+        encode_checksums(self.id, 0, &self.checksums, checksums);
+        let (writer_crc_type, writer_crc_chunk) = encode_writer_crc(self.writer_crc);
+        let mut layout = SlotLayout {
+            magic: SLOT_MAGIC,
+            version: VERSION.into(),
+            state: self.state.code(),
+            writer_crc_type,
+            id: self.id.0.into(),
+            stamp: self.stamp.0.into(),
+            length: self.length.into(),
+            synced_length: self.synced_length.into(),
+            sequence: self.sequence.into(),
+            synced_sequence: self.synced_sequence.into(),
+            bytes_per_checksum: self.bytes_per_checksum.into(),
+            checksums_crc: crc32c(&checksums[..self.checksums.len() * 4]).into(),
+            extent: self.place.extent.into(),
+            class: u32::from(self.place.class).into(),
+            slot: self.place.slot.into(),
+            storage: self.place.storage.0.into(),
+            writer_crc_chunk,
+            ..SlotLayout::new_zeroed()
+        };
+        Self::seal(&mut layout, self.upgrade);
+        fixed.copy_from_slice(layout.as_bytes());
     }
 
-    /// Writes the last fields of the fixed part.
-    fn seal(header: &mut [u8], upgrade: Option<TxId>) {
-        let upgrade = upgrade.map_or(0, |upgrade| upgrade.0);
-        put(header, UPGRADE_AT, &upgrade.to_le_bytes());
-        let crc = crc32c(&header[..124]);
-        put(header, 124, &crc.to_le_bytes());
+    fn seal(layout: &mut SlotLayout, upgrade: Option<TxId>) {
+        layout.upgrade = upgrade.map_or(0, |upgrade| upgrade.0).into();
+        layout.crc = crc_of(layout);
     }
 
     /// Changes for which upgrade the slot with this header is set aside. `false` if the header is damaged; it stays so.
     pub(crate) fn set_upgrade(header: &mut [u8], upgrade: Option<TxId>) -> bool {
-        let is_sound = crc32c(&header[..124]) == u32_at(header, 124);
+        let (layout, _) = SlotLayout::mut_from_prefix(header).expect("a whole header");
+        let is_sound = layout.crc == crc_of(layout);
         if is_sound {
-            Self::seal(header, upgrade);
+            Self::seal(layout, upgrade);
         }
         is_sound
     }
 
     /// Reads the header of the slot at `place`, of which `header` holds all header bytes.
     pub(crate) fn decode(place: SlotPlace, header: &[u8]) -> Found<Self> {
-        if header[..SLOT_FIXED].iter().all(|byte| *byte == 0) {
+        let (layout, checksums) = SlotLayout::ref_from_prefix(header).expect("a whole header");
+        if layout.as_bytes() == [0; SLOT_FIXED] {
             return Found::Empty;
         }
         let found_place = SlotPlace {
-            storage: StorageUuid(u128::from_le_bytes(
-                header[88..104].try_into().expect("sixteen bytes"),
-            )),
-            class: u8::try_from(u32_at(header, 80)).unwrap_or(u8::MAX),
-            extent: u32_at(header, 76),
-            slot: u32_at(header, 84),
+            storage: StorageUuid(layout.storage.get()),
+            class: u8::try_from(layout.class.get()).unwrap_or(u8::MAX),
+            extent: layout.extent.get(),
+            slot: layout.slot.get(),
         };
-        let sound = crc32c(&header[..124]) == u32_at(header, 124)
-            && &header[..8] == SLOT_MAGIC
-            && u32_at(header, 8) == VERSION
+        let is_sound = layout.crc == crc_of(layout)
+            && layout.magic == SLOT_MAGIC
+            && layout.version == VERSION
             && found_place == place;
-        let (Some(state), true) = (StoredState::parse(header[12]), sound) else {
+        let (Some(state), true) = (StoredState::parse(layout.state), is_sound) else {
             return Found::Damaged(None);
         };
-        let (id, stamp, length) = (
-            BlockId(u64_at(header, 16)),
-            GenerationStamp(u64_at(header, 24)),
-            u64_at(header, 32),
-        );
-        let damaged = Found::Damaged(Some((
-            Block {
-                id,
-                generation_stamp: stamp,
-                length,
-            },
-            u64_at(header, 48),
-        )));
-        let chunk = u32_at(header, 64);
-        let room = (header.len() - SLOT_FIXED) / 4;
-        if chunk == 0 || length.div_ceil(u64::from(chunk)) > room as u64 {
+        let block = Block {
+            id: BlockId(layout.id.get()),
+            generation_stamp: GenerationStamp(layout.stamp.get()),
+            length: layout.length.get(),
+        };
+        let damaged = Found::Damaged(Some((block, layout.sequence.get())));
+        let chunk = layout.bytes_per_checksum.get();
+        if chunk == 0 || block.length.div_ceil(chunk.into()) > checksums.len() as u64 / 4 {
             return damaged;
         }
-        let count = length.div_ceil(u64::from(chunk)) as usize;
-        if crc32c(&header[SLOT_FIXED..SLOT_FIXED + count * 4]) != u32_at(header, 72) {
+        let count = block.length.div_ceil(chunk.into()) as usize;
+        if layout.checksums_crc != crc32c(&checksums[..count * 4]) {
             return damaged;
         }
         Found::Valid(Self {
             state,
-            id,
-            stamp,
-            length,
-            synced_length: u64_at(header, 40),
-            sequence: u64_at(header, 48),
-            synced_sequence: u64_at(header, 56),
+            id: block.id,
+            stamp: block.generation_stamp,
+            length: block.length,
+            synced_length: layout.synced_length.get(),
+            sequence: layout.sequence.get(),
+            synced_sequence: layout.synced_sequence.get(),
             bytes_per_checksum: chunk,
-            writer_crc: writer_crc(header),
-            upgrade: Some(TxId(u64_at(header, UPGRADE_AT))).filter(|upgrade| upgrade.0 > 0),
+            writer_crc: decode_writer_crc(layout.writer_crc_type, layout.writer_crc_chunk),
+            upgrade: Some(TxId(layout.upgrade.get())).filter(|upgrade| upgrade.0 > 0),
             place,
-            checksums: decode_checksums(id, 0, count, &header[SLOT_FIXED..]),
+            checksums: decode_checksums(block.id, 0, count, checksums),
         })
     }
 }
 
 /// Writes the checksums of the chunks from `first` on, salted.
 pub(crate) fn encode_checksums(id: BlockId, first: u64, checksums: &[u32], out: &mut [u8]) {
-    for (index, crc) in checksums.iter().enumerate() {
-        put(
-            out,
-            index * 4,
-            &(crc ^ chunk_salt(id, first + index as u64)).to_le_bytes(),
-        );
+    let (stored, _) = <[U32]>::mut_from_prefix_with_elems(out, checksums.len()).expect("they fit");
+    for ((stored, crc), chunk) in stored.iter_mut().zip(checksums).zip(first..) {
+        stored.set(crc ^ chunk_salt(id, chunk));
     }
 }
 
 /// Reads `count` checksums of the chunks from `first` on, unsalted.
 pub(crate) fn decode_checksums(id: BlockId, first: u64, count: usize, bytes: &[u8]) -> Vec<u32> {
-    (0..count)
-        .map(|index| u32_at(bytes, index * 4) ^ chunk_salt(id, first + index as u64))
-        .collect()
+    let (stored, _) = <[U32]>::ref_from_prefix_with_elems(bytes, count).expect("they are there");
+    let unsalted = |(stored, chunk): (&U32, u64)| stored.get() ^ chunk_salt(id, chunk);
+    stored.iter().zip(first..).map(unsalted).collect()
 }
 
 /// How many bytes of `data`, from its start, match their checksums (whole chunks, but for the last one).
@@ -619,11 +651,11 @@ mod tests {
                 bytes[12 + (next() % 60) as usize] = value;
             }
             let crc = crc32c(&sector[..508]);
-            put(&mut sector, 508, &crc.to_le_bytes());
+            sector[508..][..4].copy_from_slice(&crc.to_le_bytes());
             let crc = crc32c(&page[..60]);
-            put(&mut page, 60, &crc.to_le_bytes());
+            page[60..][..4].copy_from_slice(&crc.to_le_bytes());
             let crc = crc32c(&bytes[..124]);
-            put(&mut bytes, 124, &crc.to_le_bytes());
+            bytes[124..][..4].copy_from_slice(&crc.to_le_bytes());
             for read in [
                 matches!(FileHeader::decode(&sector), Found::Valid(_)),
                 TailRecord::decode(&geometry, &page).is_some(),

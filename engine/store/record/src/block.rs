@@ -1,0 +1,62 @@
+//! The start of every self-checking block: record slots, segment headers, and the ends of images.
+
+use crate::checksum::{crc32c, crc32c_append};
+use hadal_env::ALIGN;
+use zerocopy::little_endian::U32;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
+
+/// The first bytes of a block of [`ALIGN`] bytes.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+struct Preamble {
+    magic: [u8; 8],
+    version: U32,
+    /// CRC32C of the block without this field. It covers the padding too, so that no bit can change
+    /// unnoticed.
+    crc: U32,
+}
+
+/// Bytes of a block after its magic, version and checksum.
+pub const BODY_LEN: usize = ALIGN - size_of::<Preamble>();
+
+fn checksum(preamble: &Preamble, body: &[u8]) -> u32 {
+    let start = crc32c_append(crc32c(&preamble.magic), preamble.version.as_bytes());
+    crc32c_append(start, body)
+}
+
+/// Fills the first block of `out` with the magic, the version and a checksum, then `fields`, then
+/// `rest`, then zeros.
+///
+/// # Panics
+/// If `out` is shorter than a block, or `fields` and `rest` exceed [`BODY_LEN`].
+pub fn write(
+    out: &mut [u8],
+    magic: [u8; 8],
+    version: u32,
+    fields: &(impl IntoBytes + Immutable),
+    rest: &[u8],
+) {
+    let (preamble, body) = Preamble::mut_from_prefix(&mut out[..ALIGN]).expect("a block is larger");
+    body.fill(0);
+    let (first, second) = body.split_at_mut(size_of_val(fields));
+    first.copy_from_slice(fields.as_bytes());
+    second[..rest.len()].copy_from_slice(rest);
+    preamble.magic = magic;
+    preamble.version = version.into();
+    preamble.crc = checksum(preamble, body).into();
+}
+
+/// The version, the fields and the remaining bytes of a block that [`write`] made. `None` if the
+/// block is short, damaged or of another kind.
+#[must_use]
+pub fn read<T: FromBytes + Immutable + KnownLayout>(
+    bytes: &[u8],
+    magic: [u8; 8],
+) -> Option<(u32, &T, &[u8])> {
+    let (preamble, body) = Preamble::ref_from_prefix(bytes.get(..ALIGN)?).ok()?;
+    if preamble.magic != magic || preamble.crc != checksum(preamble, body) {
+        return None;
+    }
+    let (fields, rest) = T::ref_from_prefix(body).ok()?;
+    Some((preamble.version.get(), fields, rest))
+}
