@@ -29,6 +29,10 @@ thread_local! {
 pub(crate) struct ShardMark(bool);
 
 impl ShardMark {
+    pub(crate) fn is_set() -> bool {
+        ON_SHARD.get()
+    }
+
     pub(crate) fn new() -> Self {
         static HOOK: Once = Once::new();
         HOOK.call_once(|| {

@@ -1,12 +1,15 @@
 //! UDP sockets with large buffers, for QUIC.
 
+use crate::panic::ShardMark;
 use nix::sys::socket::{setsockopt, sockopt};
-use quinn::{Runtime, TokioRuntime};
+use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::num::NonZeroU8;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// Socket buffer size to ask for, in bytes. On loopback the kernel's default loses 1 300 to 2 100
 /// packets per GiB; this loses none.
@@ -125,9 +128,31 @@ fn bind_socket(socket: Socket, addr: SocketAddr, buffer_bytes: usize) -> io::Res
     })
 }
 
-/// quinn's runtime on a shard: its timers, tasks and sockets stay on the thread that uses it. `wire/quic`, which opens the
-/// endpoints, keeps segmented sends within what the kernel accepts.
+/// The runtime for QUIC endpoints. Their tasks, timers and sockets stay on the thread that uses it.
 #[must_use]
 pub fn runtime() -> Arc<dyn Runtime> {
-    Arc::new(TokioRuntime)
+    Arc::new(ShardRuntime)
+}
+
+#[derive(Debug)]
+struct ShardRuntime;
+
+impl Runtime for ShardRuntime {
+    fn new_timer(&self, deadline: Instant) -> Pin<Box<dyn AsyncTimer>> {
+        TokioRuntime.new_timer(deadline)
+    }
+
+    fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        if ShardMark::is_set() {
+            // In the same queue as the shard's other tasks, so that they take turns. tokio would
+            // poll a task of its other queue up to 61 times in a row.
+            tokio::task::spawn_local(future);
+        } else {
+            TokioRuntime.spawn(future);
+        }
+    }
+
+    fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        TokioRuntime.wrap_udp_socket(socket)
+    }
 }

@@ -326,7 +326,7 @@ async fn frame_loop<E: Env>(
             IDLE_MS.min(shard.config.stream_timeout_ms)
         };
         let deadline = shard.env.now().after_ms(wait_ms);
-        let frame = {
+        let mut frame = {
             let mut timeout = pin!(shard.env.sleep_until(deadline).fuse());
             let mut changed = pin!(progress.changed.changed(mark).fuse());
             let mut next = pin!(frames.next_frame().fuse());
@@ -350,6 +350,7 @@ async fn frame_loop<E: Env>(
         }
         // Forwarded before it is written here, so that all nodes write at the same time. The next node verifies it itself.
         if let Some(downstream) = downstream {
+            frame.join_small_pieces();
             let mut pieces = frame.payload.clone();
             let sending = downstream.send(
                 head.kind,

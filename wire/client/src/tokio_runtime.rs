@@ -100,8 +100,8 @@ impl DistributedFileSystem<TokioRuntime> {
     /// dropped closes its connections, too, if its runtime keeps running.
     pub async fn close(&self) {
         self.disconnect();
-        // The closing datagrams leave at once. Waiting for the peers to acknowledge them would take longer.
-        let closing = self.shared.runtime.net.wait_idle();
+        // A peer that misses its closing datagram times the connection out.
+        let closing = self.shared.runtime.net.flush();
         drop(tokio::time::timeout(CLOSE_WAIT, closing).await);
     }
 }

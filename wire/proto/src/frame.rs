@@ -14,6 +14,8 @@ use crate::protocol::ProtocolId;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_types::FormatVersion;
+use zerocopy::little_endian::{U16, U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 /// First four bytes of every stream.
 pub const MAGIC: u32 = u32::from_le_bytes(*b"HADL");
@@ -101,10 +103,32 @@ pub enum FrameKind {
     Abort = 6,
 }
 
-/// Head of an append frame, 32 bytes: `{kind u8, flags u8, 0 u16, aux_length u32, payload_length u32, crc u32,
-/// sequence u64, offset u64}`, followed by `aux` and the payload. `crc` is the CRC32C of the head (with `crc`
-/// zero) and `aux`. The checksums of the payload are in `aux`, so a receiver finds the payload without reading
-/// it.
+/// An [`AppendFrame`] on the wire.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+struct AppendHead {
+    kind: u8,
+    flags: u8,
+    zero: U16,
+    aux_length: U32,
+    payload_length: U32,
+    crc: U32,
+    sequence: U64,
+    offset: U64,
+}
+
+/// The head of a call frame, on the wire.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+pub struct CallHead {
+    /// Bytes of the id and the body.
+    pub length: U32,
+    /// Chosen by the caller, and repeated in the response.
+    pub id: U64,
+}
+
+/// The head of an append frame, which `aux` and the payload follow. The checksums of the payload are
+/// in `aux`, so a receiver can forward the payload without reading it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AppendFrame {
     /// What it carries.
@@ -115,7 +139,7 @@ pub struct AppendFrame {
     pub aux_length: u32,
     /// Bytes of payload.
     pub payload_length: u32,
-    /// CRC32C over head and aux.
+    /// CRC32C of the head, with this field zero, and of `aux`.
     pub crc: u32,
     /// Counts frames from 0 without gaps.
     pub sequence: u64,
@@ -128,24 +152,31 @@ pub const FLAG_HFLUSH: u8 = 1;
 /// Flag: acknowledge only when everything up to here is durable.
 pub const FLAG_HSYNC: u8 = 2;
 /// Bytes of an encoded [`AppendFrame`] head.
-pub const APPEND_HEAD_LEN: usize = 32;
+pub const APPEND_HEAD_LEN: usize = size_of::<AppendHead>();
 
-impl Wire for AppendFrame {
-    const MIN_LEN: usize = APPEND_HEAD_LEN;
-
-    fn encode(&self, out: &mut Output<'_>) {
-        out.push(self.kind as u8);
-        out.push(self.flags);
-        0u16.encode(out);
-        self.aux_length.encode(out);
-        self.payload_length.encode(out);
-        self.crc.encode(out);
-        self.sequence.encode(out);
-        self.offset.encode(out);
+impl AppendFrame {
+    /// The head as it is sent.
+    #[must_use]
+    pub fn to_bytes(&self) -> [u8; APPEND_HEAD_LEN] {
+        zerocopy::transmute!(AppendHead {
+            kind: self.kind as u8,
+            flags: self.flags,
+            zero: U16::ZERO,
+            aux_length: self.aux_length.into(),
+            payload_length: self.payload_length.into(),
+            crc: self.crc.into(),
+            sequence: self.sequence.into(),
+            offset: self.offset.into(),
+        })
     }
 
-    fn decode(input: &mut Input) -> Result<Self, DecodeError> {
-        let kind = match u8::decode(input)? {
+    /// Parses a head, without verifying its checksum.
+    ///
+    /// # Errors
+    /// The kind is unknown, the padding is not zero, or a length is over its cap.
+    pub fn from_bytes(bytes: [u8; APPEND_HEAD_LEN]) -> Result<Self, DecodeError> {
+        let head: AppendHead = zerocopy::transmute!(bytes);
+        let kind = match head.kind {
             1 => FrameKind::Data,
             2 => FrameKind::Flush,
             3 => FrameKind::Sync,
@@ -159,20 +190,19 @@ impl Wire for AppendFrame {
                 });
             }
         };
-        let flags = u8::decode(input)?;
-        if u16::decode(input)? != 0 {
+        if head.zero != 0 {
             return Err(DecodeError::Invalid {
                 what: "append frame padding",
             });
         }
         let frame = Self {
             kind,
-            flags,
-            aux_length: u32::decode(input)?,
-            payload_length: u32::decode(input)?,
-            crc: u32::decode(input)?,
-            sequence: u64::decode(input)?,
-            offset: u64::decode(input)?,
+            flags: head.flags,
+            aux_length: head.aux_length.get(),
+            payload_length: head.payload_length.get(),
+            crc: head.crc.get(),
+            sequence: head.sequence.get(),
+            offset: head.offset.get(),
         };
         for (what, length, cap) in [
             (

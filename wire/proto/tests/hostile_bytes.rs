@@ -1,7 +1,7 @@
 //! No input makes a decoder panic, and every message has exactly one encoding: whatever is decoded encodes to the same bytes.
 
 use bytes::Bytes;
-use hadal_proto::frame::{Ack, Answer, AppendFrame, Prelude};
+use hadal_proto::frame::{Ack, Answer, Prelude};
 use hadal_proto::{
     Fault, Wire, admin, client, codec::Input, datanode, edit, election, encode, ha, image,
     qjournal, transfer,
@@ -148,7 +148,7 @@ macro_rules! hostile {
 }
 
 hostile! {
-    random_bytes_as_append_frame: AppendFrame,
+    random_bytes_as_batch_head: qjournal::TracedHead,
     random_bytes_as_ack: Ack,
     random_bytes_as_fault: Fault,
     random_bytes_as_client_call: client::ClientCall,

@@ -1,7 +1,7 @@
 //! Append streams: an ordered stream of checksummed frames one way, acknowledgements the other.
 //!
 //! Payload is not copied here. A receiver gets the pieces that the transport delivered, and an [`AppendSender`]
-//! forwards the same memory. Only the small pieces of small datagrams are joined first, because that is cheaper. Flow
+//! forwards the same memory. [`Frame::join_small_pieces`] is the one exception. Flow
 //! control is the transport's: a receiver that does not read stops the sender after one stream window.
 
 use crate::reader::Reader;
@@ -18,34 +18,15 @@ use hadal_types::FormatVersion;
 use std::mem;
 use thiserror::Error;
 
-/// Offset of the checksum in an encoded head.
-const CRC_AT: usize = 12;
+/// Pieces with a smaller average size are joined by [`Frame::join_small_pieces`].
+const SMALL_PIECE: usize = 16 << 10;
 
-/// Pieces with a smaller average size, as from datagrams of 1 452 bytes, are joined before they are sent on. For each
-/// datagram the transport walks along all unacknowledged pieces: with 1 500 of them that costs more than the copy.
-const SMALL_PIECE: usize = 4096;
-
-/// Up to this many pieces are never joined.
-const FEW_PIECES: usize = 16;
-
-/// Size of the buffers that pieces are joined into.
-const JOINED: usize = 64 << 10;
-
-/// Copies small pieces into larger ones, and leaves empty ones in `payload`.
-fn joined(payload: &mut [Bytes], mut left: usize, out: &mut Vec<Bytes>) {
-    let mut buffer = BytesMut::with_capacity(left.min(JOINED));
-    for piece in payload {
-        let mut piece = mem::take(piece);
-        while !piece.is_empty() {
-            let part = piece.split_to(piece.len().min(JOINED - buffer.len()));
-            buffer.extend_from_slice(&part);
-            left -= part.len();
-            if buffer.len() == JOINED || left == 0 {
-                out.push(buffer.freeze());
-                buffer = BytesMut::with_capacity(left.min(JOINED));
-            }
-        }
-    }
+/// What belongs in [`AppendFrame::crc`].
+fn checksum(head: AppendFrame, aux: &[u8]) -> u32 {
+    crc32c::crc32c_append(
+        crc32c::crc32c(&AppendFrame { crc: 0, ..head }.to_bytes()),
+        aux,
+    )
 }
 
 /// Why a stream gives no further frame.
@@ -138,7 +119,6 @@ pub struct AppendSender<C: Conn> {
     next_sequence: u64,
     chunks: Vec<Bytes>,
     payload_bytes: u64,
-    payload_bytes_copied: u64,
 }
 
 impl<C: Conn> AppendSender<C> {
@@ -149,12 +129,11 @@ impl<C: Conn> AppendSender<C> {
             next_sequence: 0,
             chunks: Vec::new(),
             payload_bytes: 0,
-            payload_bytes_copied: 0,
         }
     }
 
-    /// Sends one frame and returns its sequence number. Payload pieces are passed on without a copy, unless they are
-    /// so small that joining them is cheaper; empty ones are left in `payload`. Waits for the receiver's credit. Not
+    /// Sends one frame and returns its sequence number. Payload pieces are passed on without a copy;
+    /// empty ones are left in `payload`. Waits for the receiver's credit. Not
     /// cancel-safe: if it is dropped half-way, the stream is unusable.
     ///
     /// # Errors
@@ -179,7 +158,7 @@ impl<C: Conn> AppendSender<C> {
         );
         let sequence = self.next_sequence;
         self.next_sequence += 1;
-        let frame = AppendFrame {
+        let mut frame = AppendFrame {
             kind,
             flags,
             aux_length: aux.len() as u32,
@@ -188,21 +167,12 @@ impl<C: Conn> AppendSender<C> {
             sequence,
             offset,
         };
-        let mut first = Vec::with_capacity(APPEND_HEAD_LEN + aux.len());
-        frame.encode(&mut Output::new(&mut first, self.version));
-        first.extend_from_slice(&aux);
-        let crc = crc32c::crc32c(&first);
-        first[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
+        frame.crc = checksum(frame, &aux);
+        let first = [&frame.to_bytes()[..], &aux].concat();
         self.payload_bytes += payload_length as u64;
-        self.payload_bytes_copied += (first.len() - APPEND_HEAD_LEN - aux.len()) as u64;
         self.chunks.clear();
         self.chunks.push(Bytes::from(first));
-        if payload.len() > FEW_PIECES && payload_length / payload.len() < SMALL_PIECE {
-            self.payload_bytes_copied += payload_length as u64;
-            joined(payload, payload_length, &mut self.chunks);
-        } else {
-            self.chunks.extend(payload.iter_mut().map(mem::take));
-        }
+        self.chunks.extend(payload.iter_mut().map(mem::take));
         self.send.write_chunks(&mut self.chunks).await?;
         Ok(sequence)
     }
@@ -233,12 +203,6 @@ impl<C: Conn> AppendSender<C> {
     #[must_use]
     pub fn payload_bytes(&self) -> u64 {
         self.payload_bytes
-    }
-
-    /// Payload bytes that were copied on the way to the transport: only those of small pieces.
-    #[must_use]
-    pub fn payload_bytes_copied(&self) -> u64 {
-        self.payload_bytes_copied
     }
 }
 
@@ -331,6 +295,18 @@ pub struct Frame {
     pub payload: Vec<Bytes>,
 }
 
+impl Frame {
+    /// Copies a payload that came in many datagrams into one piece. Call it before forwarding: for
+    /// each datagram that it sends, quinn walks along all unacknowledged pieces, and with thousands
+    /// of them that costs ten times as much as the copy.
+    pub fn join_small_pieces(&mut self) {
+        let (pieces, length) = (self.payload.len(), self.head.payload_length as usize);
+        if pieces > 2 && length / pieces < SMALL_PIECE {
+            self.payload = vec![self.payload.concat().into()];
+        }
+    }
+}
+
 /// Reads frames. Dropped before the end, it stops the sender.
 pub struct FrameReceiver<C: Conn> {
     reader: Reader<C::Recv>,
@@ -363,9 +339,7 @@ impl<C: Conn> FrameReceiver<C> {
                 sequence: self.next_sequence,
             });
         }
-        let encoded = reader.peek::<APPEND_HEAD_LEN>();
-        let head: AppendFrame = hadal_proto::decode(Bytes::copy_from_slice(&encoded), self.version)
-            .map_err(StreamError::Malformed)?;
+        let head = AppendFrame::from_bytes(reader.peek()).map_err(StreamError::Malformed)?;
         let (aux_length, payload_length) = (head.aux_length as usize, head.payload_length as usize);
         if !reader
             .fill(APPEND_HEAD_LEN + aux_length + payload_length)
@@ -377,9 +351,7 @@ impl<C: Conn> FrameReceiver<C> {
         }
         reader.skip(APPEND_HEAD_LEN);
         let aux = reader.take(aux_length);
-        let mut zeroed = encoded;
-        zeroed[CRC_AT..CRC_AT + 4].fill(0);
-        let found = crc32c::crc32c_append(crc32c::crc32c(&zeroed), &aux);
+        let found = checksum(head, &aux);
         if found != head.crc {
             return Err(StreamError::Checksum {
                 sequence: head.sequence,

@@ -4,9 +4,9 @@ use crate::reader::Reader;
 use bytes::Bytes;
 use hadal_env::{NetError, RecvStream};
 use hadal_proto::DecodeError;
+use hadal_proto::frame::CallHead;
 
-/// Length of a frame's head: its length and its id.
-const CALL_HEAD_LEN: usize = 12;
+const CALL_HEAD_LEN: usize = size_of::<CallHead>();
 
 /// Why a call frame could not be read.
 pub(crate) enum FrameError {
@@ -27,8 +27,8 @@ pub(crate) async fn read_call_frame<R: RecvStream>(
             what: "call frame",
         }));
     }
-    let head = reader.peek::<CALL_HEAD_LEN>();
-    let length = u32::from_le_bytes([head[0], head[1], head[2], head[3]]) as usize;
+    let head: CallHead = zerocopy::transmute!(reader.peek::<CALL_HEAD_LEN>());
+    let length = head.length.get() as usize;
     if length > cap {
         return Err(FrameError::Malformed(DecodeError::TooLong {
             what: "call frame",
@@ -47,6 +47,8 @@ pub(crate) async fn read_call_frame<R: RecvStream>(
         }));
     }
     reader.skip(CALL_HEAD_LEN);
-    let id = u64::from_le_bytes(head[4..].try_into().expect("eight bytes"));
-    Ok(Some((id, reader.take(length + 4 - CALL_HEAD_LEN))))
+    Ok(Some((
+        head.id.get(),
+        reader.take(length + 4 - CALL_HEAD_LEN),
+    )))
 }

@@ -4,12 +4,15 @@ use crate::certificate::Holder;
 use crate::code;
 use crate::connection_counts::CountedConnection;
 use crate::credentials::{Credentials, seconds};
+use crate::driver::{Connection, Inbound, ReadError, WriteError};
+use crate::path_stats::PathStats;
 use crate::tls;
 use bytes::Bytes;
 use hadal_env::{Conn, NetError, NetErrorKind, RecvStream, SendStream};
 use hadal_types::{FormatVersion, LogLimit, Principal, Role};
-use quinn::{Connection, ConnectionError, ReadError, VarInt, WriteError};
+use quinn::{ConnectionError, Dir, StreamId, VarInt};
 use rustls_pki_types::CertificateDer;
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime};
@@ -37,6 +40,8 @@ pub(crate) struct ConnectionInner {
     accepted_by: Mutex<Arc<Credentials>>,
     /// That of its endpoint.
     refusal_limit: Arc<LogLimit>,
+    /// The packets sent and lost that [`Self::sample`] has reported.
+    sampled: Mutex<(u64, u64)>,
     /// Counts the connection of a user.
     _counted: Option<CountedConnection<Principal>>,
 }
@@ -55,6 +60,25 @@ impl ConnectionInner {
     fn lost(&self, error: &ConnectionError) -> NetError {
         let (kind, said) = classify(error, NetErrorKind::Lost);
         self.error(kind, said)
+    }
+
+    /// The peer and the state of the path to it, counting the packets since the last call. `None`
+    /// for users, of whom there can be any number, and for closed connections.
+    pub(crate) fn sample(&self) -> Option<(&Principal, PathStats)> {
+        if is_user(&self.principal) || self.connection.is_closed() {
+            return None;
+        }
+        let mut sampled = self.sampled.lock().unwrap_or_else(PoisonError::into_inner);
+        let path = self.connection.inspect(|it| it.stats().path);
+        let (sent, lost) = std::mem::replace(&mut *sampled, (path.sent_packets, path.lost_packets));
+        let stats = PathStats {
+            round_trip: path.rtt,
+            congestion_window: path.cwnd,
+            mtu: path.current_mtu,
+            sent_packets: path.sent_packets - sent,
+            lost_packets: path.lost_packets - lost,
+        };
+        Some((&self.principal, stats))
     }
 
     /// Why the peer would be refused if it dialled now; `None` if it would be accepted.
@@ -83,20 +107,23 @@ impl ConnectionInner {
         let Self {
             principal, addr, ..
         } = self;
-        if self.connection.close_reason().is_none() {
+        if !self.connection.is_closed() {
             tracing::info!("the connection with {principal} at {addr} ends: {refusal}");
         }
         let reason = format!(
             "the certificate of {principal} is not accepted any more ({refusal}): dial again with a renewed one"
         );
-        self.connection
-            .close(var_int(code::CLOSED), reason.as_bytes());
+        self.connection.close(var_int(code::CLOSED), &reason);
     }
+}
+
+pub(crate) fn is_user(peer: &Principal) -> bool {
+    matches!(peer.role, Role::Client | Role::Admin)
 }
 
 /// The certificates that the peer presented, its own first.
 pub(crate) fn certificates(connection: &Connection) -> Vec<CertificateDer<'static>> {
-    let chain = connection.peer_identity();
+    let chain = connection.inspect(|it| it.crypto_session().peer_identity());
     let chain = chain.and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
     chain.map(|chain| *chain).unwrap_or_default()
 }
@@ -165,17 +192,18 @@ impl NetworkConn {
         refusal_limit: Arc<LogLimit>,
         counted: Option<CountedConnection<Principal>>,
     ) -> Self {
-        if !matches!(peer.principal.role, Role::Client | Role::Admin) {
-            connection.set_receive_window(var_int(NODE_WINDOW));
+        if !is_user(&peer.principal) {
+            connection.update(|it| it.set_receive_window(var_int(NODE_WINDOW)));
         }
         Self(Arc::new(ConnectionInner {
-            addr: connection.remote_address(),
+            addr: connection.inspect(|it| it.remote_address()),
             connection,
             principal: peer.principal,
             version,
             not_after_s: peer.not_after_s,
             accepted_by: Mutex::new(accepted_by),
             refusal_limit,
+            sampled: Mutex::default(),
             _counted: counted,
         }))
     }
@@ -184,25 +212,27 @@ impl NetworkConn {
         Arc::downgrade(&self.0)
     }
 
-    fn streams(&self, pair: (quinn::SendStream, quinn::RecvStream)) -> (NetworkSend, NetworkRecv) {
-        let (send, recv) = pair;
+    fn streams(&self, id: StreamId) -> (NetworkSend, NetworkRecv) {
         let peer = &self.0;
         (
             NetworkSend {
-                stream: send,
+                id,
                 peer: Arc::clone(peer),
                 ended: false,
             },
             NetworkRecv {
-                stream: recv,
+                stream: id.into(),
                 peer: Arc::clone(peer),
-                stopped: None,
             },
         )
     }
 
+    pub(crate) fn shortest_round_trip(&self) -> Duration {
+        self.0.connection.inspect(|it| it.min_rtt())
+    }
+
     pub(crate) fn stats(&self) -> quinn::ConnectionStats {
-        self.0.connection.stats()
+        self.0.connection.inspect(|it| it.stats())
     }
 }
 
@@ -215,7 +245,7 @@ impl Conn for NetworkConn {
     }
 
     fn remote_addr(&self) -> SocketAddr {
-        self.0.connection.remote_address()
+        self.0.connection.inspect(|it| it.remote_address())
     }
 
     fn version(&self) -> FormatVersion {
@@ -223,21 +253,21 @@ impl Conn for NetworkConn {
     }
 
     async fn open(&self) -> Result<(NetworkSend, NetworkRecv), NetError> {
-        match self.0.connection.open_bi().await {
-            Ok(pair) => Ok(self.streams(pair)),
+        match self.0.connection.open(Dir::Bi).await {
+            Ok(id) => Ok(self.streams(id)),
             Err(error) => Err(self.0.lost(&error)),
         }
     }
 
     async fn accept(&self) -> Result<(NetworkSend, NetworkRecv), NetError> {
-        match self.0.connection.accept_bi().await {
-            Ok(pair) => Ok(self.streams(pair)),
+        match self.0.connection.accept(Dir::Bi).await {
+            Ok(id) => Ok(self.streams(id)),
             Err(error) => Err(self.0.lost(&error)),
         }
     }
 
     fn close(&self, code: u64, reason: &str) {
-        self.0.connection.close(var_int(code), reason.as_bytes());
+        self.0.connection.close(var_int(code), reason);
     }
 
     async fn closed(&self) -> NetError {
@@ -246,11 +276,11 @@ impl Conn for NetworkConn {
     }
 
     fn is_closed(&self) -> bool {
-        self.0.connection.close_reason().is_some()
+        self.0.connection.is_closed()
     }
 
     fn round_trip(&self) -> Option<Duration> {
-        Some(self.0.connection.rtt())
+        Some(self.0.connection.inspect(|it| it.rtt()))
     }
 
     fn refusal_limit(&self) -> Option<Arc<LogLimit>> {
@@ -260,50 +290,36 @@ impl Conn for NetworkConn {
 
 #[derive(Debug)]
 pub(crate) struct NetworkSend {
-    stream: quinn::SendStream,
+    id: StreamId,
     peer: Arc<ConnectionInner>,
     ended: bool,
 }
 
-impl NetworkSend {
-    fn failed(&self, error: WriteError) -> NetError {
-        match error {
-            WriteError::Stopped(code) => self.peer.error(
-                NetErrorKind::Reset(code.into_inner()),
-                "stopped by the receiver",
-            ),
-            WriteError::ConnectionLost(error) => self.peer.lost(&error),
-            error @ (WriteError::ClosedStream | WriteError::ZeroRttRejected) => {
-                self.peer.error(NetErrorKind::Closed, error)
-            }
-        }
-    }
-}
-
 impl SendStream for NetworkSend {
     async fn write_chunk(&mut self, chunk: Bytes) -> Result<(), NetError> {
-        match self.stream.write_chunk(chunk).await {
-            Ok(()) => Ok(()),
-            Err(error) => Err(self.failed(error)),
-        }
+        self.write_chunks(&mut [chunk]).await
     }
 
-    async fn write_chunks(&mut self, chunks: &mut [Bytes]) -> Result<(), NetError> {
-        match self.stream.write_all_chunks(chunks).await {
-            Ok(()) => Ok(()),
-            Err(error) => Err(self.failed(error)),
-        }
+    async fn write_chunks(&mut self, mut chunks: &mut [Bytes]) -> Result<(), NetError> {
+        let peer = &self.peer;
+        let written = poll_fn(|cx| peer.connection.poll_write(cx, self.id, &mut chunks));
+        written.await.map_err(|error| match error {
+            WriteError::Stopped(code) => {
+                peer.error(NetErrorKind::Reset(code.into()), "stopped by the receiver")
+            }
+            WriteError::ConnectionLost(error) => peer.lost(&error),
+            WriteError::Ended => peer.error(NetErrorKind::Closed, "the stream has ended"),
+        })
     }
 
     fn finish(&mut self) {
         self.ended = true;
-        // Fails only if the stream has already ended, which is fine.
-        self.stream.finish().ok();
+        self.peer.connection.finish(self.id);
     }
 
     fn reset(&mut self, code: u64) {
         self.ended = true;
-        self.stream.reset(var_int(code)).ok();
+        self.peer.connection.reset(self.id, var_int(code));
     }
 }
 
@@ -317,57 +333,44 @@ impl Drop for NetworkSend {
 
 #[derive(Debug)]
 pub(crate) struct NetworkRecv {
-    stream: quinn::RecvStream,
+    stream: Inbound,
     peer: Arc<ConnectionInner>,
-    stopped: Option<u64>,
 }
 
 impl NetworkRecv {
-    fn failed(&self, error: ReadError) -> NetError {
-        match error {
-            ReadError::Reset(code) => self.peer.error(
-                NetErrorKind::Reset(code.into_inner()),
-                "reset by the sender",
-            ),
-            ReadError::ConnectionLost(error) => self.peer.lost(&error),
-            error => match self.stopped {
-                Some(code) => self
-                    .peer
-                    .error(NetErrorKind::Reset(code), "stopped by this side"),
-                None => self.peer.error(NetErrorKind::Closed, error),
-            },
-        }
+    async fn read(&mut self, max: usize, pieces: &mut [Bytes]) -> Result<Option<usize>, NetError> {
+        let Self { stream, peer } = self;
+        let read = poll_fn(|cx| peer.connection.poll_read(cx, stream, max, pieces));
+        read.await.map_err(|error| match error {
+            ReadError::Reset(code) => {
+                peer.error(NetErrorKind::Reset(code.into()), "reset by the sender")
+            }
+            ReadError::Stopped(code) => {
+                peer.error(NetErrorKind::Reset(code.into()), "stopped by this side")
+            }
+            ReadError::ConnectionLost(error) => peer.lost(&error),
+        })
     }
 }
 
 impl RecvStream for NetworkRecv {
     async fn read_chunk(&mut self, max: usize) -> Result<Option<Bytes>, NetError> {
-        match self.stream.read_chunk(max, true).await {
-            Ok(chunk) => Ok(chunk.map(|chunk| chunk.bytes)),
-            Err(error) => Err(self.failed(error)),
-        }
+        let mut piece = [Bytes::new()];
+        let read = self.read(max, &mut piece).await?;
+        Ok(read.and(piece.into_iter().next()))
     }
 
     async fn read_pieces(&mut self, pieces: &mut [Bytes]) -> Result<Option<usize>, NetError> {
-        assert!(!pieces.is_empty(), "there is room for a piece");
-        match self.stream.read_chunks(pieces).await {
-            Ok(read) => Ok(read),
-            Err(error) => Err(self.failed(error)),
-        }
+        self.read(usize::MAX, pieces).await
     }
 
     fn stop(&mut self, code: u64) {
-        if self.stream.stop(var_int(code)).is_ok() {
-            self.stopped = Some(code);
-        }
+        self.peer.connection.stop(&mut self.stream, var_int(code));
     }
 }
 
 impl Drop for NetworkRecv {
     fn drop(&mut self) {
-        // quinn itself would stop an unfinished stream with code 0. This code gives the reason.
-        if self.stopped.is_none() {
-            self.stream.stop(var_int(code::DROPPED)).ok();
-        }
+        self.stop(code::DROPPED);
     }
 }

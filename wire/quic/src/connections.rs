@@ -3,7 +3,10 @@
 
 use crate::conn::{ConnectionInner, NetworkConn};
 use crate::credentials::Credentials;
+use crate::path_stats::PathStats;
+use hadal_types::Principal;
 use rustls::{CertificateError, Error};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
@@ -14,11 +17,15 @@ const PAUSE: Duration = Duration::from_millis(500);
 const LONGEST: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
-pub(crate) struct Connections(Mutex<Vec<Weak<ConnectionInner>>>);
+pub(crate) struct Connections {
+    all: Mutex<Vec<Weak<ConnectionInner>>>,
+    /// The last result of [`Self::paths`], whose counters the next one continues.
+    paths: Mutex<BTreeMap<Principal, PathStats>>,
+}
 
 impl Connections {
     pub(crate) fn add(&self, conn: &NetworkConn) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() == all.capacity() {
             all.retain(|connection| connection.strong_count() > 0);
             // Room for as many again, so that this is rare.
@@ -28,14 +35,37 @@ impl Connections {
         all.push(conn.downgrade());
     }
 
-    /// Ends the connections whose peers would be refused now.
-    pub(crate) fn end_refused(&self, credentials: &Arc<Credentials>, now: SystemTime) {
-        let all = self
-            .0
+    fn snapshot(&self) -> Vec<Weak<ConnectionInner>> {
+        self.all
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .clone();
-        let refused = all.into_iter().filter_map(|connection| {
+            .clone()
+    }
+
+    pub(crate) fn paths(&self) -> BTreeMap<Principal, PathStats> {
+        let mut previous = self.paths.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut paths = BTreeMap::<Principal, PathStats>::new();
+        for connection in self.snapshot().iter().filter_map(Weak::upgrade) {
+            if let Some((peer, sample)) = connection.sample() {
+                paths
+                    .entry(peer.clone())
+                    .and_modify(|path| path.merge(sample))
+                    .or_insert(sample);
+            }
+        }
+        for (peer, path) in &mut paths {
+            if let Some(before) = previous.get(peer) {
+                path.sent_packets += before.sent_packets;
+                path.lost_packets += before.lost_packets;
+            }
+        }
+        previous.clone_from(&paths);
+        paths
+    }
+
+    /// Ends the connections whose peers would be refused now.
+    pub(crate) fn end_refused(&self, credentials: &Arc<Credentials>, now: SystemTime) {
+        let refused = self.snapshot().into_iter().filter_map(|connection| {
             let reason = connection.upgrade()?.refusal(credentials, now)?;
             Some((connection, reason))
         });

@@ -7,11 +7,13 @@ use crate::conn::NetworkConn;
 use crate::connections::Connections;
 use crate::credentials::{Credentials, Files, Texts, seconds};
 use crate::in_process::InProcessConn;
+use crate::path_stats::PathStats;
 use crate::reloader;
 use crate::route::{QuicConn, Route};
 use async_channel::WeakSender;
 use hadal_types::FormatVersion;
 use hadal_types::Principal;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
@@ -150,6 +152,12 @@ impl Identity {
     #[must_use]
     pub fn days_left(&self, now: SystemTime) -> i64 {
         (self.not_after_s() - seconds(now)).div_euclid(DAY_S)
+    }
+
+    /// The network path to each node that this process is connected to.
+    #[must_use]
+    pub fn paths(&self) -> BTreeMap<Principal, PathStats> {
+        self.shared.connections.paths()
     }
 
     /// Reads the files again. If they changed, new connections use what they hold now. If they cannot be used, everything

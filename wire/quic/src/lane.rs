@@ -4,6 +4,7 @@
 //! (`hadal_shard::udp::bind_lanes`). Each endpoint issues only ids that lead to its own socket. So a connection stays with its thread
 //! when the peer's address changes, which it would not if the kernel went by addresses.
 
+use crate::options::PathKind;
 use quinn::{ConnectionId, ConnectionIdGenerator};
 use quinn_proto::{HashedConnectionIdGenerator, InvalidCid, RandomConnectionIdGenerator};
 use std::hash::{BuildHasher, RandomState};
@@ -15,6 +16,10 @@ use std::time::Duration;
 
 /// Length of the id that a connection begins with: the most that QUIC allows, as in quinn.
 const FIRST_ID_BYTES: usize = 20;
+
+/// The end of the first id on a long path. A listener must announce its windows before it has learned
+/// anything else from the peer.
+const LONG_PATH_MARK: &[u8] = b"long";
 
 /// One of the sockets on a port.
 #[derive(Clone, Copy, Debug)]
@@ -76,7 +81,7 @@ impl ConnectionIdGenerator for LaneIds {
 ///
 /// A process begins with a random lane, and its further connections to that address take the lanes in turn. So a service with a few
 /// busy connections does not put them all on one thread by bad luck.
-pub(crate) fn first_id(to: SocketAddr) -> ConnectionId {
+pub(crate) fn first_id(to: SocketAddr, path: PathKind) -> ConnectionId {
     /// Addresses with the same hash share a counter, so that the table stays small.
     static DIALS: [AtomicU8; 1024] = [const { AtomicU8::new(0) }; 1024];
     static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
@@ -84,5 +89,13 @@ pub(crate) fn first_id(to: SocketAddr) -> ConnectionId {
     let dials = &DIALS[usize::from(u16::from_le_bytes([low, high])) % DIALS.len()];
     let mut id = RandomConnectionIdGenerator::new(FIRST_ID_BYTES).generate_cid();
     id[0] = start.wrapping_add(dials.fetch_add(1, Ordering::Relaxed));
+    if path == PathKind::Long {
+        id[FIRST_ID_BYTES - LONG_PATH_MARK.len()..].copy_from_slice(LONG_PATH_MARK);
+    }
     id
+}
+
+/// Whether the peer that began a connection with this id asks for the windows of a long path.
+pub(crate) fn is_marked_long(first_id: &ConnectionId) -> bool {
+    first_id.ends_with(LONG_PATH_MARK)
 }

@@ -8,7 +8,7 @@
 //! * [`ConnectionPool`]: connections that are kept for the next stream; [`KeptStream`]: a call stream that is kept for the next call.
 //!
 //! The real network:
-//! * [`transport`]: [`hadal_env::Net`] over quinn, mutual TLS 1.3 always, 0-RTT never.
+//! * [`transport`]: [`hadal_env::Net`] on quinn's state machines, mutual TLS 1.3 always, 0-RTT never.
 //! * [`identity`]: the certificates of this process, which may change while it runs; [`pki`]: the cluster CA that issues,
 //!   renews and revokes them.
 //!
@@ -26,6 +26,7 @@ mod conn;
 mod connection_counts;
 mod connections;
 mod credentials;
+mod driver;
 pub mod identity;
 pub mod in_process;
 mod incoming;
@@ -33,6 +34,7 @@ mod kept_stream;
 mod lane;
 mod listen;
 mod options;
+mod path_stats;
 pub mod pki;
 mod pool;
 pub mod read;
@@ -43,7 +45,6 @@ mod reloader;
 mod renewal;
 mod revocation;
 mod route;
-mod socket;
 mod stateless_reset;
 mod tls;
 pub mod transport;
@@ -58,6 +59,7 @@ pub use connection_counts::{ConnectionCounts, CountedConnection};
 pub use identity::{Identity, IdentityError};
 pub use incoming::{Incoming, accept, admit, refused_streams};
 pub use kept_stream::KeptStream;
+pub use path_stats::PathStats;
 pub use pki::{ClusterCa, IssuedCertificate, PkiError, Validity};
 pub use pool::{ConnectionPool, OpenedPipeline};
 pub use read::{ReadResponder, open_read};

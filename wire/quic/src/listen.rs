@@ -1,23 +1,23 @@
-//! The listener, which handles the hand-shakes of many peers concurrently.
+//! The listener, which handles the handshakes of many peers concurrently.
 
 use crate::code;
-use crate::conn::{NetworkConn, classify, var_int};
+use crate::conn::{NetworkConn, classify, is_user, var_int};
+use crate::driver::{Connection, Listener};
+use crate::lane;
+use crate::options::PathKind;
 use crate::route::QuicConn;
 use crate::tls;
-use crate::transport::{GREETING, Shared, is_loopback, verified};
+use crate::transport::{GREETING, Shared, verified};
 use hadal_env::{NetErrorKind, uptime};
 use hadal_types::Role;
-use quinn::{Connection, ConnectionError, Endpoint, Incoming, VarInt};
-use std::convert::Infallible;
+use quinn::{ConnectionError, Dir, VarInt};
+use quinn_proto::Incoming;
 use std::fmt::Display;
-use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
 
-/// Counts one unfinished hand-shake.
+/// Counts one unfinished handshake.
 struct HalfOpen(Arc<Shared>);
 
 impl HalfOpen {
@@ -33,41 +33,28 @@ impl Drop for HalfOpen {
     }
 }
 
-/// Admits hand-shakes and does each in a task of its own, until the endpoint closes or `gone` does.
+/// Admits handshakes and does each in a task of its own, until the endpoint closes.
 pub(crate) async fn accept_all(
-    endpoint: Endpoint,
+    listener: Listener,
     shared: Arc<Shared>,
     accepting: async_channel::Sender<QuicConn>,
-    gone: async_channel::Receiver<Infallible>,
 ) {
     let options = &shared.options;
-    loop {
-        let incoming = {
-            let mut next = pin!(endpoint.accept());
-            let mut gone = pin!(gone.recv());
-            poll_fn(|cx| {
-                if gone.as_mut().poll(cx).is_ready() {
-                    return Poll::Ready(None);
-                }
-                next.as_mut().poll(cx)
-            })
-            .await
-        };
-        let Some(incoming) = incoming else { return };
+    while let Some(incoming) = listener.next().await {
         let half_open = shared.half_open.load(Ordering::Relaxed);
         if half_open >= options.refuse_above {
-            incoming.refuse();
+            listener.refuse(incoming);
             continue;
         }
         if half_open >= options.retry_above && !incoming.remote_address_validated() {
             // A peer with a forged address never returns with the token.
-            incoming.retry().ok();
+            listener.retry(incoming);
             continue;
         }
         let counted = HalfOpen::new(&shared);
-        let accepting = accepting.clone();
+        let (listener, accepting) = (listener.clone(), accepting.clone());
         shared.runtime.spawn(Box::pin(async move {
-            if let Some(conn) = receive(incoming, &counted.0).await {
+            if let Some(conn) = receive(&listener, incoming, &counted.0).await {
                 // Fails only if nobody accepts connections any more. This one then closes.
                 accepting.send(conn).await.ok();
             }
@@ -75,22 +62,22 @@ pub(crate) async fn accept_all(
     }
 }
 
-async fn receive(incoming: Incoming, shared: &Shared) -> Option<QuicConn> {
+async fn receive(listener: &Listener, incoming: Incoming, shared: &Shared) -> Option<QuicConn> {
     let addr = incoming.remote_address();
     let configs = shared.configs();
-    let config = if is_loopback(addr) {
-        &configs.server_loopback
-    } else {
-        &configs.server
-    };
+    let is_datanode = shared.identity.principal().role == Role::Datanode;
+    let path = PathKind::to(
+        addr,
+        is_datanode && lane::is_marked_long(incoming.orig_dst_cid()),
+    );
     let handshake = async {
-        let connecting = incoming.accept_with(Arc::clone(config))?;
-        let connection = connecting.await?;
+        let connection = listener.accept(incoming, configs.server(path))?;
+        connection.established().await?;
         let peer = match verified(&connection) {
             Ok(peer) => peer,
             Err(reason) => {
                 log(shared, addr, format_args!("peer refused: {reason}"));
-                connection.close(var_int(code::REFUSED), reason.as_bytes());
+                connection.close(var_int(code::REFUSED), &reason);
                 return Ok(None);
             }
         };
@@ -102,10 +89,10 @@ async fn receive(incoming: Incoming, shared: &Shared) -> Option<QuicConn> {
                 peer.principal
             );
             log(shared, addr, format_args!("peer refused: {reason}"));
-            connection.close(var_int(code::of_formats(ours)), b"no common version");
+            connection.close(var_int(code::of_formats(ours)), "no common version");
             return Ok(None);
         };
-        let is_node = !matches!(peer.principal.role, Role::Client | Role::Admin);
+        let is_node = !is_user(&peer.principal);
         let mut counted = None;
         if !is_node {
             let most = options.user_connections;
@@ -116,12 +103,13 @@ async fn receive(incoming: Incoming, shared: &Shared) -> Option<QuicConn> {
                     peer.principal
                 );
                 log(shared, addr, format_args!("peer refused: {reason}"));
-                connection.close(var_int(code::CLOSED), reason.as_bytes());
+                connection.close(var_int(code::CLOSED), &reason);
                 return Ok(None);
             }
         }
         if is_node && options.node_streams > options.concurrent_streams {
-            connection.set_max_concurrent_bi_streams(VarInt::from_u32(options.node_streams));
+            let streams = VarInt::from_u32(options.node_streams);
+            connection.update(|it| it.set_max_concurrent_streams(Dir::Bi, streams));
         }
         greet(&connection).await?;
         let accepted_by = Arc::clone(&configs.credentials);
@@ -129,15 +117,15 @@ async fn receive(incoming: Incoming, shared: &Shared) -> Option<QuicConn> {
         let conn = NetworkConn::new(connection, peer, accepted_by, version, limit, counted);
         Ok(Some(shared.identity.connected(conn)))
     };
-    match shared.in_time(handshake).await {
+    match shared.until(shared.handshake_deadline(), handshake).await {
         Some(Ok(conn)) => conn,
         Some(Err(error)) => {
             let (_, reason) = classify(&error, NetErrorKind::Unreachable);
-            log(shared, addr, format_args!("hand-shake failed: {reason}"));
+            log(shared, addr, format_args!("handshake failed: {reason}"));
             None
         }
         None => {
-            log(shared, addr, "hand-shake not done in time");
+            log(shared, addr, "handshake not done in time");
             None
         }
     }
@@ -151,9 +139,9 @@ fn log(shared: &Shared, addr: SocketAddr, reason: impl Display) {
 }
 
 async fn greet(connection: &Connection) -> Result<(), ConnectionError> {
-    let mut greeting = connection.open_uni().await?;
-    // A failing write means that the connection has ended. Whoever uses it next finds out.
-    greeting.write_all(&[GREETING]).await.ok();
-    greeting.finish().ok();
+    let greeting = connection.open(Dir::Uni).await?;
+    // The write fails only if the connection has ended, which its next user finds out.
+    connection.update(|it| it.send_stream(greeting).write(&[GREETING]).ok());
+    connection.finish(greeting);
     Ok(())
 }

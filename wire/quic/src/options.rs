@@ -1,9 +1,10 @@
 //! Settings of the transport.
 
-use crate::socket::MAX_SEND_BYTES;
+use crate::conn::var_int;
 use hadal_types::FormatRange;
 use quinn::congestion::CubicConfig;
 use quinn::{IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
@@ -19,6 +20,38 @@ const INITIAL_WINDOW_DATAGRAMS: u64 = 10;
 const LOOPBACK_WINDOW_DATAGRAMS: u64 = 32;
 /// Round-trip time assumed before one was measured, in ms. A lost first datagram is repeated after three of these.
 const INITIAL_RTT_MS: u64 = 100;
+
+/// From this round trip on, a connection to a DataNode is a long path.
+pub(crate) const LONG_ROUND_TRIP: Duration = Duration::from_millis(4);
+/// How many times larger the windows of a long path are. With much more, scattered losses could leave
+/// over 1024 gaps in a stream, and quinn would close the connection.
+pub const LONG_PATH_FACTOR: u64 = 4;
+/// A packet is declared lost when this many later ones have arrived, or after 9/8 of a round trip.
+/// QUIC's default of 3 takes the reordering of bonded links for congestion. quinn drops packets that
+/// are 128 late, so waiting for more would not help.
+const REORDERING_PACKETS: u32 = 128;
+/// How long a path stays at the smallest MTU after a burst of losses looked like a black hole.
+const BLACK_HOLE_COOLDOWN: Duration = Duration::from_secs(1);
+
+/// The kind of network between two peers, which decides the settings of their connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum PathKind {
+    Loopback,
+    Local,
+    /// It needs larger windows to stay full. Elsewhere they would only let slow readers take memory.
+    Long,
+}
+
+impl PathKind {
+    pub(crate) fn to(address: SocketAddr, is_long: bool) -> Self {
+        // If the remote address is a loopback address, so is the local one.
+        match (address.ip().to_canonical().is_loopback(), is_long) {
+            (true, _) => Self::Loopback,
+            (false, false) => Self::Local,
+            (false, true) => Self::Long,
+        }
+    }
+}
 
 /// Why an endpoint cannot be made.
 #[derive(Debug, Error)]
@@ -41,8 +74,8 @@ pub enum TransportError {
     },
 }
 
-/// Settings of the transport. The defaults were chosen by measurement: on a fast path, windows of 2 MiB and 8 MiB are
-/// faster than larger ones.
+/// Settings of the transport. The windows are those for a LAN. Connections to DataNodes that are 4 ms
+/// away or more get four times as much.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TransportOptions {
     /// The versions that this node speaks.
@@ -150,18 +183,26 @@ impl TransportOptions {
         Ok(())
     }
 
-    /// The settings of one connection. Segment offload is switched off if two datagrams exceed what the kernel takes
-    /// in one send.
-    pub(crate) fn transport(&self, loopback: bool, may_pause: bool) -> Arc<TransportConfig> {
+    /// The settings of one connection.
+    pub(crate) fn transport(&self, path: PathKind, may_pause: bool) -> Arc<TransportConfig> {
         let pause_ms = if may_pause { self.pause_timeout_ms } else { 0 };
         let idle_timeout = VarInt::from_u32(self.idle_timeout_ms.max(pause_ms));
         let (initial, bound, window_datagrams) = match self.mtu {
             Some(mtu) => (mtu, mtu, INITIAL_WINDOW_DATAGRAMS),
-            None if loopback => (LOOPBACK_MTU, LOOPBACK_MTU, LOOPBACK_WINDOW_DATAGRAMS),
+            None if path == PathKind::Loopback => {
+                (LOOPBACK_MTU, LOOPBACK_MTU, LOOPBACK_WINDOW_DATAGRAMS)
+            }
             None => (SAFE_MTU, JUMBO_MTU, INITIAL_WINDOW_DATAGRAMS),
         };
         let mut discovery = MtuDiscoveryConfig::default();
-        discovery.upper_bound(bound);
+        discovery
+            .upper_bound(bound)
+            .black_hole_cooldown(BLACK_HOLE_COOLDOWN);
+        let factor = if path == PathKind::Long {
+            LONG_PATH_FACTOR
+        } else {
+            1
+        };
         // The initial window grows with the MTU: quinn's default never lets a datagram of 12 000 bytes out.
         let mut cubic = CubicConfig::default();
         cubic.initial_window(window_datagrams * u64::from(initial));
@@ -170,12 +211,12 @@ impl TransportOptions {
             .initial_mtu(initial)
             .mtu_discovery_config(Some(discovery))
             .congestion_controller_factory(Arc::new(cubic))
-            .enable_segmentation_offload(2 * usize::from(initial) <= MAX_SEND_BYTES)
             .initial_rtt(Duration::from_millis(INITIAL_RTT_MS))
-            .stream_receive_window(VarInt::from_u32(self.stream_window))
+            .stream_receive_window(var_int(factor * u64::from(self.stream_window)))
             // `NetworkConn` lifts this limit once the peer has shown that it is a node.
             .receive_window(VarInt::from_u32(self.user_window))
-            .send_window(u64::from(self.send_window))
+            .packet_threshold(REORDERING_PACKETS)
+            .send_window(factor * u64::from(self.send_window))
             .max_concurrent_bidi_streams(VarInt::from_u32(self.concurrent_streams))
             .max_concurrent_uni_streams(VarInt::from_u32(1))
             .max_idle_timeout(Some(IdleTimeout::from(idle_timeout)))
@@ -185,10 +226,5 @@ impl TransportOptions {
             transport.keep_alive_interval(Some(interval));
         }
         Arc::new(transport)
-    }
-
-    /// The largest datagram sent with segment offload.
-    pub(crate) fn offloaded_mtu(&self) -> u16 {
-        self.mtu.unwrap_or(JUMBO_MTU)
     }
 }

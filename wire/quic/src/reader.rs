@@ -114,7 +114,7 @@ impl<R: RecvStream> Reader<R> {
     /// Takes `length` held bytes as the pieces they came in.
     pub(crate) fn take_pieces(&mut self, length: usize) -> Vec<Bytes> {
         assert!(length <= self.buffered, "take of more than is held");
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(self.pieces.len());
         self.each(length, |piece| out.push(piece));
         out
     }

@@ -1,9 +1,9 @@
 //! TLS settings: version 1.3 only, certificates of the cluster's CA on both sides, never 0-RTT.
 
 use crate::credentials::Credentials;
+use crate::driver::Connection;
 use hadal_env::NetErrorKind;
 use hadal_types::{FormatRange, FormatVersion};
-use quinn::Connection;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, ring};
 use rustls::sign::SingleCertAndKey;
@@ -25,15 +25,16 @@ fn alpn_of(version: FormatVersion) -> Vec<u8> {
 
 /// The version that the hand-shake agreed on; `None` if there is no common one.
 pub(crate) fn version(connection: &Connection, ours: FormatRange) -> Option<FormatVersion> {
-    let data = connection.handshake_data()?;
+    let data = connection.inspect(|it| it.crypto_session().handshake_data())?;
     let data = data.downcast::<quinn::crypto::rustls::HandshakeData>();
     let agreed = data.ok()?.protocol?;
     ours.newest_first()
         .find(|version| alpn_of(*version) == agreed)
 }
 
-/// aws-lc-rs, but for packets the library that encrypts them faster on this processor. Nodes need not have the same. AES-128-GCM
-/// comes first. ChaCha20 is not offered: it takes twice the CPU on machines with AES instructions, as servers have.
+/// Packets are encrypted by the library that is faster on this CPU; peers need not use the same one.
+/// AES-128-GCM comes first. ChaCha20 is not offered, because it takes twice the CPU time on machines
+/// with AES instructions.
 pub(crate) fn provider() -> CryptoProvider {
     let suites = if is_ring_faster() {
         suites_of_ring()
@@ -42,7 +43,11 @@ pub(crate) fn provider() -> CryptoProvider {
     };
     CryptoProvider {
         cipher_suites: suites.into(),
-        kx_groups: vec![aws_lc_rs::kx_group::X25519, aws_lc_rs::kx_group::SECP256R1],
+        // Whatever needs random numbers comes from `ring`, which asks the kernel. aws-lc first
+        // gathers entropy from CPU jitter, and that takes longer than a whole shell command.
+        kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
+        secure_random: ring::default_provider().secure_random,
+        key_provider: ring::default_provider().key_provider,
         ..aws_lc_rs::default_provider()
     }
 }

@@ -1,6 +1,6 @@
 //! [`hadal_env::Net`] over quinn.
 //!
-//! A hand-shake ends with a **greeting**: once the listener has verified the peer, it sends the byte [`GREETING`] on
+//! A handshake ends with a **greeting**: once the listener has verified the peer, it sends the byte [`GREETING`] on
 //! a one-way stream. In TLS 1.3 the dialling side finishes before the listener has looked at its certificate. Without
 //! the greeting, a refused peer would learn of it only at its first call.
 
@@ -9,17 +9,19 @@ use crate::code;
 use crate::conn::{NetworkConn, certificates, classify, var_int};
 use crate::connection_counts::ConnectionCounts;
 use crate::credentials::Credentials;
+use crate::driver::{Connection, Endpoint, ReadError};
 use crate::identity::Identity;
 use crate::lane::{self, Lane};
 use crate::listen::accept_all;
+use crate::options::{LONG_ROUND_TRIP, PathKind};
 use crate::route::QuicConn;
-use crate::socket::LimitedSocket;
 use crate::stateless_reset;
 use crate::tls;
+use bytes::Bytes;
 use hadal_env::{Expect, Net, NetError, NetErrorKind};
-use hadal_types::{FormatRange, LogLimit, Principal};
+use hadal_types::{FormatRange, LogLimit, Principal, Role};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quinn::{AsyncUdpSocket, ClientConfig, Connection, Endpoint, Runtime, ServerConfig};
+use quinn::{AsyncUdpSocket, ClientConfig, Dir, Runtime, ServerConfig};
 use std::future::{Future, poll_fn};
 use std::net::{SocketAddr, UdpSocket};
 use std::num::NonZeroU8;
@@ -27,15 +29,19 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-pub use crate::options::{JUMBO_MTU, LOOPBACK_MTU, SAFE_MTU, TransportError, TransportOptions};
+pub use crate::options::{
+    JUMBO_MTU, LONG_PATH_FACTOR, LOOPBACK_MTU, SAFE_MTU, TransportError, TransportOptions,
+};
 
 /// What the listener sends once it has accepted a peer.
 pub const GREETING: u8 = 1;
+/// How long the second dial on a long path may take before the first connection is used instead.
+const REDIAL_ROUND_TRIPS: u32 = 10;
 /// Largest datagram payload accepted; the most UDP has.
 const MAX_PAYLOAD: u16 = 65527;
-/// Bytes buffered from peers whose hand-shake is not admitted yet: for each, and for all together. Only an attacker
+/// Bytes buffered from peers whose handshake is not admitted yet: for each, and for all together. Only an attacker
 /// sends more than a few datagrams.
 const INCOMING_BUFFER: u64 = 64 << 10;
 const INCOMING_BUFFERS: u64 = 4 << 20;
@@ -45,8 +51,9 @@ pub(crate) struct Configs {
     /// What they are made of.
     pub(crate) credentials: Arc<Credentials>,
     client: ClientConfig,
-    pub(crate) server: Arc<ServerConfig>,
-    pub(crate) server_loopback: Arc<ServerConfig>,
+    server: Arc<ServerConfig>,
+    server_loopback: Arc<ServerConfig>,
+    server_long: Arc<ServerConfig>,
 }
 
 impl Configs {
@@ -67,14 +74,25 @@ impl Configs {
             .max_incoming(options.refuse_above.max(1))
             .incoming_buffer_size(INCOMING_BUFFER)
             .incoming_buffer_size_total(INCOMING_BUFFERS);
-        let mut server_loopback = server.clone();
-        server.transport_config(options.transport(false, true));
-        server_loopback.transport_config(options.transport(true, true));
+        let server_for = |path| {
+            let mut server = server.clone();
+            server.transport_config(options.transport(path, true));
+            Arc::new(server)
+        };
         Ok(Self {
             credentials,
             client,
-            server: Arc::new(server),
-            server_loopback: Arc::new(server_loopback),
+            server: server_for(PathKind::Local),
+            server_loopback: server_for(PathKind::Loopback),
+            server_long: server_for(PathKind::Long),
+        })
+    }
+
+    pub(crate) fn server(&self, path: PathKind) -> Arc<ServerConfig> {
+        Arc::clone(match path {
+            PathKind::Loopback => &self.server_loopback,
+            PathKind::Local => &self.server,
+            PathKind::Long => &self.server_long,
         })
     }
 }
@@ -98,14 +116,6 @@ struct Inner {
     shared: Arc<Shared>,
     /// Empty, and closed, on an endpoint that does not listen.
     accepted: async_channel::Receiver<QuicConn>,
-    /// The listener ends when this is dropped.
-    _alive: async_channel::Sender<std::convert::Infallible>,
-}
-
-impl Drop for Inner {
-    fn drop(&mut self) {
-        self.endpoint.set_server_config(None);
-    }
 }
 
 /// One of several sockets on a port, on its way to the thread that will use it. See [`QuicNet::lanes`].
@@ -132,13 +142,13 @@ pub(crate) struct Shared {
     pub(crate) identity: Identity,
     pub(crate) options: TransportOptions,
     configs: RwLock<Arc<Configs>>,
-    /// Incoming hand-shakes under way.
+    /// Incoming handshakes under way.
     pub(crate) half_open: AtomicUsize,
     /// The connections of each user. Those of nodes are not counted.
     pub(crate) user_connections: ConnectionCounts<Principal>,
     /// Limits the lines about what connected peers are refused.
     pub(crate) refusal_limit: Arc<LogLimit>,
-    /// Limits those about hand-shakes. It is another one, so that strangers cannot keep the others out of the log.
+    /// Limits those about handshakes. It is another one, so that strangers cannot keep the others out of the log.
     pub(crate) stranger_limit: LogLimit,
 }
 
@@ -186,10 +196,17 @@ impl Shared {
         }
     }
 
-    /// `None` if `future` takes longer than a hand-shake may.
-    pub(crate) async fn in_time<T>(&self, future: impl Future<Output = T>) -> Option<T> {
-        let timeout = Duration::from_millis(u64::from(self.options.handshake_timeout_ms));
-        let deadline = self.runtime.now() + timeout;
+    /// When a handshake that begins now has failed.
+    pub(crate) fn handshake_deadline(&self) -> Instant {
+        self.runtime.now() + Duration::from_millis(self.options.handshake_timeout_ms.into())
+    }
+
+    /// `None` if the deadline comes first.
+    pub(crate) async fn until<T>(
+        &self,
+        deadline: Instant,
+        future: impl Future<Output = T>,
+    ) -> Option<T> {
         let mut timer = self.runtime.new_timer(deadline);
         let mut future = pin!(future);
         poll_fn(|cx| {
@@ -238,7 +255,7 @@ impl QuicNet {
     }
 
     /// Prepares an endpoint for each of the sockets that share a port, in the order in which `hadal_shard::udp::bind_lanes` returned
-    /// them. So a node of several threads needs a single port. The limits of `options` on hand-shakes and on the connections of a user hold for all
+    /// them. So a node of several threads needs a single port. The limits of `options` on handshakes and on the connections of a user hold for all
     /// together.
     ///
     /// # Errors
@@ -285,19 +302,17 @@ impl QuicNet {
             .rng_seed(seed)
             .max_udp_payload_size(MAX_PAYLOAD)
             .expect("the largest payload of UDP is in range");
-        let socket = LimitedSocket::new(socket, options.offloaded_mtu());
-        let endpoint = Endpoint::new_with_abstract_socket(
+        let endpoint = Endpoint::new(
             endpoint_config,
-            listen.then(|| (*shared.configs().server).clone()),
-            Arc::new(socket),
+            listen.then(|| shared.configs().server(PathKind::Local)),
+            socket,
             Arc::clone(runtime),
         )?;
         identity.start_reloader();
         let (accepting, accepted) = async_channel::bounded(options.backlog);
-        let (alive, gone) = async_channel::bounded(1);
         if listen {
             identity.add_listener(local_addr, accepting.downgrade());
-            let listener = accept_all(endpoint.clone(), Arc::clone(&shared), accepting, gone);
+            let listener = accept_all(endpoint.listener(), Arc::clone(&shared), accepting);
             runtime.spawn(Box::pin(listener));
         }
         Ok(Self(Arc::new(Inner {
@@ -305,14 +320,13 @@ impl QuicNet {
             local_addr,
             shared,
             accepted,
-            _alive: alive,
         })))
     }
 
     /// Closes every connection of this endpoint and stops listening.
     pub fn close(&self, code: u64, reason: &str) {
         self.0.accepted.close();
-        self.0.endpoint.close(var_int(code), reason.as_bytes());
+        self.0.endpoint.close(var_int(code), reason);
     }
 
     /// Resolves when every connection is gone and its peer was told. Call it after [`QuicNet::close`], before the
@@ -321,7 +335,13 @@ impl QuicNet {
         self.0.endpoint.wait_idle().await;
     }
 
-    /// Incoming hand-shakes under way.
+    /// Resolves when every datagram that can be sent now has been, such as those that close a
+    /// connection. Unlike [`QuicNet::wait_idle`], it does not wait to repeat lost ones.
+    pub async fn flush(&self) {
+        self.0.endpoint.flush().await;
+    }
+
+    /// Incoming handshakes under way.
     #[must_use]
     pub fn half_open(&self) -> usize {
         self.0.shared.half_open.load(Ordering::Relaxed)
@@ -342,9 +362,23 @@ impl Net for QuicNet {
         {
             return Ok(conn);
         }
-        let attempt = dial(endpoint, shared, addr, expect);
-        match shared.in_time(attempt).await {
-            Some(Ok(conn)) => Ok(conn),
+        let attempt =
+            |path, deadline| shared.until(deadline, dial(endpoint, shared, addr, path, expect));
+        let (path, deadline) = (PathKind::to(addr, false), shared.handshake_deadline());
+        match attempt(path, deadline).await {
+            Some(Ok(mut conn)) => {
+                // quinn fixes a stream's window in the handshake, before the round trip is known.
+                let round_trip = conn.shortest_round_trip();
+                let deadline = deadline.min(shared.runtime.now() + REDIAL_ROUND_TRIPS * round_trip);
+                if path == PathKind::Local
+                    && expect.role == Role::Datanode
+                    && round_trip >= LONG_ROUND_TRIP
+                    && let Some(Ok(wider)) = attempt(PathKind::Long, deadline).await
+                {
+                    conn = wider;
+                }
+                Ok(shared.identity.connected(conn))
+            }
             Some(Err(error)) => Err(NetError::new(
                 error.kind,
                 format!("{} at {addr}: {}", wanted(expect), error.detail),
@@ -384,24 +418,24 @@ async fn dial(
     endpoint: &Endpoint,
     shared: &Shared,
     addr: SocketAddr,
+    path: PathKind,
     expect: &Expect,
-) -> Result<QuicConn, NetError> {
+) -> Result<NetworkConn, NetError> {
     let configs = shared.configs();
     let failed = |error: &quinn::ConnectionError| {
         let (kind, said) = classify(error, NetErrorKind::Unreachable);
         NetError::new(kind, said)
     };
     let mut config = configs.client.clone();
-    config.transport_config(
-        shared
-            .options
-            .transport(is_loopback(addr), expect.may_pause),
-    );
-    config.initial_dst_cid_provider(Arc::new(move || lane::first_id(addr)));
-    let connecting = endpoint
-        .connect_with(config, addr, &role_name(expect.role))
+    config.transport_config(shared.options.transport(path, expect.may_pause));
+    config.initial_dst_cid_provider(Arc::new(move || lane::first_id(addr, path)));
+    let connection = endpoint
+        .connect(config, addr, &role_name(expect.role))
         .map_err(|error| NetError::new(NetErrorKind::Unreachable, error.to_string()))?;
-    let connection = connecting.await.map_err(|error| failed(&error))?;
+    connection
+        .established()
+        .await
+        .map_err(|error| failed(&error))?;
     let peer = verified(&connection).and_then(|peer| {
         let principal = &peer.principal;
         if !expect.is_met_by(principal) {
@@ -412,7 +446,7 @@ async fn dial(
         Ok(peer)
     });
     let peer = peer.map_err(|reason| {
-        connection.close(var_int(code::REFUSED), reason.as_bytes());
+        connection.close(var_int(code::REFUSED), &reason);
         NetError::new(NetErrorKind::Untrusted, reason)
     })?;
     let ours = shared.options.formats;
@@ -426,27 +460,31 @@ async fn dial(
         }
         return Err(failed(&error));
     };
-    let greeting = connection.accept_uni().await;
-    let mut greeting = greeting.map_err(|error| failed(&error))?;
-    match greeting.read_chunk(1, true).await {
-        Ok(Some(chunk)) if *chunk.bytes == [GREETING] => {
+    let greeting = connection.accept(Dir::Uni).await;
+    let mut greeting = greeting.map_err(|error| failed(&error))?.into();
+    let mut first = [Bytes::new()];
+    let read = poll_fn(|cx| connection.poll_read(cx, &mut greeting, 1, &mut first)).await;
+    connection.stop(&mut greeting, var_int(code::DROPPED));
+    match read {
+        Ok(Some(_)) if *first[0] == [GREETING] => {
             let accepted_by = Arc::clone(&configs.credentials);
             let limit = Arc::clone(&shared.refusal_limit);
-            let conn = NetworkConn::new(connection, peer, accepted_by, version, limit, None);
-            Ok(shared.identity.connected(conn))
+            Ok(NetworkConn::new(
+                connection,
+                peer,
+                accepted_by,
+                version,
+                limit,
+                None,
+            ))
         }
-        Err(quinn::ReadError::ConnectionLost(error)) => Err(failed(&error)),
+        Err(ReadError::ConnectionLost(error)) => Err(failed(&error)),
         _ => {
             let reason = "it greets unlike a node of Hadal";
-            connection.close(var_int(code::REFUSED), reason.as_bytes());
+            connection.close(var_int(code::REFUSED), reason);
             Err(NetError::new(NetErrorKind::Untrusted, reason))
         }
     }
-}
-
-/// If the remote address is a loopback address, so is the local one.
-pub(crate) fn is_loopback(addr: SocketAddr) -> bool {
-    addr.ip().to_canonical().is_loopback()
 }
 
 /// What the certificate that TLS verified says about the peer.

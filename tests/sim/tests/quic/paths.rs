@@ -262,6 +262,38 @@ fn a_stream_survives_a_path_that_gets_narrow() {
     assert!(took_ms < 10_000, "{took_ms} ms");
 }
 
+/// The windows of a LAN would allow 100 MB/s at this distance.
+#[test]
+fn a_stream_fills_a_long_path() {
+    let scene = Scene::new(17);
+    scene.net.set_faults(DatagramFaults {
+        delay_min_us: 10_000,
+        delay_max_us: 10_000,
+        ..DatagramFaults::default()
+    });
+    let conn = scene.connect(&scene.alice());
+    let simulated_ms = stream_through(&scene, &conn, 128 << 20, || {});
+    assert!(simulated_ms < 900, "{simulated_ms} ms");
+}
+
+#[test]
+fn reordering_is_not_taken_for_loss() {
+    let scene = Scene::new(19);
+    scene.net.set_faults(DatagramFaults {
+        delay_min_us: 100,
+        delay_max_us: 300,
+        ..DatagramFaults::default()
+    });
+    let conn = scene.connect(&scene.alice());
+    stream_through(&scene, &conn, 8 << 20, || {});
+    let (overtook, lost) = (
+        scene.net.counters().overtook,
+        conn.stats().path.lost_packets,
+    );
+    // The simulated link has no rate, so a burst can be so large that quinn drops its stragglers.
+    assert!(lost < overtook / 5, "{lost} of {overtook}");
+}
+
 /// A client whose address changes keeps its connection, its stream and its calls.
 #[test]
 fn a_stream_survives_a_change_of_address() {
@@ -337,7 +369,7 @@ fn a_seed_repeats_what_a_run_does() {
         });
         let env = scene.alice();
         let conn = scene.connect(&env);
-        stream_through(&scene, &conn, 4 << 20, || {});
+        stream_through(&scene, &conn, 12 << 20, || {});
         let counters = scene.net.counters();
         (
             scene.read.get(),

@@ -74,7 +74,6 @@ async fn frames_arrive_in_order_and_are_acknowledged() {
             .unwrap();
         sender.finish();
         assert_eq!(sender.payload_bytes(), frames * length as u64);
-        assert_eq!(sender.payload_bytes_copied(), 0);
         let mut last = None;
         while let Some(ack) = acks.next().await.unwrap() {
             last = Some(ack);
@@ -163,26 +162,25 @@ async fn pieces_of_small_datagrams_are_joined_before_they_go_on() {
             .send(FrameKind::Data, 0, 0, Bytes::new(), &mut whole)
             .await
             .unwrap();
-        assert_eq!(sender.payload_bytes_copied(), 0);
         (sender, acks)
     };
     let relaying = async {
         let (mut incoming, _) = append_stream(&pair.listener).await.into_parts();
         let mut frame = incoming.next().await.unwrap().unwrap();
         assert!(frame.payload.len() > length / 1452);
+        frame.join_small_pieces();
         let (mut onward, _acks) = open_append(&relay_out, PROTOCOL, &1u64).await.unwrap();
         onward
             .send(FrameKind::Data, 0, 0, frame.aux, &mut frame.payload)
             .await
             .unwrap();
         assert!(frame.payload.iter().all(Bytes::is_empty));
-        assert_eq!(onward.payload_bytes_copied(), length as u64);
         onward
     };
     let (_kept, _onward) = futures_util::join!(sending, relaying);
     let (mut arriving, _) = append_stream(&last).await.into_parts();
     let frame = arriving.next().await.unwrap().unwrap();
-    assert_eq!(frame.payload.len(), length.div_ceil(64 << 10));
+    assert_eq!(frame.payload.len(), 1);
     assert_eq!(frame.payload.concat(), payload);
 }
 
@@ -321,9 +319,9 @@ async fn raw_frames(bytes: Vec<u8>) -> Result<Option<hadal_quic::Frame>, StreamE
 
 fn encoded(mut frame: AppendFrame, aux: &[u8]) -> Vec<u8> {
     frame.crc = 0;
-    let head = encode(&frame, FormatVersion::OLDEST);
+    let head = frame.to_bytes();
     frame.crc = crc32c::crc32c_append(crc32c::crc32c(&head), aux);
-    let mut out = encode(&frame, FormatVersion::OLDEST).to_vec();
+    let mut out = frame.to_bytes().to_vec();
     out.extend_from_slice(aux);
     out
 }

@@ -59,7 +59,7 @@ proptest! {
     fn arbitrary_bytes_never_panic_a_decoder(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
         let bytes = Bytes::from(bytes);
         decode::<Prelude>(bytes.clone(), FormatVersion::NEWEST).ok();
-        decode::<AppendFrame>(bytes.clone(), FormatVersion::NEWEST).ok();
+        bytes.first_chunk().map(|head| AppendFrame::from_bytes(*head));
         decode::<Ack>(bytes.clone(), FormatVersion::NEWEST).ok();
         requests_and_responses::<client::ClientProtocol>(&bytes);
         requests_and_responses::<datanode::DatanodeProtocol>(&bytes);

@@ -12,6 +12,7 @@ use futures_util::future::{Either, join, join_all, select};
 use hadal_env::{Clock, Env, Expect, Net, NetError, NetErrorKind, Random, Runtime};
 use hadal_proto::ProtocolId;
 use hadal_proto::frame::FrameKind;
+use hadal_quic::transport::LONG_PATH_FACTOR;
 use hadal_quic::{CallClient, CallError, QuicConn, open_append};
 use hadal_types::Role;
 use std::cell::Cell;
@@ -187,7 +188,7 @@ async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> 
             }
             // What exceeds the window is still on this side, and the reader holds a frame at most.
             let ahead = sent.get() - received().0;
-            let window = u64::from(options().stream_window) + FRAME as u64;
+            let window = LONG_PATH_FACTOR * u64::from(options().stream_window) + FRAME as u64;
             if ahead > window {
                 let detail = format!("stream {id:#x} is {ahead} bytes ahead of its reader");
                 ctx.handle.violate(Promise::P9, detail);

@@ -1,0 +1,349 @@
+//! One connection: the state that its owner shares with the endpoint's task, and the owner's handle.
+
+use super::lock;
+use super::run_queue::RunQueue;
+use bytes::Bytes;
+use quinn::Runtime;
+use quinn_proto::{
+    self as proto, ConnectionError, ConnectionHandle, Dir, Event, FinishError, StreamEvent,
+    StreamId, VarInt,
+};
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, Waker};
+use std::time::Instant;
+use tokio::sync::Notify;
+
+/// Why a stream takes no more data.
+pub(crate) enum WriteError {
+    /// The receiver stopped the stream, with this code.
+    Stopped(VarInt),
+    /// This side has finished or reset the stream.
+    Ended,
+    ConnectionLost(ConnectionError),
+}
+
+/// Why a stream delivers no more data.
+#[derive(Clone, Debug)]
+pub(crate) enum ReadError {
+    /// The sender reset the stream, with this code.
+    Reset(VarInt),
+    /// This side stopped the stream, with this code.
+    Stopped(VarInt),
+    ConnectionLost(ConnectionError),
+}
+
+/// What the owner of a connection shares with the endpoint's task.
+pub(super) struct SharedConnection {
+    handle: ConnectionHandle,
+    state: Mutex<ConnectionState>,
+    run_queue: Arc<RunQueue>,
+    /// The handshake is complete, or the connection has ended.
+    phase_changed: Notify,
+    /// A stream can be opened or accepted, or the connection has ended.
+    streams_changed: Notify,
+}
+
+pub(super) struct ConnectionState {
+    pub(super) proto: proto::Connection,
+    /// Whether the connection is in the run queue.
+    pub(super) is_queued: bool,
+    /// The connection's entry among the endpoint's timers. It may be earlier than necessary.
+    pub(super) timer: Option<Instant>,
+    is_established: bool,
+    error: Option<ConnectionError>,
+    readers: BTreeMap<StreamId, Waker>,
+    writers: BTreeMap<StreamId, Waker>,
+}
+
+impl SharedConnection {
+    pub(super) fn lock(&self) -> MutexGuard<'_, ConnectionState> {
+        lock(&self.state)
+    }
+
+    /// Asks the endpoint's task to send what the connection has to send.
+    pub(super) fn schedule(&self, state: &mut ConnectionState) {
+        if !mem::replace(&mut state.is_queued, true) {
+            self.run_queue.push(self.handle);
+        }
+    }
+
+    /// Wakes the tasks that wait for what has happened.
+    pub(super) fn dispatch_events(&self, state: &mut ConnectionState) {
+        let wake = |waker: Option<Waker>| waker.into_iter().for_each(Waker::wake);
+        while let Some(event) = state.proto.poll() {
+            match event {
+                Event::Connected => {
+                    state.is_established = true;
+                    self.phase_changed.notify_waiters();
+                }
+                Event::ConnectionLost { reason } => self.terminate(state, reason),
+                Event::Stream(StreamEvent::Readable { id }) => wake(state.readers.remove(&id)),
+                Event::Stream(StreamEvent::Writable { id } | StreamEvent::Stopped { id, .. }) => {
+                    wake(state.writers.remove(&id));
+                }
+                Event::Stream(StreamEvent::Opened { .. } | StreamEvent::Available { .. }) => {
+                    self.streams_changed.notify_waiters();
+                }
+                Event::Stream(StreamEvent::Finished { .. })
+                | Event::HandshakeDataReady
+                | Event::DatagramReceived
+                | Event::DatagramsUnblocked => {}
+            }
+        }
+    }
+
+    /// Fails all present and future operations. The first reason counts.
+    pub(super) fn terminate(&self, state: &mut ConnectionState, reason: ConnectionError) {
+        state.error.get_or_insert(reason);
+        let waiting = [mem::take(&mut state.readers), mem::take(&mut state.writers)];
+        for (_, waker) in waiting.into_iter().flatten() {
+            waker.wake();
+        }
+        self.phase_changed.notify_waiters();
+        self.streams_changed.notify_waiters();
+    }
+
+    pub(super) fn close(&self, now: Instant, code: VarInt, reason: Bytes) {
+        let state = &mut *self.lock();
+        if state.error.is_none() {
+            state.proto.close(now, code, reason);
+            self.terminate(state, ConnectionError::LocallyClosed);
+            self.schedule(state);
+        }
+    }
+}
+
+/// A connection. Dropping it closes it with code 0.
+pub(crate) struct Connection {
+    pub(super) shared: Arc<SharedConnection>,
+    runtime: Arc<dyn Runtime>,
+}
+
+impl Connection {
+    pub(super) fn new(
+        handle: ConnectionHandle,
+        proto: proto::Connection,
+        run_queue: Arc<RunQueue>,
+        runtime: Arc<dyn Runtime>,
+    ) -> Self {
+        let shared = Arc::new(SharedConnection {
+            handle,
+            state: Mutex::new(ConnectionState {
+                proto,
+                is_queued: false,
+                timer: None,
+                is_established: false,
+                error: None,
+                readers: BTreeMap::new(),
+                writers: BTreeMap::new(),
+            }),
+            run_queue,
+            phase_changed: Notify::new(),
+            streams_changed: Notify::new(),
+        });
+        shared.schedule(&mut shared.lock());
+        Self { shared, runtime }
+    }
+
+    /// Reads from the state machine.
+    pub(crate) fn inspect<T>(&self, read: impl FnOnce(&proto::Connection) -> T) -> T {
+        read(&self.shared.lock().proto)
+    }
+
+    /// Changes the state machine, and sends what follows from that.
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut proto::Connection) -> T) -> T {
+        let state = &mut *self.shared.lock();
+        let result = change(&mut state.proto);
+        self.shared.schedule(state);
+        result
+    }
+
+    async fn wait_for<T>(
+        &self,
+        change: &Notify,
+        mut check: impl FnMut(&mut ConnectionState) -> Option<T>,
+    ) -> T {
+        loop {
+            let changed = change.notified();
+            if let Some(value) = check(&mut self.shared.lock()) {
+                return value;
+            }
+            changed.await;
+        }
+    }
+
+    /// Waits for the end of the handshake.
+    pub(crate) async fn established(&self) -> Result<(), ConnectionError> {
+        self.wait_for(&self.shared.phase_changed, |state| {
+            let established = state.is_established.then_some(Ok(()));
+            established.or_else(|| state.error.clone().map(Err))
+        })
+        .await
+    }
+
+    pub(crate) async fn closed(&self) -> ConnectionError {
+        self.wait_for(&self.shared.phase_changed, |state| state.error.clone())
+            .await
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.shared.lock().error.is_some()
+    }
+
+    pub(crate) fn close(&self, code: VarInt, reason: &str) {
+        let reason = Bytes::copy_from_slice(reason.as_bytes());
+        self.shared.close(self.runtime.now(), code, reason);
+    }
+
+    /// Opens a stream, as soon as the peer allows another one.
+    pub(crate) async fn open(&self, dir: Dir) -> Result<StreamId, ConnectionError> {
+        self.wait_for(&self.shared.streams_changed, |state| match &state.error {
+            Some(error) => Some(Err(error.clone())),
+            None => state.proto.streams().open(dir).map(Ok),
+        })
+        .await
+    }
+
+    /// The next stream of the peer, even if the connection has ended since the peer opened it.
+    pub(crate) async fn accept(&self, dir: Dir) -> Result<StreamId, ConnectionError> {
+        self.wait_for(&self.shared.streams_changed, |state| {
+            let Some(id) = state.proto.streams().accept(dir) else {
+                return state.error.clone().map(Err);
+            };
+            self.shared.schedule(state);
+            Some(Ok(id))
+        })
+        .await
+    }
+
+    /// Hands `chunks` to the stream, and removes from them what the stream has taken.
+    pub(crate) fn poll_write(
+        &self,
+        cx: &mut Context<'_>,
+        id: StreamId,
+        chunks: &mut &mut [Bytes],
+    ) -> Poll<Result<(), WriteError>> {
+        let state = &mut *self.shared.lock();
+        if let Some(error) = &state.error {
+            return Poll::Ready(Err(WriteError::ConnectionLost(error.clone())));
+        }
+        while chunks.iter().any(|chunk| !chunk.is_empty()) {
+            match state.proto.send_stream(id).write_chunks(chunks) {
+                Ok(written) => *chunks = &mut mem::take(chunks)[written.chunks..],
+                Err(proto::WriteError::Blocked) => {
+                    state.writers.insert(id, cx.waker().clone());
+                    return Poll::Pending;
+                }
+                Err(proto::WriteError::Stopped(code)) => {
+                    return Poll::Ready(Err(WriteError::Stopped(code)));
+                }
+                Err(proto::WriteError::ClosedStream) => return Poll::Ready(Err(WriteError::Ended)),
+            }
+            self.shared.schedule(state);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Ends the sending half after the data that was written. Does nothing if it has ended.
+    pub(crate) fn finish(&self, id: StreamId) {
+        let state = &mut *self.shared.lock();
+        state.writers.remove(&id);
+        let mut stream = state.proto.send_stream(id);
+        // Only a reset frees a stream that the receiver has stopped.
+        if let Err(FinishError::Stopped(code)) = stream.finish() {
+            stream.reset(code).ok();
+        }
+        self.shared.schedule(state);
+    }
+
+    /// Ends the sending half and discards undelivered data. Does nothing if it has ended.
+    pub(crate) fn reset(&self, id: StreamId, code: VarInt) {
+        let state = &mut *self.shared.lock();
+        state.writers.remove(&id);
+        if state.proto.send_stream(id).reset(code).is_ok() {
+            self.shared.schedule(state);
+        }
+    }
+
+    /// Reads the next data of a stream, up to `max_bytes` in all, into `pieces`. Returns how many
+    /// pieces it set, and `None` at the end of the stream. Data that arrived before the connection
+    /// ended is still delivered.
+    pub(crate) fn poll_read(
+        &self,
+        cx: &mut Context<'_>,
+        stream: &mut Inbound,
+        mut max_bytes: usize,
+        pieces: &mut [Bytes],
+    ) -> Poll<Result<Option<usize>, ReadError>> {
+        assert!(
+            max_bytes > 0 && !pieces.is_empty(),
+            "there is room for data"
+        );
+        if let Some(end) = &stream.end {
+            return Poll::Ready(end.clone().map(|()| None));
+        }
+        let state = &mut *self.shared.lock();
+        let mut half = state.proto.recv_stream(stream.id);
+        let mut chunks = half.read(true).expect("the stream has not ended");
+        let mut count = 0;
+        while count < pieces.len() && max_bytes > 0 && stream.end.is_none() {
+            match chunks.next(max_bytes) {
+                Ok(Some(chunk)) => {
+                    max_bytes -= chunk.bytes.len();
+                    pieces[count] = chunk.bytes;
+                    count += 1;
+                }
+                Ok(None) => stream.end = Some(Ok(())),
+                Err(proto::ReadError::Reset(code)) => {
+                    stream.end = Some(Err(ReadError::Reset(code)))
+                }
+                Err(proto::ReadError::Blocked) => break,
+            }
+        }
+        if chunks.finalize().should_transmit() {
+            self.shared.schedule(state);
+        }
+        match (count, &stream.end, &state.error) {
+            (1.., _, _) => Poll::Ready(Ok(Some(count))),
+            (0, Some(end), _) => Poll::Ready(end.clone().map(|()| None)),
+            (0, None, Some(error)) => Poll::Ready(Err(ReadError::ConnectionLost(error.clone()))),
+            (0, None, None) => {
+                state.readers.insert(stream.id, cx.waker().clone());
+                Poll::Pending
+            }
+        }
+    }
+
+    /// Asks the sender to stop. Does nothing if the stream has ended.
+    pub(crate) fn stop(&self, stream: &mut Inbound, code: VarInt) {
+        let state = &mut *self.shared.lock();
+        state.readers.remove(&stream.id);
+        if stream.end.is_none() {
+            stream.end = Some(Err(ReadError::Stopped(code)));
+            state.proto.recv_stream(stream.id).stop(code).ok();
+            self.shared.schedule(state);
+        }
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.close(VarInt::from_u32(0), "");
+    }
+}
+
+/// The receiving half of a stream.
+#[derive(Debug)]
+pub(crate) struct Inbound {
+    id: StreamId,
+    /// How the stream ended. The state machine reports that once, and then forgets the stream.
+    end: Option<Result<(), ReadError>>,
+}
+
+impl From<StreamId> for Inbound {
+    fn from(id: StreamId) -> Self {
+        Self { id, end: None }
+    }
+}

@@ -1,0 +1,188 @@
+//! An endpoint: one UDP socket and its connections.
+
+use super::connection::Connection;
+use super::socket::respond;
+use super::table::{ConnectionTable, SharedEndpoint};
+use super::{lock, task};
+use bytes::Bytes;
+use quinn::{AsyncUdpSocket, Runtime};
+use quinn_proto::{
+    self as proto, ClientConfig, ConnectError, ConnectionError, ConnectionHandle, EndpointConfig,
+    ServerConfig, VarInt,
+};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// The owner's handle of an endpoint. When it is dropped, the endpoint stops listening. Its task
+/// ends with the last connection.
+pub(crate) struct Endpoint {
+    shared: Arc<SharedEndpoint>,
+    is_ipv6: bool,
+}
+
+impl Endpoint {
+    /// Starts the endpoint's task. Without `server`, the endpoint only dials.
+    pub(crate) fn new(
+        config: EndpointConfig,
+        server: Option<Arc<ServerConfig>>,
+        socket: Arc<dyn AsyncUdpSocket>,
+        runtime: Arc<dyn Runtime>,
+    ) -> io::Result<Self> {
+        let is_ipv6 = socket.local_addr()?.is_ipv6();
+        // MTU probes would prove nothing if the kernel fragmented them.
+        let discovers_mtu = !socket.may_fragment();
+        let proto = proto::Endpoint::new(Arc::new(config), server, discovers_mtu, None);
+        let shared = Arc::new(SharedEndpoint::new(proto, socket, runtime));
+        shared.runtime.spawn(Box::pin(task::run(&shared)));
+        Ok(Self { shared, is_ipv6 })
+    }
+
+    /// Starts a handshake. [`Connection::established`] waits for its outcome.
+    pub(crate) fn connect(
+        &self,
+        config: ClientConfig,
+        address: SocketAddr,
+        server_name: &str,
+    ) -> Result<Connection, ConnectError> {
+        let address = match (address, self.is_ipv6) {
+            (SocketAddr::V6(_), false) => return Err(ConnectError::InvalidRemoteAddress(address)),
+            (SocketAddr::V4(v4), true) => (v4.ip().to_ipv6_mapped(), v4.port()).into(),
+            _ => address,
+        };
+        let table = &mut *lock(&self.shared.table);
+        if table.is_closed {
+            return Err(ConnectError::EndpointStopping);
+        }
+        let now = self.shared.runtime.now();
+        let started = table.proto.connect(now, config, address, server_name)?;
+        Ok(add(&self.shared, table, started))
+    }
+
+    /// Connection attempts for this endpoint.
+    pub(crate) fn listener(&self) -> Listener {
+        Listener(Arc::clone(&self.shared))
+    }
+
+    /// Closes every connection, and refuses new ones.
+    pub(crate) fn close(&self, code: VarInt, reason: &str) {
+        let (now, reason) = (self.shared.runtime.now(), Bytes::from(reason.to_owned()));
+        let table = &mut *lock(&self.shared.table);
+        table.is_closed = true;
+        for connection in table.connections.values() {
+            connection.close(now, code, reason.clone());
+        }
+        self.shared.attempts_changed.notify_waiters();
+    }
+
+    /// Waits until every connection has ended and its peer has had time to learn of that.
+    pub(crate) async fn wait_idle(&self) {
+        self.wait_until(|table| table.connections.is_empty()).await;
+    }
+
+    /// Waits until the kernel has every datagram that can be sent now.
+    pub(crate) async fn flush(&self) {
+        lock(&self.shared.table).is_flush_awaited = true;
+        self.shared.run_queue.wake();
+        self.wait_until(|table| !table.is_flush_awaited || table.connections.is_empty())
+            .await;
+    }
+
+    async fn wait_until(&self, is_done: impl Fn(&ConnectionTable) -> bool) {
+        loop {
+            let progressed = self.shared.progressed.notified();
+            if is_done(&lock(&self.shared.table)) {
+                return;
+            }
+            progressed.await;
+        }
+    }
+}
+
+impl Drop for Endpoint {
+    fn drop(&mut self) {
+        let table = &mut *lock(&self.shared.table);
+        table.is_closed = true;
+        table.is_orphaned = true;
+        table.proto.set_server_config(None);
+        self.shared.attempts_changed.notify_waiters();
+        self.shared.run_queue.wake();
+    }
+}
+
+fn add(
+    endpoint: &SharedEndpoint,
+    table: &mut ConnectionTable,
+    (handle, proto): (ConnectionHandle, proto::Connection),
+) -> Connection {
+    let (run_queue, runtime) = (&endpoint.run_queue, &endpoint.runtime);
+    let connection = Connection::new(handle, proto, Arc::clone(run_queue), Arc::clone(runtime));
+    table
+        .connections
+        .insert(handle, Arc::clone(&connection.shared));
+    connection
+}
+
+/// Receives the connection attempts of an endpoint.
+#[derive(Clone)]
+pub(crate) struct Listener(Arc<SharedEndpoint>);
+
+impl Listener {
+    /// The next attempt; `None` once the endpoint is closed. The caller must pass it to one of the
+    /// other methods, which free its buffers.
+    pub(crate) async fn next(&self) -> Option<proto::Incoming> {
+        loop {
+            let changed = self.0.attempts_changed.notified();
+            {
+                let mut table = lock(&self.0.table);
+                let attempt = table.attempts.pop_front();
+                if attempt.is_some() || table.is_closed {
+                    return attempt;
+                }
+            }
+            changed.await;
+        }
+    }
+
+    /// Continues the handshake. [`Connection::established`] waits for its outcome.
+    pub(crate) fn accept(
+        &self,
+        attempt: proto::Incoming,
+        config: Arc<ServerConfig>,
+    ) -> Result<Connection, ConnectionError> {
+        let table = &mut *lock(&self.0.table);
+        if table.is_closed {
+            table.refuse(attempt, &*self.0.socket);
+            return Err(ConnectionError::LocallyClosed);
+        }
+        let (now, mut response) = (self.0.runtime.now(), Vec::new());
+        match table
+            .proto
+            .accept(attempt, now, &mut response, Some(config))
+        {
+            Ok(started) => Ok(add(&self.0, table, started)),
+            Err(error) => {
+                if let Some(transmit) = &error.response {
+                    respond(&*self.0.socket, transmit, &response);
+                }
+                Err(error.cause)
+            }
+        }
+    }
+
+    pub(crate) fn refuse(&self, attempt: proto::Incoming) {
+        lock(&self.0.table).refuse(attempt, &*self.0.socket);
+    }
+
+    /// Asks the peer to prove its address and to try again.
+    pub(crate) fn retry(&self, attempt: proto::Incoming) {
+        let (table, mut response) = (&mut *lock(&self.0.table), Vec::new());
+        if table.is_closed {
+            return table.refuse(attempt, &*self.0.socket);
+        }
+        match table.proto.retry(attempt, &mut response) {
+            Ok(transmit) => respond(&*self.0.socket, &transmit, &response),
+            Err(error) => table.refuse(error.into_incoming(), &*self.0.socket),
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The connections that have work for the endpoint's task.
+
+use super::lock;
+use quinn_proto::ConnectionHandle;
+use std::collections::VecDeque;
+use std::sync::Mutex;
+use std::task::Waker;
+
+/// Holds each connection at most once: a connection remembers that it is queued.
+#[derive(Default)]
+pub(super) struct RunQueue(Mutex<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    connections: VecDeque<ConnectionHandle>,
+    /// Present only while the task is idle.
+    task: Option<Waker>,
+    is_woken: bool,
+}
+
+impl RunQueue {
+    pub(super) fn push(&self, connection: ConnectionHandle) {
+        self.wake_after(|inner| inner.connections.push_back(connection));
+    }
+
+    /// Makes the task look at the endpoint again.
+    pub(super) fn wake(&self) {
+        self.wake_after(|inner| inner.is_woken = true);
+    }
+
+    fn wake_after(&self, change: impl FnOnce(&mut Inner)) {
+        let mut inner = lock(&self.0);
+        change(&mut inner);
+        let task = inner.task.take();
+        drop(inner);
+        if let Some(task) = task {
+            task.wake();
+        }
+    }
+
+    pub(super) fn pop(&self) -> Option<ConnectionHandle> {
+        lock(&self.0).connections.pop_front()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        lock(&self.0).connections.is_empty()
+    }
+
+    /// Called when the task starts a turn, so that its own pushes do not wake it.
+    pub(super) fn begin_turn(&self) {
+        let mut inner = lock(&self.0);
+        inner.task = None;
+        inner.is_woken = false;
+    }
+
+    /// Wakes `task` as soon as there is work. Queued connections do not count as work while the
+    /// socket is full.
+    pub(super) fn end_turn(&self, task: &Waker, can_send: bool) {
+        let mut inner = lock(&self.0);
+        if inner.is_woken || (can_send && !inner.connections.is_empty()) {
+            drop(inner);
+            task.wake_by_ref();
+        } else {
+            inner.task = Some(task.clone());
+        }
+    }
+}

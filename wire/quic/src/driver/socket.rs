@@ -1,0 +1,126 @@
+//! Sends and receives datagrams in batches (UDP segmentation and receive offload).
+
+use bytes::BytesMut;
+use quinn::udp::{self, RecvMeta};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use quinn_proto::{EcnCodepoint, Transmit};
+use std::io::{self, IoSliceMut};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+/// The largest payload of one UDP send over IPv4, counting all its segments. The kernel refuses
+/// more with `EMSGSIZE`, which path MTU discovery would take for a black hole.
+const MAX_SEND_BYTES: usize = 65507;
+/// Room for the largest datagram, and so for the largest batch that the kernel coalesces.
+const SLOT_BYTES: usize = 64 << 10;
+/// Datagrams or coalesced batches per receive call.
+const SLOTS: usize = 4;
+
+fn try_send(socket: &dyn AsyncUdpSocket, transmit: &Transmit, buffer: &[u8]) -> io::Result<()> {
+    socket.try_send(&udp::Transmit {
+        destination: transmit.destination,
+        ecn: transmit
+            .ecn
+            .and_then(|ecn| udp::EcnCodepoint::from_bits(ecn as u8)),
+        contents: &buffer[..transmit.size],
+        segment_size: transmit.segment_size,
+        src_ip: transmit.src_ip,
+    })
+}
+
+/// Sends a datagram that belongs to no connection, such as a refusal or a stateless reset.
+pub(super) fn respond(socket: &dyn AsyncUdpSocket, transmit: &Transmit, buffer: &[u8]) {
+    // If the socket is full, the peer repeats the datagram that caused this one.
+    drop(try_send(socket, transmit, buffer));
+}
+
+/// The sending half of a socket, with the one buffer in which all connections build their batches.
+pub(super) struct Sender {
+    socket: Arc<dyn AsyncUdpSocket>,
+    poller: Pin<Box<dyn UdpPoller>>,
+    buffer: Vec<u8>,
+    /// Describes the batch in `buffer`, until the socket has taken it.
+    unsent: Option<Transmit>,
+}
+
+impl Sender {
+    pub(super) fn new(socket: Arc<dyn AsyncUdpSocket>) -> Self {
+        Self {
+            poller: Arc::clone(&socket).create_io_poller(),
+            socket,
+            buffer: Vec::new(),
+            unsent: None,
+        }
+    }
+
+    /// Has `build` write the next batch of datagrams of up to `mtu` bytes. `build` is told how many
+    /// fit. Returns whether there is a batch.
+    pub(super) fn fill(
+        &mut self,
+        mtu: u16,
+        build: impl FnOnce(usize, &mut Vec<u8>) -> Option<Transmit>,
+    ) -> bool {
+        assert!(self.unsent.is_none(), "the previous batch was flushed");
+        let segments = (MAX_SEND_BYTES / usize::from(mtu)).min(self.socket.max_transmit_segments());
+        self.buffer.clear();
+        self.unsent = build(segments.max(1), &mut self.buffer);
+        self.unsent.is_some()
+    }
+
+    /// Hands the batch to the kernel.
+    pub(super) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while let Some(transmit) = &self.unsent {
+            match try_send(&*self.socket, transmit, &self.buffer) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    ready!(self.poller.as_mut().poll_writable(cx))?;
+                }
+                outcome => {
+                    self.unsent = None;
+                    outcome?;
+                }
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// The receiving half of a socket.
+pub(super) struct Receiver {
+    socket: Arc<dyn AsyncUdpSocket>,
+    slots: Box<[u8]>,
+}
+
+impl Receiver {
+    pub(super) fn new(socket: Arc<dyn AsyncUdpSocket>) -> Self {
+        Self {
+            socket,
+            slots: vec![0; SLOTS * SLOT_BYTES].into(),
+        }
+    }
+
+    /// Receives once, and calls `handle` for each datagram. Returns the number of bytes.
+    pub(super) fn poll_receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut handle: impl FnMut(&RecvMeta, Option<EcnCodepoint>, BytesMut),
+    ) -> Poll<io::Result<usize>> {
+        let mut metas = [RecvMeta::default(); SLOTS];
+        let mut slots = self.slots.chunks_mut(SLOT_BYTES).map(IoSliceMut::new);
+        let mut slots: [_; SLOTS] = std::array::from_fn(|_| slots.next().expect("one per slot"));
+        let filled = match ready!(self.socket.poll_recv(cx, &mut slots, &mut metas)) {
+            // Some systems report ICMP errors this way, and anyone can forge those.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => 0,
+            outcome => outcome?,
+        };
+        for (meta, slot) in metas.iter().zip(&slots).take(filled) {
+            let ecn = meta.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8));
+            // Copied, because a small message must not keep a whole slot alive.
+            let mut batch = BytesMut::from(&slot[..meta.len]);
+            while !batch.is_empty() {
+                handle(meta, ecn, batch.split_to(meta.stride.clamp(1, batch.len())));
+            }
+        }
+        Poll::Ready(Ok(metas[..filled].iter().map(|meta| meta.len).sum()))
+    }
+}

@@ -1,0 +1,67 @@
+//! What the owner of an endpoint shares with its task.
+
+use super::connection::SharedConnection;
+use super::run_queue::RunQueue;
+use super::socket::respond;
+use quinn::{AsyncUdpSocket, Runtime};
+use quinn_proto::{self as proto, ConnectionHandle};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
+
+pub(super) struct SharedEndpoint {
+    pub(super) table: Mutex<ConnectionTable>,
+    pub(super) run_queue: Arc<RunQueue>,
+    pub(super) socket: Arc<dyn AsyncUdpSocket>,
+    pub(super) runtime: Arc<dyn Runtime>,
+    /// There is a new connection attempt, or the endpoint has closed.
+    pub(super) attempts_changed: Notify,
+    /// A connection was removed, or an awaited flush is complete.
+    pub(super) progressed: Notify,
+}
+
+impl SharedEndpoint {
+    pub(super) fn new(
+        proto: proto::Endpoint,
+        socket: Arc<dyn AsyncUdpSocket>,
+        runtime: Arc<dyn Runtime>,
+    ) -> Self {
+        Self {
+            table: Mutex::new(ConnectionTable {
+                proto,
+                connections: BTreeMap::new(),
+                attempts: VecDeque::new(),
+                is_closed: false,
+                is_orphaned: false,
+                is_flush_awaited: false,
+            }),
+            run_queue: Arc::default(),
+            socket,
+            runtime,
+            attempts_changed: Notify::new(),
+            progressed: Notify::new(),
+        }
+    }
+}
+
+pub(super) struct ConnectionTable {
+    /// Routes datagrams to connections.
+    pub(super) proto: proto::Endpoint,
+    pub(super) connections: BTreeMap<ConnectionHandle, Arc<SharedConnection>>,
+    /// Bounded by `ServerConfig::max_incoming`.
+    pub(super) attempts: VecDeque<proto::Incoming>,
+    /// No connection may be added.
+    pub(super) is_closed: bool,
+    /// The owner has dropped the endpoint.
+    pub(super) is_orphaned: bool,
+    /// The owner waits until no connection has anything to send.
+    pub(super) is_flush_awaited: bool,
+}
+
+impl ConnectionTable {
+    pub(super) fn refuse(&mut self, attempt: proto::Incoming, socket: &dyn AsyncUdpSocket) {
+        let mut response = Vec::new();
+        let transmit = self.proto.refuse(attempt, &mut response);
+        respond(socket, &transmit, &response);
+    }
+}

@@ -1,0 +1,272 @@
+//! The task of an endpoint. In each turn it sends, receives and fires timers, each within a budget.
+
+use super::connection::{ConnectionState, SharedConnection};
+use super::lock;
+use super::socket::{Receiver, Sender, respond};
+use super::table::{ConnectionTable, SharedEndpoint};
+use quinn::AsyncTimer;
+use quinn_proto::{
+    ConnectionError, ConnectionHandle, DatagramEvent, TransportError, TransportErrorCode,
+};
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
+
+/// Batches that one connection may send before the next one has its turn.
+const BATCHES_PER_CONNECTION: usize = 4;
+/// Batches that all connections may send before the thread's other tasks run.
+const BATCHES_PER_TURN: usize = 16;
+
+/// Receive calls per turn, and the bytes after which the turn makes no further one. A turn
+/// sends one acknowledgment for all of them, which saves as much as QUIC's ACK frequency extension.
+const RECEIVES_PER_TURN: usize = 32;
+const RECEIVE_BYTES_PER_TURN: usize = 512 << 10;
+
+struct Task {
+    endpoint: Arc<SharedEndpoint>,
+    receiver: Receiver,
+    sender: Sender,
+    timers: BTreeSet<(Instant, ConnectionHandle)>,
+    /// The runtime's timer, and when it fires.
+    alarm: Option<(Instant, Pin<Box<dyn AsyncTimer>>)>,
+}
+
+/// Serves the endpoint until its owner and all its connections are gone, or the socket fails.
+pub(super) fn run(endpoint: &Arc<SharedEndpoint>) -> impl Future<Output = ()> + use<> {
+    let mut task = Task {
+        endpoint: Arc::clone(endpoint),
+        receiver: Receiver::new(Arc::clone(&endpoint.socket)),
+        sender: Sender::new(Arc::clone(&endpoint.socket)),
+        timers: BTreeSet::new(),
+        alarm: None,
+    };
+    async move {
+        if let Err(error) = poll_fn(|cx| task.turn(cx)).await {
+            tracing::error!("the QUIC endpoint has stopped, because its socket failed: {error}");
+        }
+    }
+}
+
+impl Task {
+    fn turn(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let endpoint = Arc::clone(&self.endpoint);
+        let table = &mut *lock(&endpoint.table);
+        endpoint.run_queue.begin_turn();
+        // Other tasks run between receiving and the next sending, so that their responses can carry
+        // the acknowledgments.
+        let can_send = self.send(cx, table)?.is_ready();
+        let has_more = self.receive(cx, table)?.is_ready();
+        self.fire_timers(table);
+        if table.is_flush_awaited && can_send && endpoint.run_queue.is_empty() {
+            table.is_flush_awaited = false;
+            endpoint.progressed.notify_waiters();
+        }
+        if table.is_orphaned && table.connections.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
+        if self.poll_alarm(cx).is_ready() || has_more {
+            cx.waker().wake_by_ref();
+        } else {
+            endpoint.run_queue.end_turn(cx.waker(), can_send);
+        }
+        Poll::Pending
+    }
+
+    /// Pending once the socket is empty.
+    fn receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        table: &mut ConnectionTable,
+    ) -> Poll<io::Result<()>> {
+        let mut bytes = 0;
+        for _ in 0..RECEIVES_PER_TURN {
+            bytes += ready!(self.receive_once(cx, table))?;
+            if bytes >= RECEIVE_BYTES_PER_TURN {
+                break;
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn receive_once(
+        &mut self,
+        cx: &mut Context<'_>,
+        table: &mut ConnectionTable,
+    ) -> Poll<io::Result<usize>> {
+        let endpoint = &*self.endpoint;
+        let (mut now, mut response) = (None, Vec::new());
+        self.receiver.poll_receive(cx, |meta, ecn, datagram| {
+            let now = *now.get_or_insert_with(|| endpoint.runtime.now());
+            response.clear();
+            match table
+                .proto
+                .handle(now, meta.addr, meta.dst_ip, ecn, datagram, &mut response)
+            {
+                Some(DatagramEvent::ConnectionEvent(handle, event)) => {
+                    let connection = &table.connections[&handle];
+                    let state = &mut *connection.lock();
+                    // A malformed packet would bring a drained connection back to life, after it
+                    // has told the endpoint to forget it. Its timer would then outlive its entry.
+                    if !state.proto.is_drained() {
+                        state.proto.handle_event(event);
+                    }
+                    connection.dispatch_events(state);
+                    connection.schedule(state);
+                }
+                Some(DatagramEvent::NewConnection(attempt)) if table.is_closed => {
+                    table.refuse(attempt, &*endpoint.socket);
+                }
+                Some(DatagramEvent::NewConnection(attempt)) => {
+                    table.attempts.push_back(attempt);
+                    endpoint.attempts_changed.notify_waiters();
+                }
+                Some(DatagramEvent::Response(transmit)) => {
+                    respond(&*endpoint.socket, &transmit, &response);
+                }
+                None => {}
+            }
+        })
+    }
+
+    fn fire_timers(&mut self, table: &ConnectionTable) {
+        let now = self.endpoint.runtime.now();
+        while let Some(&(deadline, handle)) = self.timers.first()
+            && deadline <= now
+        {
+            self.timers.pop_first();
+            let Some(connection) = table.connections.get(&handle) else {
+                continue;
+            };
+            let state = &mut *connection.lock();
+            state.timer = None;
+            state.proto.handle_timeout(now);
+            connection.dispatch_events(state);
+            connection.schedule(state);
+        }
+    }
+
+    /// Serves queued connections. Pending if the socket is full.
+    fn send(&mut self, cx: &mut Context<'_>, table: &mut ConnectionTable) -> Poll<io::Result<()>> {
+        let mut budget = BATCHES_PER_TURN;
+        while self.sender.poll_flush(cx)?.is_ready() {
+            let next = (budget > 0).then(|| self.endpoint.run_queue.pop());
+            let Some(handle) = next.flatten() else {
+                return Poll::Ready(Ok(()));
+            };
+            // The connection may have drained since it was queued.
+            if let Some(connection) = table.connections.get(&handle).cloned() {
+                let batches = self.serve(cx, table, handle, &connection)?;
+                budget = budget.saturating_sub(batches);
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Sends for one connection and sets its timer. Returns the number of batches.
+    fn serve(
+        &mut self,
+        cx: &mut Context<'_>,
+        table: &mut ConnectionTable,
+        handle: ConnectionHandle,
+        connection: &SharedConnection,
+    ) -> io::Result<usize> {
+        let mut batches = 0;
+        loop {
+            let mut state = connection.lock();
+            while let Some(event) = state.proto.poll_endpoint_events() {
+                if event.is_drained() {
+                    table.connections.remove(&handle);
+                    self.endpoint.progressed.notify_waiters();
+                }
+                if let Some(event) = table.proto.handle_event(handle, event) {
+                    state.proto.handle_event(event);
+                }
+            }
+            let (now, mtu) = (self.endpoint.runtime.now(), state.proto.current_mtu());
+            let has_batch = self.sender.fill(mtu, |segments, buffer| {
+                state.proto.poll_transmit(now, segments, buffer)
+            });
+            if state.proto.is_drained() && table.connections.contains_key(&handle) && !has_batch {
+                // Sending has just ended the connection, and the endpoint has yet to learn of it.
+                continue;
+            }
+            if !has_batch {
+                state.is_queued = false;
+                connection.dispatch_events(&mut state);
+                self.set_timer(handle, &mut state);
+                return Ok(batches);
+            }
+            // Writers on other threads need not wait for the system call.
+            drop(state);
+            batches += 1;
+            if self.sender.poll_flush(cx)?.is_pending() || batches == BATCHES_PER_CONNECTION {
+                self.set_timer(handle, &mut connection.lock());
+                self.endpoint.run_queue.push(handle);
+                return Ok(batches);
+            }
+        }
+    }
+
+    fn set_timer(&mut self, handle: ConnectionHandle, state: &mut ConnectionState) {
+        let wanted = state
+            .proto
+            .poll_timeout()
+            .filter(|_| !state.proto.is_drained());
+        // Nearly every packet postpones the deadline. Firing early is cheaper than following it.
+        if let (Some(set), Some(wanted)) = (state.timer, wanted)
+            && set <= wanted
+        {
+            return;
+        }
+        if let Some(set) = std::mem::replace(&mut state.timer, wanted) {
+            self.timers.remove(&(set, handle));
+        }
+        self.timers.extend(wanted.map(|wanted| (wanted, handle)));
+    }
+
+    /// Ready if a timer may be due.
+    fn poll_alarm(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(&(first, _)) = self.timers.first() else {
+            return Poll::Pending;
+        };
+        let runtime = &self.endpoint.runtime;
+        // The runtime's timers round up to milliseconds, which would slow pacing down.
+        if first <= runtime.now() {
+            return Poll::Ready(());
+        }
+        let (deadline, alarm) = self
+            .alarm
+            .get_or_insert_with(|| (first, runtime.new_timer(first)));
+        if first < *deadline {
+            *deadline = first;
+            alarm.as_mut().reset(first);
+        }
+        alarm.as_mut().poll(cx).map(|()| self.alarm = None)
+    }
+}
+
+impl Drop for Task {
+    /// Nothing can be sent any more, so nobody may wait for the endpoint.
+    fn drop(&mut self) {
+        let table = &mut *lock(&self.endpoint.table);
+        table.is_closed = true;
+        table.is_flush_awaited = false;
+        let reason = ConnectionError::TransportError(TransportError {
+            code: TransportErrorCode::INTERNAL_ERROR,
+            frame: None,
+            reason: "the endpoint has stopped".into(),
+        });
+        for connection in std::mem::take(&mut table.connections).into_values() {
+            connection.terminate(&mut connection.lock(), reason.clone());
+        }
+        while let Some(attempt) = table.attempts.pop_front() {
+            table.proto.ignore(attempt);
+        }
+        self.endpoint.attempts_changed.notify_waiters();
+        self.endpoint.progressed.notify_waiters();
+    }
+}

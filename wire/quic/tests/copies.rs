@@ -1,0 +1,64 @@
+//! Counts the copies that the transport makes, as `nodes/README.md` lists them. A copy needs memory to
+//! go to, so this counts allocated bytes, and is alone in its process.
+
+#[allow(dead_code, reason = "the other tests use the rest")]
+#[path = "quic/common.rs"]
+mod common;
+
+use bytes::Bytes;
+use hadal_proto::ProtocolId;
+use hadal_proto::frame::FrameKind;
+use hadal_quic::transport::SAFE_MTU;
+use hadal_quic::{Incoming, TransportOptions, accept, open_append};
+use hadal_types::Role;
+use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
+use std::alloc::System;
+
+#[global_allocator]
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+
+const FRAME_BYTES: usize = 1 << 20;
+const FRAMES: usize = 8;
+
+/// Bytes allocated by `work`, as a multiple of the payload. Rounding down drops the bookkeeping.
+async fn copies_in(work: impl Future<Output = ()>) -> usize {
+    let region = Region::new(ALLOCATOR);
+    work.await;
+    region.change().bytes_allocated / (FRAMES * FRAME_BYTES)
+}
+
+#[tokio::test]
+async fn a_payload_is_copied_once_per_link_and_once_before_it_is_forwarded() {
+    let options = TransportOptions {
+        mtu: Some(SAFE_MTU),
+        ..common::patient()
+    };
+    let pair = common::pair_with(Role::Datanode, &options).await;
+    let opened = open_append(&pair.dialler, ProtocolId::Transfer, &0u64).await;
+    let (mut sender, _acks) = opened.unwrap();
+    let Incoming::Append(_, stream) = accept(&pair.listener).await.unwrap() else {
+        panic!("an append stream was opened");
+    };
+    let (mut receiver, _acks) = stream.into_parts();
+    let mut frames = Vec::new();
+    let payload = Bytes::from(vec![7; FRAME_BYTES]);
+    let mut transfer = async |payload: &mut [Bytes]| {
+        let sending = sender.send(FrameKind::Data, 0, 0, Bytes::new(), payload);
+        let (sent, received) = futures_util::join!(sending, receiver.next());
+        sent.and(Ok(received.unwrap().unwrap())).unwrap()
+    };
+
+    let first_link = copies_in(async {
+        for _ in 0..FRAMES {
+            frames.push(transfer(&mut [payload.clone()]).await);
+        }
+    });
+    assert_eq!(first_link.await, 1);
+    let second_link = copies_in(async {
+        for frame in &mut frames {
+            frame.join_small_pieces();
+            transfer(&mut frame.payload).await;
+        }
+    });
+    assert_eq!(second_link.await, 2);
+}
