@@ -94,8 +94,10 @@ fn of(name: &str, info: &DatanodeInfo, pages: Value) -> Value {
 }
 
 async fn numbers(State(node): State<Arc<Node>>) -> Response {
-    let expires_s = node.identity.not_after_s();
-    metrics::answer(DatanodeMetrics(ask(&node).await.ok()), expires_s)
+    metrics::answer(
+        DatanodeMetrics(ask(&node).await.ok()),
+        metrics::TransportMetrics::of(&node.identity),
+    )
 }
 
 async fn beans(State(node): State<Arc<Node>>, Query(wanted): Query<jmx::Wanted>) -> Response {

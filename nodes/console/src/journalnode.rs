@@ -79,8 +79,10 @@ fn of(state: &JournalState) -> Value {
 }
 
 async fn numbers(State(console): State<Arc<Console>>) -> Response {
-    let expires_s = console.node.identity.not_after_s();
-    metrics::answer(JournalnodeMetrics(console.ask().await.ok()), expires_s)
+    metrics::answer(
+        JournalnodeMetrics(console.ask().await.ok()),
+        metrics::TransportMetrics::of(&console.node.identity),
+    )
 }
 
 async fn beans(State(console): State<Arc<Console>>, Query(wanted): Query<jmx::Wanted>) -> Response {

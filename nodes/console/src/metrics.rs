@@ -7,6 +7,7 @@ use axum::response::{IntoResponse, Response};
 use hadal_proto::admin::{CALL_TIME_BUCKETS, CallTimes, DatanodeState, NamenodeStats};
 use hadal_proto::qjournal::{JournalState, Standing};
 use hadal_proto::transfer::{DatanodeInfo, PoolInfo};
+use hadal_quic::{Identity, PathStats};
 use hadal_types::HaState;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
@@ -18,11 +19,11 @@ use std::fmt::Error;
 
 const TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// The metrics of the node, of its certificate, which expires so many seconds after 1970, and of its process.
-pub(crate) fn answer(node: impl Collector, expires_s: i64) -> Response {
+/// The metrics of the node, of its transport, and of its process.
+pub(crate) fn answer(node: impl Collector, transport: TransportMetrics) -> Response {
     let mut own = Registry::with_prefix("hadal");
     own.register_collector(Box::new(node));
-    own.register_collector(Box::new(CertificateMetrics { expires_s }));
+    own.register_collector(Box::new(transport));
     let mut process = Registry::with_prefix("process");
     process.register_collector(Box::new(ProcessMetrics(Usage::now())));
     let mut text = String::new();
@@ -498,17 +499,55 @@ impl Collector for JournalnodeMetrics {
 }
 
 #[derive(Debug)]
-struct CertificateMetrics {
-    expires_s: i64,
+pub(crate) struct TransportMetrics {
+    /// When the node's certificate expires, in seconds since 1970.
+    pub(crate) expires_s: i64,
+    /// By peer.
+    pub(crate) paths: Vec<(String, PathStats)>,
 }
 
-impl Collector for CertificateMetrics {
+impl TransportMetrics {
+    pub(crate) fn of(identity: &Identity) -> Self {
+        let paths = identity.paths().into_iter();
+        Self {
+            expires_s: identity.not_after_s(),
+            paths: paths.map(|(peer, path)| (peer.to_string(), path)).collect(),
+        }
+    }
+
+    fn by_peer(&self, figure: fn(&PathStats) -> f64) -> impl Iterator<Item = Row<'_>> {
+        self.paths
+            .iter()
+            .map(move |(peer, path)| (peer.as_str(), figure(path)))
+    }
+}
+
+impl Collector for TransportMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        Out(encoder).seconds(
-            "certificate_expiry",
-            "When the node's certificate expires, since 1970",
-            self.expires_s as f64,
-        )
+        let out = &mut Out(encoder);
+        let help = "When the node's certificate expires, since 1970";
+        out.seconds("certificate_expiry", help, self.expires_s as f64)?;
+        let help = "Smoothed round-trip time to another node";
+        let rows = self.by_peer(|path| path.round_trip.as_secs_f64());
+        out.family("peer_round_trip", Some(Unit::Seconds), help, "peer", rows)?;
+        let help = "Bytes that may be in flight to another node";
+        let rows = self.by_peer(|path| path.congestion_window as f64);
+        out.family(
+            "peer_congestion_window",
+            Some(Unit::Bytes),
+            help,
+            "peer",
+            rows,
+        )?;
+        let help = "Largest UDP payload that is known to reach another node";
+        let rows = self.by_peer(|path| path.mtu.into());
+        out.family("peer_mtu", Some(Unit::Bytes), help, "peer", rows)?;
+        let help = "Packets sent to another node";
+        let rows = self.by_peer(|path| path.sent_packets as f64);
+        out.counters("peer_sent_packets", None, help, "peer", rows)?;
+        let help = "Packets to another node that were declared lost";
+        let rows = self.by_peer(|path| path.lost_packets as f64);
+        out.counters("peer_lost_packets", None, help, "peer", rows)
     }
 }
 

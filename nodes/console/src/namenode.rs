@@ -190,7 +190,7 @@ async fn broken_files<S: Source>(State(console): Shared<S>, request: Request) ->
 
 async fn numbers<S: Source>(State(console): Shared<S>) -> Response {
     let snapshot = console.source.snapshot().await;
-    metrics::answer(NamenodeMetrics(snapshot), console.source.expires_s())
+    metrics::answer(NamenodeMetrics(snapshot), console.source.transport())
 }
 
 async fn beans<S: Source>(

@@ -1,6 +1,7 @@
 //! Watches the nodes of the cluster by asking them for their state.
 
 use crate::history::{History, Sample, Work};
+use crate::metrics::TransportMetrics;
 use crate::options::{Cluster, Member, Options};
 use crate::process::Threads;
 use crate::snapshot::{Absent, Own, Report, Seen, Snapshot, wall_ms};
@@ -34,8 +35,8 @@ pub(crate) trait Source: Send + Sync + 'static {
 
     /// A recent snapshot of everything.
     fn snapshot(&self) -> impl Future<Output = Snapshot> + Send;
-    /// When the NameNode's certificate expires, in seconds since 1970.
-    fn expires_s(&self) -> i64;
+    /// The node's certificate and its paths to other nodes.
+    fn transport(&self) -> TransportMetrics;
     /// Whether the NameNode is active at this moment.
     fn state(&self) -> impl Future<Output = Result<HaState, ClientError>> + Send;
     /// The samples taken after this time, in milliseconds since 1970.
@@ -326,8 +327,8 @@ impl Source for Arc<Watch> {
         }
     }
 
-    fn expires_s(&self) -> i64 {
-        self.identity.not_after_s()
+    fn transport(&self) -> TransportMetrics {
+        TransportMetrics::of(&self.identity)
     }
 
     async fn state(&self) -> Result<HaState, ClientError> {

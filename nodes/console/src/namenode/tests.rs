@@ -143,8 +143,8 @@ impl Source for Fake {
         self.0.clone()
     }
 
-    fn expires_s(&self) -> i64 {
-        1_800_000_000
+    fn transport(&self) -> metrics::TransportMetrics {
+        transport()
     }
 
     async fn state(&self) -> Result<HaState, ClientError> {
@@ -319,15 +319,20 @@ async fn the_handbook_lists_every_metric() {
     };
     let journalnode = JournalnodeMetrics(Some(journalnode::tests::state()));
     for answer in [
-        metrics::answer(DatanodeMetrics(Some(datanode)), 1_800_000_000),
-        metrics::answer(journalnode, 1_800_000_000),
+        metrics::answer(DatanodeMetrics(Some(datanode)), transport()),
+        metrics::answer(journalnode, transport()),
     ] {
         let bytes = to_bytes(answer.into_body(), usize::MAX).await.unwrap();
         text += std::str::from_utf8(&bytes).unwrap();
     }
     let (kinds, meanings) = (comments(&text, "TYPE"), comments(&text, "HELP"));
     let mut page = LIST_OF_METRICS.to_owned();
-    let of_all = ["hadal_build", "hadal_certificate_", "process_"];
+    let of_all = [
+        "hadal_build",
+        "hadal_certificate_",
+        "hadal_peer_",
+        "process_",
+    ];
     for (title, starts) in [
         ("NameNodes", &["hadal_namenode_"][..]),
         ("JournalNodes", &["hadal_journalnode_"]),
@@ -464,4 +469,11 @@ async fn refusals_do_not_flood_the_log() {
         line.text.contains("from 192.0.2.7 is refused")
     });
     assert!((1..KNOCKS / 2).contains(&lines.len()), "{}", lines.len());
+}
+
+fn transport() -> metrics::TransportMetrics {
+    metrics::TransportMetrics {
+        expires_s: 1_800_000_000,
+        paths: Vec::new(),
+    }
 }

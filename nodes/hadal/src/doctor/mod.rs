@@ -2,6 +2,7 @@
 
 mod certificates;
 mod cluster;
+mod interface;
 mod machine;
 mod network;
 mod storage;
@@ -74,6 +75,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: &DoctorArgs) -> 
     let cluster = cluster::Cluster::ask(config)?;
     let mut findings = machine::check();
     findings.extend(network::buffers());
+    findings.extend(interface::check(config));
     findings.extend(storage::check(&storage::directories(config, &args.dirs)));
     findings.extend(storage::disks(config));
     findings.extend(network::ports(config, &cluster));
