@@ -144,6 +144,7 @@ fn measure(
             proxied: None,
             // The newest file: what `mkdirs` or `create` made is that when the audit log asks for its owner.
             request: request(image::path_of(CALLS - 1)),
+            trace: None,
         })
         .collect();
     let outcome = Ok(Reply {

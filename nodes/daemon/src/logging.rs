@@ -1,20 +1,40 @@
-//! Log lines on standard error, and the last of them in memory.
+//! Log lines on standard error, the last of them in memory, and the export of traces.
 
 use crate::recent_log::RecentLog;
-use tracing_subscriber::EnvFilter;
+use hadal_trace::Exporter;
+use tracing::Subscriber;
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Layer};
 
-/// Starts logging at `level`: `info`, `debug`, or any filter. `HADAL_LOG` overrides it. Call it once per process;
-/// later calls have no effect.
-pub fn init_logging(level: &str) {
+/// Starts logging at `level`: `info`, `debug`, or any filter. `HADAL_LOG` overrides it. Call it once
+/// per process; later calls have no effect.
+///
+/// If the environment names an OpenTelemetry collector, spans are exported under the name `service`
+/// for as long as the result is kept.
+pub fn init_logging(level: &str, service: &'static str) -> Option<Exporter> {
     let filter = EnvFilter::try_from_env("HADAL_LOG").unwrap_or_else(|_| EnvFilter::new(level));
-    let lines = tracing_subscriber::fmt::layer()
-        .with_writer(std::io::stderr)
-        .with_target(false);
-    let built = tracing_subscriber::registry()
-        .with(filter)
-        .with(lines)
-        .with(RecentLog);
-    drop(built.try_init());
+    let registry = tracing_subscriber::registry();
+    let exporter = Exporter::from_env(service);
+    let installed = match &exporter {
+        Ok(Some(exporter)) => registry
+            .with(log().with_filter(filter))
+            .with(exporter.layer())
+            .try_init(),
+        _ => registry.with(filter).with(log()).try_init(),
+    };
+    // This fails only for a later call.
+    drop(installed);
+    exporter.unwrap_or_else(|error| {
+        tracing::error!(
+            "traces are not exported: {error}; check the OTEL_EXPORTER_OTLP_* variables"
+        );
+        None
+    })
+}
+
+fn log<S: Subscriber + for<'a> LookupSpan<'a>>() -> impl Layer<S> {
+    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    lines.with_target(false).and_then(RecentLog)
 }

@@ -209,6 +209,7 @@ async fn open_targets<E: Env>(
         tolerates_pauses: false,
         expected_length: block.length,
         token: Default::default(),
+        trace: None,
     };
     let expect = Expect::node(Role::Datanode, first.name.clone());
     let dial = async {

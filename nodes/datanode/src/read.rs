@@ -94,6 +94,7 @@ pub struct BlockRead<E: Env> {
     block: Block,
     reader: ReplicaReader<E::Disk>,
     _counted: Counted,
+    _span: tracing::Span,
 }
 
 impl<E: Env> BlockRead<E> {
@@ -150,6 +151,7 @@ pub(crate) async fn open<E: Env>(
     header: &ReadBlock,
     policy: CachePolicy,
 ) -> Result<BlockRead<E>, Fault> {
+    let span = hadal_trace::span!(header.trace, "read block", node = shard.config.name, block = %header.block, offset = header.offset);
     let store = shard.store()?;
     let id = header.block.id;
     shard.check_block(&header.pool, id)?;
@@ -189,5 +191,6 @@ pub(crate) async fn open<E: Env>(
         block: header.block,
         reader,
         _counted: count,
+        _span: span,
     })
 }

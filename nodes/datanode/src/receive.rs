@@ -72,6 +72,12 @@ pub(crate) async fn receive_from<E: Env>(
 ) {
     let _writer = shard.common.writers.count();
     let span = tracing::debug_span!("write", client = %header.client, block = %header.block);
+    let traced = hadal_trace::span!(header.trace, "write block", node = shard.config.name, block = %header.block, otel.status_description = tracing::field::Empty);
+    // The next node's span becomes a child of this one.
+    let header = &WriteBlock {
+        trace: hadal_trace::context_of(&traced).or(header.trace),
+        ..header.clone()
+    };
     let outcome = receive_block(shard, caller, header, frames, acks)
         .inspect(|outcome| match outcome {
             Ok(()) => tracing::debug!("finished"),
@@ -79,6 +85,7 @@ pub(crate) async fn receive_from<E: Env>(
         })
         .instrument(span);
     let Err(broken) = outcome.await else { return };
+    traced.record("otel.status_description", &broken.fault.message);
     match broken.fault.class {
         // This node's own refusals say nothing about the connection.
         FaultClass::Retry => forget_downstream(shard, header),

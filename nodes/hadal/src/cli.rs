@@ -353,14 +353,18 @@ pub(crate) struct DemoCommand {
 pub(crate) fn run(cli: Cli) -> Result<i32> {
     let Cli { global, command } = cli;
     let console = global.console();
-    let is_daemon = matches!(
-        command,
-        Command::Namenode(_) | Command::Journalnode(_) | Command::Datanode(_)
-    );
-    // Commands print their own messages. `HADAL_LOG` shows more.
-    hadal_daemon::init_logging(if is_daemon { "info" } else { "error" });
+    let (level, service) = match command {
+        Command::Namenode(_) => ("info", "hadal-namenode"),
+        Command::Journalnode(_) => ("info", "hadal-journalnode"),
+        Command::Datanode(_) => ("info", "hadal-datanode"),
+        // Commands print their own messages. `HADAL_LOG` shows more.
+        _ => ("error", "hadal"),
+    };
+    let _exporter = hadal_daemon::init_logging(level, service);
     match command {
-        Command::Dfs(args) => files::run(&global, console, args),
+        Command::Dfs(args) => {
+            hadal_trace::span!(None, "hadal dfs").in_scope(|| files::run(&global, console, args))
+        }
         Command::Dfsadmin(verb) => admin::dfsadmin::run(&global, console, verb),
         Command::Haadmin(verb) => admin::haadmin::run(&global, console, verb),
         Command::Debug(verb) => admin::debug::run(&global, console, verb),

@@ -36,10 +36,15 @@ const ACKS_MAX: usize = 2;
 pub(crate) struct AckQueue {
     pub(crate) acks: RefCell<VecDeque<Ack>>,
     pub(crate) wake: Notify,
+    /// The spans of traced batches, by frame. Each ends with the frame's acknowledgment.
+    pub(crate) spans: RefCell<VecDeque<(u64, tracing::Span)>>,
 }
 
 impl AckQueue {
     fn push(&self, ack: Ack) {
+        self.spans
+            .borrow_mut()
+            .retain(|(frame, _)| Some(*frame) > ack.sequence);
         let mut acks = self.acks.borrow_mut();
         let last_refuses = acks.back().map(|last| last.fault.is_some());
         match (last_refuses, &ack.fault) {

@@ -8,7 +8,7 @@ use hadal_env::{Conn, Env, Net};
 use hadal_proto::admin::AdminProtocol;
 use hadal_proto::election::ElectionProtocol;
 use hadal_proto::frame::{Ack, FrameKind};
-use hadal_proto::qjournal::{BatchHead, JournalStream, QjournalProtocol};
+use hadal_proto::qjournal::{JournalStream, QjournalProtocol, TracedHead};
 use hadal_proto::{Fault, FaultClass, ProtocolId, decode};
 use hadal_qjournal::acceptor::StreamKey;
 use hadal_quic::{AckSender, AppendReceiver, FrameReceiver, Incoming, accept};
@@ -100,7 +100,7 @@ async fn serve_stream<E: Env>(
     let queue = Rc::new(AckQueue::default());
     node.streams.borrow_mut().insert(key, Rc::clone(&queue));
     let reason = {
-        let reading = pin!(read_frames(&node, key, &mut frames));
+        let reading = pin!(read_frames(&node, key, &queue, &mut frames));
         let acking = pin!(send_acks(&queue, &mut acks));
         match select(reading, acking).await {
             Either::Left((reason, _)) | Either::Right((reason, _)) => reason,
@@ -113,6 +113,7 @@ async fn serve_stream<E: Env>(
 async fn read_frames<E: Env>(
     node: &Rc<Node<E>>,
     key: StreamKey,
+    queue: &AckQueue,
     frames: &mut FrameReceiver<NetConn<E>>,
 ) -> String {
     loop {
@@ -127,7 +128,7 @@ async fn read_frames<E: Env>(
             FrameKind::Finish | FrameKind::Abort => return "finished".into(),
             FrameKind::Flush | FrameKind::Sync => continue,
         }
-        let head = match decode::<BatchHead>(frame.aux, frames.version()) {
+        let TracedHead { head, traces } = match decode(frame.aux, frames.version()) {
             Ok(head) => head,
             Err(error) => return error.to_string(),
         };
@@ -135,6 +136,18 @@ async fn read_frames<E: Env>(
             let (first, last) = (head.first.0, head.last().0);
             tracing::debug!(epoch = head.epoch.0, "edits {first} to {last} arrived");
         }
+        queue
+            .spans
+            .borrow_mut()
+            .extend(traces.into_iter().map(|trace| {
+                let span = hadal_trace::span!(
+                    Some(trace),
+                    "write edits",
+                    node = node.config.name,
+                    edits = head.count
+                );
+                (frame.head.sequence, span)
+            }));
         let records = join(frame.payload);
         let now = node.env.now();
         node.acceptor

@@ -129,6 +129,7 @@ mod tests {
                 overwrite: false,
                 to_trash: false,
             },
+            trace: None,
         }
     }
 

@@ -10,6 +10,8 @@ use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{CallId, ClientId, InodeId, LogLimit, Principal, Role, Tick};
 use std::borrow::Cow;
 use std::net::IpAddr;
+use tracing::Span;
+use tracing::field::Empty;
 
 /// The other end of a stream of clients' calls: a user, or a node that calls for users.
 pub struct ClientPeer {
@@ -70,6 +72,8 @@ pub struct CallNotes {
     pub(crate) arrived: Tick,
     /// When the namespace began with it, and when it was done.
     evaluated: Option<(Tick, Tick)>,
+    /// Ends when the call is answered.
+    pub(crate) span: Span,
 }
 
 impl CallNotes {
@@ -86,6 +90,14 @@ impl CallNotes {
             tag: call.request.tag(),
             arrived: clock.now(),
             evaluated: None,
+            span: hadal_trace::span!(
+                call.trace,
+                "call",
+                otel.name = call.request.name(),
+                call = Empty,
+                txid = Empty,
+                otel.status_description = Empty
+            ),
         })
     }
 
@@ -161,6 +173,7 @@ impl CallLog {
             tag,
             arrived,
             evaluated,
+            ref span,
         } = *notes;
         let now = clock.now();
         match evaluated {
@@ -171,6 +184,13 @@ impl CallLog {
             None => event.at_ms = clock.wall_ms(),
         }
         let is_audited = event.end(outcome);
+        if !span.is_disabled() {
+            span.record("call", tracing::field::display(&*event));
+            match outcome {
+                Ok(reply) => span.record("txid", reply.txid.0),
+                Err(fault) => span.record("otel.status_description", &fault.message),
+            };
+        }
         match outcome {
             Ok(reply) => tracing::debug!(%client, call = number.0, txid = reply.txid.0, "{event}"),
             Err(fault) => tracing::debug!(%client, call = number.0, "{event}: {fault}"),

@@ -237,7 +237,12 @@ impl<E: Env> Node<E> {
         let wall_ms = self.env.wall_ms();
         let ticket = self.calls.ticket();
         let newest_before = namesystem.newest_inode();
+        let trace = hadal_trace::context_of(&open.notes.span).or(call.trace);
+        let before = namesystem.applied();
         namesystem.handle_client(now, wall_ms, &caller, ticket, call);
+        if let Some(trace) = trace.filter(|it| it.is_sampled && namesystem.applied() > before) {
+            self.edit_log.writer.trace(namesystem.applied(), trace);
+        }
         let audited = self.config.audit.is_some();
         let audited = audited.then_some((&*namesystem, newest_before));
         open.notes

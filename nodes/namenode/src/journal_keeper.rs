@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::future::select;
 use hadal_env::Env;
 use hadal_proto::frame::Ack;
-use hadal_proto::qjournal::{BatchHead, Call, JournalStream, Request};
+use hadal_proto::qjournal::{Call, JournalStream, Request, TracedHead};
 use hadal_qjournal::writer::{Jn, Output, RequestId, StreamId, Writer};
 use std::cell::RefCell;
 use std::pin::pin;
@@ -118,7 +118,10 @@ fn carry_out<E: Env>(keeper: &Rc<Running<E>>, output: Output) {
             stream,
             head,
             records,
-        } => keeper.links[jn].push(&keeper.env, stream, head, records),
+        } => {
+            let traces = keeper.journal.traces_of(&head);
+            keeper.links[jn].push(&keeper.env, stream, TracedHead { head, traces }, records);
+        }
         Output::CloseStream { jn, stream } => keeper.links[jn].close_stream(stream),
         Output::Event(event) => unreachable!("events are for the role loop: {event:?}"),
     }
@@ -126,7 +129,7 @@ fn carry_out<E: Env>(keeper: &Rc<Running<E>>, output: Output) {
 
 impl<E: Env> Link<E> {
     /// Sends a batch. If its stream is gone, the batch is dropped: the writer counts it as not sent.
-    fn push(&self, env: &E, stream: StreamId, head: BatchHead, records: Bytes) {
+    fn push(&self, env: &E, stream: StreamId, head: TracedHead, records: Bytes) {
         if let Some((current, batches)) = &*self.stream.borrow()
             && *current == stream
         {

@@ -8,7 +8,7 @@ use futures_util::future::{Either, select};
 use hadal_daemon::Notify;
 use hadal_env::{Conn, Env};
 use hadal_proto::frame::{Ack, FrameKind};
-use hadal_proto::qjournal::{BatchHead, JournalStream, QjournalProtocol, Request, Response};
+use hadal_proto::qjournal::{JournalStream, QjournalProtocol, Request, Response, TracedHead};
 use hadal_proto::{Fault, FaultClass, Protocol, encode};
 use hadal_qjournal::writer::BATCHES_MAX;
 use hadal_quic::{AckReceiver, AppendSender, CallClient, CallError, open_append};
@@ -140,7 +140,7 @@ impl<E: Env> Member<E> {
             Self::Journalnode(node) => node,
             Self::Directory(directory) => {
                 let mut sequence = 0;
-                while let Some((head, records)) = batches.next().await {
+                while let Some((TracedHead { head, .. }, records)) = batches.next().await {
                     sequence += 1;
                     let acks = directory.append(sequence, &head, records).await;
                     acks.iter().for_each(&mut on_ack);
@@ -166,11 +166,11 @@ impl<E: Env> Member<E> {
 }
 
 async fn send<C: Conn>(batches: &Batches, sender: &mut AppendSender<C>) -> String {
-    while let Some((head, records)) = batches.next().await {
-        let offset = head.first.0;
-        let head = encode(&head, sender.version());
+    while let Some((aux, records)) = batches.next().await {
+        let offset = aux.head.first.0;
+        let aux = encode(&aux, sender.version());
         let sent = sender
-            .send(FrameKind::Data, 0, offset, head, &mut [records])
+            .send(FrameKind::Data, 0, offset, aux, &mut [records])
             .await;
         if let Err(error) = sent {
             return error.to_string();
@@ -194,16 +194,16 @@ async fn read_acks<C: Conn>(acks: &mut AckReceiver<C>, mut on_ack: impl FnMut(&A
 /// others.
 #[derive(Default)]
 pub(crate) struct Batches {
-    waiting: RefCell<VecDeque<(BatchHead, Bytes)>>,
+    waiting: RefCell<VecDeque<(TracedHead, Bytes)>>,
     wake: Notify,
     closed: Cell<bool>,
 }
 
 impl Batches {
     /// Adds a batch, or a commit mark.
-    pub(crate) fn push<E: Env>(&self, env: &E, head: BatchHead, records: Bytes) {
+    pub(crate) fn push<E: Env>(&self, env: &E, head: TracedHead, records: Bytes) {
         let mut waiting = self.waiting.borrow_mut();
-        let is_mark = |head: &BatchHead| head.count == 0;
+        let is_mark = |aux: &TracedHead| aux.head.count == 0;
         if is_mark(&head) && waiting.back().is_some_and(|(last, _)| is_mark(last)) {
             waiting.pop_back();
         }
@@ -224,7 +224,7 @@ impl Batches {
     }
 
     /// The next batch or mark; `None` once the stream is to end.
-    async fn next(&self) -> Option<(BatchHead, Bytes)> {
+    async fn next(&self) -> Option<(TracedHead, Bytes)> {
         loop {
             let mark = self.wake.mark();
             if self.closed.get() {

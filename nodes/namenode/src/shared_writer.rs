@@ -7,9 +7,9 @@ use crate::answers::Answered;
 use crate::outbox::Outboxes;
 use bytes::Bytes;
 use hadal_daemon::Notify;
-use hadal_proto::qjournal::LogDigest;
+use hadal_proto::qjournal::{BatchHead, LogDigest};
 use hadal_qjournal::writer::{AppendError, EditBatch, Event, Output, Writer};
-use hadal_types::{Epoch, Tick, TxId};
+use hadal_types::{Epoch, Tick, TraceContext, TxId};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use store_journal::{BATCH_BYTES_MAX, Batch, RECORD_HEAD_LEN};
@@ -17,6 +17,9 @@ use store_journal::{BATCH_BYTES_MAX, Batch, RECORD_HEAD_LEN};
 /// Most events that wait for the role loop. Each claim and each segment makes a few, and all are taken or dropped before the next
 /// claim.
 pub(crate) const EVENTS_MAX: usize = 64;
+
+/// Traced edits that are remembered for the JournalNodes. A batch that is sent later goes untraced.
+const TRACES_MAX: usize = 256;
 
 struct State {
     writer: Writer,
@@ -38,6 +41,8 @@ struct Front {
     /// Encoded edits that were handed in, with the txid of the first.
     edits: Mutex<Vec<(TxId, Vec<Bytes>)>>,
     inbox: Mutex<Inbox>,
+    /// The last edit of each recent traced call, in order.
+    traces: Mutex<VecDeque<(TxId, TraceContext)>>,
 }
 
 /// What the role loop must know.
@@ -146,6 +151,7 @@ impl SharedWriter {
         let mut state = self.lock();
         state.digest = digest;
         lock(&self.front.edits).clear();
+        lock(&self.front.traces).clear();
         state.edits.clear();
         state.in_flight.clear();
     }
@@ -159,6 +165,23 @@ impl SharedWriter {
     pub(crate) fn append(&self, first: TxId, records: Vec<Bytes>) {
         lock(&self.front.edits).push((first, records));
         self.keeper.notify();
+    }
+
+    /// Makes the JournalNodes' work on this edit part of a trace. Call it before handing the edit in.
+    pub(crate) fn trace(&self, txid: TxId, trace: TraceContext) {
+        let mut traces = lock(&self.front.traces);
+        if traces.len() == TRACES_MAX {
+            traces.pop_front();
+        }
+        traces.push_back((txid, trace));
+    }
+
+    /// The traces that have an edit in this batch.
+    pub(crate) fn traces_of(&self, head: &BatchHead) -> Vec<TraceContext> {
+        let traces = lock(&self.front.traces);
+        let from_first = traces.range(traces.partition_point(|(txid, _)| *txid < head.first)..);
+        let in_batch = from_first.take_while(|(txid, _)| *txid <= head.last());
+        in_batch.map(|(_, trace)| *trace).collect()
     }
 
     /// Sends edits that wait, as far as the limit of batches in flight allows. Those that wait longer form larger batches (group

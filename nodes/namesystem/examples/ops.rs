@@ -48,6 +48,7 @@ impl Bench {
                 from_standby: false,
                 proxied: None,
                 request: request(at),
+                trace: None,
             };
             let now = Tick::from_ms(1_000);
             self.ns

@@ -4,10 +4,10 @@
 use crate::namesystem::Namesystem;
 use crate::state::View;
 use alloc::format;
+use hadal_proto::Fault;
 use hadal_proto::admin::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::upgrade::{OpenUpgrade, UpgradeAction, UpgradeStatus};
-use hadal_proto::{Fault, FaultClass};
 use hadal_types::{FormatVersion, Tick};
 
 impl Namesystem {
@@ -121,7 +121,10 @@ impl Namesystem {
         self.require_format(FormatVersion::NEXT, "a note")?;
         if text.len() > hadal_proto::client::NAME_LEN_MAX {
             let message = format!("a note of {} bytes is too long", text.len());
-            return Err(Fault::new(FaultClass::InvalidArgument, message));
+            return Err(Fault::new(
+                hadal_proto::FaultClass::InvalidArgument,
+                message,
+            ));
         }
         self.own_edit(wall_ms, EditOp::Note { text });
         Ok(Response::Done)
@@ -143,7 +146,7 @@ impl Namesystem {
             }
         };
         Err(Fault::new(
-            FaultClass::Unsupported,
+            hadal_proto::FaultClass::Unsupported,
             format!(
                 "{what} needs format version {since}, and the namespace is stored in version {version}: {remedy}"
             ),

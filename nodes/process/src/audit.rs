@@ -278,6 +278,7 @@ mod tests {
             from_standby: false,
             proxied: None,
             request: Request::GetFileInfo { path: "/a".into() },
+            trace: None,
         };
         let mut notes = CallNotes::new(&clock, &ClientPeer::new(ann, address), &call).unwrap();
         let outcome = Ok(Reply {

@@ -36,6 +36,7 @@ pub struct TestCluster {
     _reaper: Reaper,
     dir: TempDir,
     ports: Ports,
+    environment: Vec<(String, String)>,
     nameservices: u16,
     /// Of each nameservice.
     namenodes: u16,
@@ -69,6 +70,24 @@ impl TestCluster {
     ///
     /// When it does not become ready.
     pub fn start_federated(nameservices: u16, namenodes: u16, datanodes: u16) -> Self {
+        Self::launch(nameservices, namenodes, datanodes, &[])
+    }
+
+    /// As [`TestCluster::start`], with these variables for all nodes and commands.
+    ///
+    /// # Panics
+    ///
+    /// When it does not become ready.
+    pub fn start_with_environment(datanodes: u16, variables: &[(&str, &str)]) -> Self {
+        Self::launch(1, 1, datanodes, variables)
+    }
+
+    fn launch(
+        nameservices: u16,
+        namenodes: u16,
+        datanodes: u16,
+        variables: &[(&str, &str)],
+    ) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let cluster = Self {
             _reaper: Reaper::over(dir.path()),
@@ -76,6 +95,10 @@ impl TestCluster {
             namenodes,
             dir,
             ports: Ports::take(),
+            environment: variables
+                .iter()
+                .map(|&(name, value)| (name.into(), value.into()))
+                .collect(),
             datanodes,
         };
         cluster.up().ok();
@@ -240,6 +263,7 @@ impl TestCluster {
         std::fs::create_dir_all(self.local("")).expect("the local directory");
         command
             .current_dir(self.local(""))
+            .envs(self.environment.clone())
             .env("HADAL_CONFIG", self.root().join("client.toml"));
         command
     }

@@ -255,6 +255,7 @@ impl<R: Runtime> Namenodes<R> {
             from_standby: false,
             proxied: self.options.proxied.clone(),
             request,
+            trace: hadal_trace::current(),
         }
     }
 

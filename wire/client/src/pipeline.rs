@@ -291,6 +291,7 @@ impl<R: Runtime> Pipeline<R> {
             sync_on_close: self.dfs.shared.options.sync_on_close,
             expected_length: self.file.block_size,
             token: self.token.clone(),
+            trace: hadal_trace::current(),
         };
         let address = first.address_for(block.id).ok_or_else(|| {
             let (name, address) = (&first.name, &first.address);

@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use hadal_types::{
     Block, BlockId, BlockPoolId, CallId, ClientId, DatanodeUuid, GenerationStamp, HaState, InodeId,
-    StorageUuid, TxId, shard_of,
+    StorageUuid, TraceContext, TxId, shard_of,
 };
 
 /// Longest path that can be created, in UTF-16 code units (HDFS: `MAX_PATH_LENGTH`).
@@ -59,6 +59,8 @@ wire_struct! {
         pub from_standby: bool,
         /// The user for whom a node calls. Nodes must name one; clients must not.
         pub proxied: Option<ProxiedUser>,
+        /// The caller's span, if it is traced.
+        pub trace: Option<TraceContext>,
         /// What is asked.
         pub request: Request,
     }

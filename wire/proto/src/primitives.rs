@@ -9,7 +9,7 @@ use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 use hadal_types::{
     Block, BlockId, BlockPoolId, CallId, ClientId, ClusterId, CrcType, DatanodeUuid, Digest, Epoch,
     FormatRange, FormatVersion, GenerationStamp, HaState, InodeId, NamespaceInfo, ReplicaState,
-    StorageUuid, TxId, WriterCrc,
+    StorageUuid, TraceContext, TxId, WriterCrc,
 };
 
 macro_rules! integer {
@@ -266,3 +266,21 @@ macro_rules! state {
 state!(ReplicaState { 0 => Finalized, 1 => Rbw, 2 => Rwr, 3 => Rur, 4 => Temporary });
 state!(CrcType { 0 => Crc32, 1 => Crc32c, 2 => Null });
 state!(HaState { 0 => Initializing, 1 => Active, 2 => Standby, 3 => Observer });
+
+impl Wire for TraceContext {
+    const MIN_LEN: usize = 25;
+
+    fn encode(&self, out: &mut Output<'_>) {
+        out.extend_from_slice(&self.trace_id);
+        out.extend_from_slice(&self.span_id);
+        self.is_sampled.encode(out);
+    }
+
+    fn decode(input: &mut Input) -> Result<Self, DecodeError> {
+        Ok(Self {
+            trace_id: u128::decode(input)?.to_le_bytes(),
+            span_id: u64::decode(input)?.to_le_bytes(),
+            is_sampled: bool::decode(input)?,
+        })
+    }
+}

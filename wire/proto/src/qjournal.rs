@@ -15,7 +15,7 @@ use crate::{wire_enum, wire_struct};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use hadal_types::{Epoch, FormatVersion, NamespaceInfo, TxId};
+use hadal_types::{Epoch, FormatVersion, NamespaceInfo, TraceContext, TxId};
 
 /// The protocol towards JournalNodes.
 pub struct QjournalProtocol;
@@ -171,6 +171,33 @@ wire_struct! {
         /// Running digest at the batch's end. The receiver computes it from the payload and compares. Every record also has a
         /// CRC32C of its own.
         pub digest_end: LogDigest,
+    }
+}
+
+/// The `aux` of a journal frame: the head, then the spans of the traced calls whose edits are in the batch.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TracedHead {
+    /// Describes the payload.
+    pub head: BatchHead,
+    /// They take the rest of `aux`, so an untraced batch has only its head.
+    pub traces: Vec<TraceContext>,
+}
+
+impl Wire for TracedHead {
+    const MIN_LEN: usize = BatchHead::MIN_LEN;
+
+    fn encode(&self, out: &mut Output<'_>) {
+        self.head.encode(out);
+        self.traces.iter().for_each(|trace| trace.encode(out));
+    }
+
+    fn decode(input: &mut Input) -> Result<Self, DecodeError> {
+        let head = BatchHead::decode(input)?;
+        let count = input.left() / TraceContext::MIN_LEN;
+        let traces = (0..count)
+            .map(|_| TraceContext::decode(input))
+            .collect::<Result<_, _>>()?;
+        Ok(Self { head, traces })
     }
 }
 

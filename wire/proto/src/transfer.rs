@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_types::{
     Block, BlockPoolId, ClientId, CrcType, DatanodeUuid, GenerationStamp, NamespaceInfo,
-    ReplicaState, StorageUuid, TxId, WriterCrc,
+    ReplicaState, StorageUuid, TraceContext, TxId, WriterCrc,
 };
 
 /// The protocol towards DataNodes.
@@ -76,6 +76,8 @@ wire_struct! {
         pub expected_length: u64,
         /// Right to write. Empty for copies: only DataNodes may send them.
         pub token: BlockToken,
+        /// The caller's span, if it is traced.
+        pub trace: Option<TraceContext>,
     }
 }
 
@@ -124,6 +126,8 @@ wire_struct! {
         pub length: u64,
         /// Right to read.
         pub token: BlockToken,
+        /// The caller's span, if it is traced.
+        pub trace: Option<TraceContext>,
     }
 }
 

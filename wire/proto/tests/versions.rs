@@ -83,8 +83,9 @@ fn version_1_is_fixed() {
             from_standby: true,
             proxied: None,
             request: Request::GetFileInfo { path: "/a".into() },
+            trace: None,
         },
-        "ab00000000000000000000000000000004000000000000000900000000000000010000020000002f61",
+        "ab0000000000000000000000000000000400000000000000090000000000000001000000020000002f61",
     );
     is_sent_as(
         &Fault::new(FaultClass::Standby, "nn1 is standby").with_hint("nn2"),

@@ -20,6 +20,7 @@ mod planted;
 mod random;
 mod state;
 mod tick;
+mod trace;
 
 pub use block::{Block, PARTITION_COUNT, chunk_salt, mix, partition_of, shard_of, unmix};
 pub use crc_type::{CrcType, WriterCrc};
@@ -40,3 +41,4 @@ pub use planted::{Planting, plant};
 pub use random::Random;
 pub use state::{BlockState, HaState, ReplicaState};
 pub use tick::Tick;
+pub use trace::TraceContext;

@@ -449,7 +449,7 @@ async fn refused_clients_see_nothing() {
 #[tokio::test]
 async fn refusals_do_not_flood_the_log() {
     const KNOCKS: usize = 1_000;
-    init_logging("info");
+    init_logging("info", "test");
     // Another test may have come to the log statement before the log was ready for all threads. `tracing` would remember that nobody
     // wants this line.
     tracing::callsite::rebuild_interest_cache();

@@ -74,6 +74,7 @@ async fn open<E: Sockets>(
         offset,
         length: request.len,
         token: base.block_token(),
+        trace: None,
     };
     let read = shard.read(&header).await?;
     let visible = read.reply.visible_length;

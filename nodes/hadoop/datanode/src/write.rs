@@ -297,6 +297,7 @@ async fn translate<E: Sockets>(
         tolerates_pauses: true,
         expected_length: known.length.max(acked),
         token: base.block_token(),
+        trace: None,
     };
     // Closing a block again needs no data.
     let chunker = if is_new || matches!(stage, WriteStage::CloseRecovery { .. }) {
@@ -327,6 +328,7 @@ async fn replica_end<E: Sockets>(
         offset: length.saturating_sub(1),
         length: length.min(1),
         token: header.token.clone(),
+        trace: None,
     };
     let mut read = shard.read(&request).await?;
     let chunk = read.reply.bytes_per_checksum;

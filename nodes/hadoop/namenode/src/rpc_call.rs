@@ -102,6 +102,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             from_standby: state.is_some() && request.is_standby_read(),
             proxied: Some(self.session.user.clone()),
             request,
+            trace: None,
         };
         let reply = self.send(&call).await?;
         self.txid.set(self.txid.get().max(reply.txid.0));
@@ -160,6 +161,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             request: Request::CheckSuperuser {
                 request: Some(Box::new(request.clone())),
             },
+            trace: None,
         };
         self.send(&check).await?;
         Ok(self.front_end.namenode.admin(request).await?)

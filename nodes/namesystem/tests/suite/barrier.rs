@@ -124,6 +124,7 @@ fn edits_of_a_burst_are_one_batch() {
             from_standby: false,
             proxied: None,
             request: mkdirs(&format!("/{call}")),
+            trace: None,
         };
         world
             .ns
@@ -179,6 +180,7 @@ fn a_driver_that_holds_answers_back_learns_what_they_wait_for() {
             from_standby: false,
             proxied: None,
             request,
+            trace: None,
         };
         let (now, wall_ms) = (world.now, world.wall_ms);
         world.ns.handle_client(now, wall_ms, &root(), ticket, call);

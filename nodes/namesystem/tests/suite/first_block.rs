@@ -38,6 +38,7 @@ fn a_create_that_asks_for_it_is_answered_with_the_first_block() {
         from_standby: false,
         proxied: None,
         request: create_with_block("/f"),
+        trace: None,
     };
     let (now, wall_ms) = (world.now, world.wall_ms);
     world.ns.handle_client(now, wall_ms, &root(), 1 << 30, call);

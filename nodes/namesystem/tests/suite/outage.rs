@@ -29,6 +29,7 @@ fn read_as(world: &mut World, caller: &Caller, request: Request) -> Option<Resul
         from_standby: false,
         proxied: None,
         request,
+        trace: None,
     };
     world.ns.read_committed(world.now, caller, &call)
 }

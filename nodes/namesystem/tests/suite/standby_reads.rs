@@ -51,6 +51,7 @@ impl Pair {
             from_standby,
             proxied: None,
             request,
+            trace: None,
         };
         let follower = &mut self.follower;
         follower

@@ -191,6 +191,7 @@ impl World {
             from_standby: false,
             proxied: None,
             request,
+            trace: None,
         };
         self.ns
             .handle_client(self.now, self.wall_ms, caller, self.ticket, call);

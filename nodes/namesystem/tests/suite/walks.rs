@@ -245,6 +245,7 @@ fn a_standby_counts_while_it_follows() {
         from_standby: true,
         proxied: None,
         request: count("/big"),
+        trace: None,
     };
     let (now, wall_ms) = (other.now, other.wall_ms);
     other.ns.handle_client(now, wall_ms, &bob(), 1, call);

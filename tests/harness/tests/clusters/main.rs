@@ -46,3 +46,4 @@ mod startup;
 mod tail;
 mod terminal;
 mod three;
+mod traces;

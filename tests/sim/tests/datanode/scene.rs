@@ -515,6 +515,7 @@ impl Scene {
                 tolerates_pauses: false,
                 expected_length: 256 << 10,
                 token,
+                trace: None,
             };
             let (sender, acks) = open_append(&conn, TransferProtocol::ID, &header)
                 .await
@@ -714,6 +715,7 @@ impl Scene {
                 offset: 0,
                 length: u64::MAX,
                 token,
+                trace: None,
             };
             let (_reply, frames): (ReadReply, _) = open_read(&conn, TransferProtocol::ID, &header)
                 .await

@@ -159,6 +159,7 @@ fn delete(conn: SimConn, user: Option<&str>) -> Ended {
             path: "/ready".into(),
             recursive: true,
         },
+        trace: None,
     };
     call::<ClientProtocol>(conn, asked)
 }

@@ -69,6 +69,7 @@ impl<R: Runtime> Source<R> {
             offset: wanted.start,
             length: wanted.end - wanted.start,
             token: block.token.clone(),
+            trace: hadal_trace::current(),
         };
         let expect = Expect::node(Role::Datanode, node.name.clone());
         let opened = async {

@@ -23,7 +23,7 @@ impl Jobs {
         while self.set.len() >= self.limit {
             self.one_ends().await;
         }
-        self.set.spawn(job);
+        self.set.spawn(tracing::Instrument::in_current_span(job));
     }
 
     /// Returns when all have ended.

@@ -106,6 +106,7 @@ impl Caller {
             from_standby: false,
             proxied: None,
             request,
+            trace: None,
         };
         let late = self.env.sleep_until(self.env.now().after_ms(CALL_MS));
         match select(pin!(client.call(&call)), pin!(late)).await {

@@ -1,0 +1,91 @@
+//! Exports spans over OTLP/HTTP, as configured by OpenTelemetry's standard environment variables.
+
+use opentelemetry::trace::TracerProvider;
+use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
+use opentelemetry_otlp::{ExporterBuildError, SpanExporter, WithHttpConfig};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::trace::SdkTracerProvider;
+use std::env;
+use tracing::{Level, Subscriber};
+use tracing_subscriber::Layer;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::registry::LookupSpan;
+
+/// Either of these turns exporting on.
+const ENDPOINT_VARIABLES: [&str; 2] = [
+    "OTEL_EXPORTER_OTLP_ENDPOINT",
+    "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT",
+];
+const REQUEST_TIMEOUT_S: u64 = 5;
+
+/// Sends spans in batches from a thread of its own. If the collector cannot keep up, spans are
+/// dropped, so a call never waits for it. Dropping the exporter sends what is left.
+#[derive(Debug)]
+pub struct Exporter(SdkTracerProvider);
+
+impl Exporter {
+    /// An exporter for `service`, unless `OTEL_SERVICE_NAME` has another name. `None` if no endpoint
+    /// is configured.
+    ///
+    /// # Errors
+    /// An `OTEL_EXPORTER_OTLP_*` variable is malformed.
+    pub fn from_env(service: &'static str) -> Result<Option<Self>, ExporterBuildError> {
+        let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
+        if !ENDPOINT_VARIABLES.into_iter().any(is_set) {
+            return Ok(None);
+        }
+        let exporter = SpanExporter::builder().with_http();
+        let exporter = exporter.with_http_client(PlainHttp).build()?;
+        let mut resource = Resource::builder();
+        if !is_set("OTEL_SERVICE_NAME") {
+            resource = resource.with_service_name(service);
+        }
+        let provider = SdkTracerProvider::builder()
+            .with_batch_exporter(exporter)
+            .with_resource(resource.build());
+        Ok(Some(Self(provider.build())))
+    }
+
+    /// The layer that hands every [`span!`](crate::span) to this exporter.
+    #[must_use]
+    pub fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(&self) -> impl Layer<S> + use<S> {
+        tracing_opentelemetry::layer()
+            .with_tracer(self.0.tracer("hadal"))
+            .with_location(false)
+            .with_tracked_inactivity(false)
+            .with_target(false)
+            .with_filter(Targets::new().with_target(crate::TARGET, Level::TRACE))
+    }
+}
+
+impl Drop for Exporter {
+    fn drop(&mut self) {
+        // `PlainHttp` has logged the reason for a failure.
+        drop(self.0.shutdown());
+    }
+}
+
+/// A blocking client, which suits the exporter's thread. Collectors usually run on the same host.
+#[derive(Debug)]
+struct PlainHttp;
+
+#[async_trait::async_trait]
+impl HttpClient for PlainHttp {
+    async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        let url = request.uri().to_string();
+        let mut post = minreq::post(&url).with_timeout(REQUEST_TIMEOUT_S);
+        for (name, value) in request.headers() {
+            post = post.with_header(name.as_str(), value.to_str()?);
+        }
+        let response = post.with_body(request.into_body()).send();
+        let response = response
+            .inspect_err(|error| tracing::warn!("cannot export spans to {url}: {error}"))?;
+        let status = response.status_code;
+        if status >= 300 {
+            tracing::warn!("cannot export spans to {url}: HTTP status {status}");
+        }
+        Ok(Response::builder()
+            .status(status)
+            .body(response.into_bytes().into())?)
+    }
+}

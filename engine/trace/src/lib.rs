@@ -1,0 +1,73 @@
+//! Spans that follow a call from the client through NameNode, JournalNodes and DataNodes.
+//!
+//! A message carries the [`TraceContext`] of its sender's span, and the receiver opens a [`span!`]
+//! below it. Without an exporter those spans are disabled, which costs one comparison each.
+#![forbid(unsafe_code)]
+
+#[cfg(feature = "export")]
+mod export;
+
+#[cfg(feature = "export")]
+pub use export::Exporter;
+pub use hadal_types::TraceContext;
+
+use opentelemetry::Context;
+use opentelemetry::trace::{SpanContext, TraceContextExt, TraceFlags, TraceState};
+use tracing::Span;
+use tracing_opentelemetry::OpenTelemetrySpanExt;
+
+/// The `tracing` target of [`span!`].
+pub const TARGET: &str = "hadal_trace";
+
+/// Opens a span below a remote `parent`, an `Option<TraceContext>`. Without one, the span starts a
+/// new trace. The other arguments are the name and the fields, as for [`tracing::span!`].
+#[macro_export]
+macro_rules! span {
+    ($parent:expr, $($name_and_fields:tt)+) => {
+        $crate::with_parent(
+            ::tracing::trace_span!(target: $crate::TARGET, parent: None, $($name_and_fields)+),
+            $parent,
+        )
+    };
+}
+
+#[doc(hidden)]
+#[inline]
+#[must_use]
+pub fn with_parent(span: Span, parent: Option<TraceContext>) -> Span {
+    if let Some(parent) = parent.filter(|_| !span.is_disabled()) {
+        let remote = SpanContext::new(
+            u128::from_be_bytes(parent.trace_id).into(),
+            u64::from_be_bytes(parent.span_id).into(),
+            TraceFlags::default().with_sampled(parent.is_sampled),
+            true,
+            TraceState::NONE,
+        );
+        // This fails if the span is only logged, and not exported.
+        drop(span.set_parent(Context::new().with_remote_span_context(remote)));
+    }
+    span
+}
+
+/// What to send along with a request that is made within `span`. `None` without an exporter.
+#[inline]
+#[must_use]
+pub fn context_of(span: &Span) -> Option<TraceContext> {
+    if span.is_disabled() {
+        return None;
+    }
+    let context = span.context();
+    let span = context.span();
+    let ids = span.span_context();
+    ids.is_valid().then(|| TraceContext {
+        trace_id: ids.trace_id().to_bytes(),
+        span_id: ids.span_id().to_bytes(),
+        is_sampled: ids.is_sampled(),
+    })
+}
+
+/// The context of the caller's current span, which may be the application's own.
+#[must_use]
+pub fn current() -> Option<TraceContext> {
+    context_of(&Span::current())
+}
