@@ -12,6 +12,7 @@ use hadal_client::Dfs;
 use hadal_daemon::Config;
 use hadal_env::Expect;
 use hadal_proto::admin::{NamenodeStats, Request, Response};
+use hadal_quic::transport::SAFE_MTU;
 use hadal_types::{Epoch, Role};
 use serde::Deserialize;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -64,6 +65,16 @@ pub fn in_words(set: &[(&str, &str)]) -> String {
         .map(|(key, value)| format!("{key}={value}"))
         .collect();
     words.join(" ")
+}
+
+/// `cluster.mtu` in words, for the notes of a table.
+#[must_use]
+pub fn datagrams(mtu: u16) -> String {
+    match mtu {
+        0 => "datagrams as large as the path allows".into(),
+        SAFE_MTU => format!("datagrams of {mtu} bytes (MTU 1500)"),
+        _ => format!("datagrams of {mtu} bytes"),
+    }
 }
 
 impl Default for Shape {
@@ -133,7 +144,7 @@ impl Cluster {
         let mut cluster = Self {
             binary,
             shape,
-            mtu: settings.mtu,
+            mtu: settings.datagram_bytes(),
             port_base: String::new(),
             dir,
             config: Config::default(),
@@ -154,7 +165,7 @@ impl Cluster {
                     )
                 })?
                 .config;
-        cluster.config.cluster.mtu = settings.mtu.unwrap_or(cluster.config.cluster.mtu);
+        cluster.config.cluster.mtu = cluster.mtu.unwrap_or(cluster.config.cluster.mtu);
         cluster.processes = cluster.status()?;
         Ok(cluster)
     }
@@ -515,10 +526,11 @@ impl Cluster {
                 .count()
         };
         Ok(format!(
-            "{} NameNode(s), {} JournalNodes, {} DataNodes, one shard each, on one machine with the client; {}",
+            "{} NameNode(s), {} JournalNodes, {} DataNodes, on one machine with the client; {}; {}",
             count("nn"),
             count("jn"),
             count("dn"),
+            datagrams(self.config.cluster.mtu),
             if changed.is_empty() {
                 "all defaults".into()
             } else {

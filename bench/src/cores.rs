@@ -268,7 +268,12 @@ fn measure(settings: &Settings) -> Result<Question> {
         eprintln!("hadal-bench: cores: block reports, shards: {shards}");
         samples.add(REPORTERS, shards, reports(&cluster, settings)?);
     }
-    samples.question()
+    samples.question().map(|mut question| {
+        question.notes.push(crate::cluster::datagrams(
+            settings.datagram_bytes().unwrap_or(0),
+        ));
+        question
+    })
 }
 
 /// Measures one daemon of each cluster under a load. `prepare` gets clients and the number of the round.
@@ -407,7 +412,8 @@ fn reports(cluster: &Cluster, settings: &Settings) -> Result<Vec<Sample>> {
             let clients = namespace.register(cluster).await?;
             let pid = tokio::task::block_in_place(|| cluster.isolate("nn1"))?;
             let before = ThreadTimes::read(pid)?;
-            namespace.report(cluster, &clients).await?;
+            namespace.report(&clients, 1).await?;
+            namespace.check(cluster).await?;
             Sample::since(&before, pid, Work::Reports, amount)
         })
     };

@@ -131,6 +131,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     Ok(Question {
         name: "edits".into(),
         notes: vec![
+            crate::cluster::datagrams(settings.datagram_bytes().unwrap_or(0)),
             format!(
                 "{RECORD_BYTES}-byte records (24 more bytes frame each) straight to the journal writer, {JOURNALNODES} JournalNodes on one device; framing and digests included"
             ),
@@ -163,7 +164,10 @@ async fn rows(
     settings: &Settings,
 ) -> Result<(Vec<Row>, String)> {
     let bound = udp::bind((Ipv4Addr::LOCALHOST, 0).into(), udp::BUFFER_BYTES)?;
-    let options = TransportOptions::default();
+    let options = TransportOptions {
+        mtu: settings.datagram_bytes().filter(|mtu| *mtu > 0),
+        ..TransportOptions::default()
+    };
     let net = QuicNet::new(bound.socket, udp::runtime(), identity, &options, false)?;
     let journal = JournalDriver::start(shard.clock(), &net, &nodes.addresses()).await?;
     let (mut rows, mut batches) = (Vec::new(), Vec::new());

@@ -43,9 +43,12 @@ pub fn run(settings: &Settings) -> Result<Question> {
     let seconds = settings.time.as_secs_f64() * settings.runs as f64;
     Ok(Question {
         name: "endurance".into(),
-        notes: vec![format!(
-            "both loads at once, without pauses, on nodes of two shards: no failover in {seconds:.0} s"
-        )],
+        notes: vec![
+            crate::cluster::datagrams(settings.datagram_bytes().unwrap_or(0)),
+            format!(
+                "both loads at once, without pauses, on nodes of two shards: no failover in {seconds:.0} s"
+            ),
+        ],
         rows: vec![
             row(
                 "mkdirs + getFileInfo + delete",

@@ -1,10 +1,6 @@
-//! `goals`: what HDFS achieves on such a machine, the goal for Hadal, and what Hadal achieves. Two slower measurements
-//! are questions of their own: failover with a million files (`failover --files`), and what an image costs the callers
-//! of the active NameNode (`standby`).
-//!
-//! HDFS stands for Apache Hadoop 2.7.3 on Java 17 with native CRC32C, warmed up: 3 JournalNodes, 3 DataNodes, no
-//! encryption, and data in the page cache, as it does not sync on close. The machine had 2 cores, 24 GiB, and ext4 on
-//! NVMe; the client ran on the same host.
+//! `goals`: the goals for Hadal, and what it achieves. Two slower measurements are benchmarks of their
+//! own: failover with a million files (`failover --files`), and what an image costs the callers of
+//! the active NameNode (`standby`).
 
 use crate::report::{Better, Document, Question, Row, number};
 use crate::settings::Settings;
@@ -21,8 +17,6 @@ const SIZES: [usize; 2] = [1_000_000, 5_000_000];
 const IN_MEMORY: usize = 10_000_000;
 /// How often the active NameNode is killed.
 const KILLS: usize = 10;
-/// The datagram size of a network without jumbo frames.
-const SMALL_MTU: u16 = 1452;
 
 /// Runs every measurement that has a goal, at the goal's size. If one fails, its error is printed, and the table shows
 /// what is missing.
@@ -38,14 +32,14 @@ pub fn measure(settings: &Settings) -> Vec<Question> {
     let reports = with(|it| it.blocks = SIZES.to_vec());
     let memory = with(|it| it.files = Some(IN_MEMORY));
     let kills = with(|it| it.runs = it.runs.max(KILLS));
-    let narrow = with(|it| it.mtu = Some(SMALL_MTU));
+    let loopback = with(|it| it.mtu = Some(0));
     let mut all: Vec<Result<Question>> = vec![
         quic::run(settings),
         edits::run(settings),
         namespace::run(&callers),
         small_files::run(&writers),
         pipeline::run(settings),
-        pipeline::run(&narrow),
+        pipeline::run(&loopback),
         block_report::run(&reports),
     ];
     for files in SIZES {
@@ -86,7 +80,6 @@ struct Goal {
     /// Texts that must be in the row's load.
     load: &'static [&'static str],
     take: Take,
-    hdfs: &'static str,
     goal: f64,
     better: Better,
     unit: &'static str,
@@ -100,7 +93,6 @@ const fn goal(
         &'static [&'static str],
     ),
     take: Take,
-    hdfs: &'static str,
     (better, goal, unit): (Better, f64, &'static str),
 ) -> Goal {
     Goal {
@@ -109,7 +101,6 @@ const fn goal(
         figures,
         load,
         take,
-        hdfs,
         goal,
         better,
         unit,
@@ -128,40 +119,40 @@ const NARROW: &[&str] = &["MTU 1452"];
 
 #[rustfmt::skip]
 const GOALS: [Goal; 34] = [
-    goal("mkdirs, 64 callers", ("namespace", &["mkdirs"], MANY), Median, "9.3-11.2 k", (Higher, 110e3, "ops/s")),
-    goal("- p99", ("namespace", &["mkdirs"], MANY), P99, "11-16 k", (Lower, 3e3, "us")),
-    goal("create + complete, 64 callers", ("namespace", &["create"], MANY), Median, "4.9-5.7 k", (Higher, 57e3, "ops/s")),
-    goal("rename, 64 callers", ("namespace", &["rename"], MANY), Median, "9.1 k", (Higher, 91e3, "ops/s")),
-    goal("delete, 64 callers", ("namespace", &["delete"], MANY), Median, "11.3 k", (Higher, 113e3, "ops/s")),
-    goal("getFileInfo, 64 callers", ("namespace", &["fileStatus"], MANY), Median, "30 k", (Higher, 300e3, "ops/s")),
-    goal("mkdirs, one caller: p50", ("namespace", &["mkdirs"], ONE), P50, "1260", (Lower, 450.0, "us")),
-    goal("edits to the quorum, best row", ("edits", &["edits to the quorum"], WIDE), Best, "11.4 k", (Higher, 600e3, "txn/s")),
-    goal("full block report, first, 1 M", ("block-report", &["full report, first"], MILLION), Median, "1.2-3.1 M", (Higher, 30e6, "replicas/s")),
-    goal("full block report, first, 5 M", ("block-report", &["full report, first"], FIVE), Median, "1.2-3.1 M", (Higher, 30e6, "replicas/s")),
-    goal("report, nothing changed, 1 M", ("block-report", &["digest report, nothing changed"], MILLION), Median, "83-143 ms", (Lower, 1.0, "ms/storage")),
-    goal("report, nothing changed, 5 M", ("block-report", &["digest report, nothing changed"], FIVE), Median, "417-714 ms", (Lower, 1.0, "ms/storage")),
-    goal("- bytes", ("block-report", &["digest report, nothing changed: bytes"], FIVE), Median, "58 M", (Lower, 1024.0, "B/storage")),
-    goal("write x3, 2 GiB", ("pipeline", &["write"], &["MiB, rep"]), Median, "283-296", (Higher, 720.0, "MB/s")),
-    goal("- processor time", ("pipeline", &["write"], &["MiB, rep"]), Cpu, "6.0", (Lower, 2.4, "CPU-s/GiB")),
-    goal("write x3, MTU 1452", ("pipeline", &["write"], NARROW), Median, "283-296", (Higher, 340.0, "MB/s")),
-    goal("- processor time", ("pipeline", &["write"], NARROW), Cpu, "6.0", (Lower, 5.7, "CPU-s/GiB")),
-    goal("read, remote DataNode", ("pipeline", &["read, remote"], &["MiB, one"]), Median, "1700-2000", (Higher, 2500.0, "MB/s")),
-    goal("- processor time", ("pipeline", &["read, remote"], &["MiB, one"]), Cpu, "0.95", (Lower, 0.8, "CPU-s/GiB")),
-    goal("read, same host, cached", ("pipeline", &["read, same host, cached"], &["MiB, one"]), Median, "3600-4000", (Higher, 6000.0, "MB/s")),
-    goal("read, same host, cold", ("pipeline", &["read, same host, cold"], &["MiB, one"]), Median, "", (Higher, 2000.0, "MB/s")),
-    goal("small files, 16 callers", ("small-files", &["create + write + close"], &["16 callers"]), Median, "100-139", (Higher, 2400.0, "files/s")),
-    goal("image load, 1 M files", ("image", &["load"], MILLION), Median, "430-530 k", (Higher, 5e6, "inodes/s")),
-    goal("image load, 5 M files", ("image", &["load"], FIVE), Median, "430-530 k", (Higher, 5e6, "inodes/s")),
-    goal("image size", ("image", &["image size"], FIVE), Median, "70", (Lower, 60.0, "B/file")),
-    goal("memory per file, counted", ("memory", &["tree", "block map"], &[]), Sum, "238", (Lower, 110.0, "B/file")),
-    goal("memory per file, resident", ("memory", &["resident"], &[]), Median, "305", (Lower, 110.0, "B/file")),
-    goal("failover, killed: p50", ("failover", &["kill: first write"], &[]), Median, "1800-2600, by hand", (Lower, 1000.0, "ms")),
-    goal("- worst", ("failover", &["kill: first write"], &[]), Worst, "10-60 s with ZooKeeper", (Lower, 2000.0, "ms")),
-    goal("planned failover, 16 callers: gap", ("failover", &["order: gap"], &[]), Median, "600-2500", (Lower, 100.0, "ms")),
-    goal("- worst", ("failover", &["order: gap"], &[]), Worst, "4300", (Lower, 100.0, "ms")),
-    goal("start to serving, 1 M, digests", ("restart", &["start to serving, digests"], MILLION), Median, "3.3 + reports", (Lower, 1.0, "s")),
-    goal("start to serving, 5 M, digests", ("restart", &["start to serving, digests"], FIVE), Median, "10.4 + reports", (Lower, 2.0, "s")),
-    goal("- bytes of reports, digests", ("restart", &["bytes of reports, digests"], FIVE), Median, "", (Lower, 30_720.0, "B")),
+    goal("mkdirs, 64 callers", ("namespace", &["mkdirs"], MANY), Median, (Higher, 110e3, "ops/s")),
+    goal("- p99", ("namespace", &["mkdirs"], MANY), P99, (Lower, 3e3, "us")),
+    goal("create + complete, 64 callers", ("namespace", &["create"], MANY), Median, (Higher, 57e3, "ops/s")),
+    goal("rename, 64 callers", ("namespace", &["rename"], MANY), Median, (Higher, 91e3, "ops/s")),
+    goal("delete, 64 callers", ("namespace", &["delete"], MANY), Median, (Higher, 113e3, "ops/s")),
+    goal("getFileInfo, 64 callers", ("namespace", &["fileStatus"], MANY), Median, (Higher, 300e3, "ops/s")),
+    goal("mkdirs, one caller: p50", ("namespace", &["mkdirs"], ONE), P50, (Lower, 450.0, "us")),
+    goal("edits to the quorum, best row", ("edits", &["edits to the quorum"], WIDE), Best, (Higher, 600e3, "txn/s")),
+    goal("full block report, first, 1 M", ("block-report", &["full report, first"], MILLION), Median, (Higher, 30e6, "replicas/s")),
+    goal("full block report, first, 5 M", ("block-report", &["full report, first"], FIVE), Median, (Higher, 30e6, "replicas/s")),
+    goal("report, nothing changed, 1 M", ("block-report", &["digest report, nothing changed"], MILLION), Median, (Lower, 1.0, "ms/storage")),
+    goal("report, nothing changed, 5 M", ("block-report", &["digest report, nothing changed"], FIVE), Median, (Lower, 1.0, "ms/storage")),
+    goal("- bytes", ("block-report", &["digest report, nothing changed: bytes"], FIVE), Median, (Lower, 1024.0, "B/storage")),
+    goal("write x3, loopback", ("pipeline", &["write"], &["MiB, rep"]), Median, (Higher, 720.0, "MB/s")),
+    goal("- processor time", ("pipeline", &["write"], &["MiB, rep"]), Cpu, (Lower, 2.4, "CPU-s/GiB")),
+    goal("write x3, MTU 1452", ("pipeline", &["write"], NARROW), Median, (Higher, 340.0, "MB/s")),
+    goal("- processor time", ("pipeline", &["write"], NARROW), Cpu, (Lower, 5.7, "CPU-s/GiB")),
+    goal("read, over loopback", ("pipeline", &["read, remote"], &["MiB, one"]), Median, (Higher, 2500.0, "MB/s")),
+    goal("- processor time", ("pipeline", &["read, remote"], &["MiB, one"]), Cpu, (Lower, 0.8, "CPU-s/GiB")),
+    goal("read, same host, cached", ("pipeline", &["read, same host, cached"], &["MiB, one"]), Median, (Higher, 6000.0, "MB/s")),
+    goal("read, same host, cold", ("pipeline", &["read, same host, cold"], &["MiB, one"]), Median, (Higher, 2000.0, "MB/s")),
+    goal("small files, 16 callers", ("small-files", &["create + write + close"], &["16 callers"]), Median, (Higher, 2400.0, "files/s")),
+    goal("image load, 1 M files", ("image", &["load"], MILLION), Median, (Higher, 5e6, "inodes/s")),
+    goal("image load, 5 M files", ("image", &["load"], FIVE), Median, (Higher, 5e6, "inodes/s")),
+    goal("image size", ("image", &["image size"], FIVE), Median, (Lower, 60.0, "B/file")),
+    goal("memory per file, counted", ("memory", &["tree", "block map"], &[]), Sum, (Lower, 110.0, "B/file")),
+    goal("memory per file, resident", ("memory", &["resident"], &[]), Median, (Lower, 110.0, "B/file")),
+    goal("failover, killed: p50", ("failover", &["kill: first write"], &[]), Median, (Lower, 1000.0, "ms")),
+    goal("- worst", ("failover", &["kill: first write"], &[]), Worst, (Lower, 2000.0, "ms")),
+    goal("planned failover, 16 callers: gap", ("failover", &["order: gap"], &[]), Median, (Lower, 100.0, "ms")),
+    goal("- worst", ("failover", &["order: gap"], &[]), Worst, (Lower, 100.0, "ms")),
+    goal("start to serving, 1 M, digests", ("restart", &["start to serving, digests"], MILLION), Median, (Lower, 1.0, "s")),
+    goal("start to serving, 5 M, digests", ("restart", &["start to serving, digests"], FIVE), Median, (Lower, 2.0, "s")),
+    goal("- bytes of reports, digests", ("restart", &["bytes of reports, digests"], FIVE), Median, (Lower, 30_720.0, "B")),
 ];
 
 impl Goal {
@@ -214,7 +205,6 @@ pub fn table(document: &Document) -> String {
     table.load_style(presets::ASCII_MARKDOWN).set_header([
         "work",
         "unit",
-        "HDFS",
         "goal",
         "Hadal",
         "of the goal",
@@ -228,7 +218,6 @@ pub fn table(document: &Document) -> String {
         table.add_row([
             goal.work.to_owned(),
             goal.unit.to_owned(),
-            goal.hdfs.to_owned(),
             format!("{sign} {}", number(goal.goal)),
             value.map_or_else(|| "not measured".to_owned(), number),
             value.map_or_else(String::new, |value| {
@@ -238,7 +227,7 @@ pub fn table(document: &Document) -> String {
             }),
         ]);
     }
-    for column in 2..5 {
+    for column in 2..4 {
         if let Some(column) = table.column_mut(column) {
             column.set_cell_alignment(CellAlignment::Right);
         }
@@ -255,8 +244,7 @@ pub fn save(document: &Document, out: &Path) -> Result<()> {
     document.save(&out.join("goals.json"))?;
     let mut page = format!(
         "# Goals\n\nMade by `cargo run --release -p hadal-bench -- {}`; do not edit.\n\nMeasured on: {}.\n\n\
-         HDFS: Apache Hadoop 2.7.3, Java 17, native CRC32C, warm, not encrypted, not synced on close, on a machine of this kind: \
-         2 cores, 24 GiB, ext4 on NVMe, client and servers on loopback. Why a row is short is in [SCALE.md](../SCALE.md).\n\n{}\n",
+         [Another page](hdfs.md) compares Hadal with HDFS. Why a row is short is in [SCALE.md](../SCALE.md).\n\n{}\n",
         document.command,
         document.environment.line(),
         table(document)

@@ -5,27 +5,26 @@
 //! time, and take turns under load, so that a slow minute of the machine hits both.
 
 mod apache;
-mod hadal;
-mod hosts;
+mod block_reports;
 mod java;
 mod plan;
 mod results;
 
 pub use results::{Results, Table};
 
+use crate::cluster::binary;
 use crate::cpu::{ThreadTimes, process_seconds};
+use crate::hosted::HostedCluster;
+use crate::hosts::{Host, Hosts, Process, finish};
 use crate::settings::Settings;
-use anyhow::{Context, Result, ensure};
-use hosts::{Hosts, Process};
+use anyhow::{Context, Result};
 use java::{Java, Program};
-use plan::{Section, Setup, Workload};
+use plan::{Section, Setup, WARM_UP_ROUNDS};
 use results::{Comparison, Measurement};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Rounds that do not count. With none, HDFS takes three times the CPU time for a write.
-const WARM_UP_ROUNDS: usize = 2;
 /// The pause between rounds, in which the DataNodes delete what the last one wrote.
 const SETTLE: Duration = Duration::from_secs(6);
 
@@ -38,25 +37,22 @@ struct System {
     servers: Vec<Process>,
 }
 
+impl System {
+    fn pids(&self) -> Vec<i32> {
+        self.servers.iter().map(Process::pid).collect()
+    }
+}
+
 /// Runs the comparison. `settings.operations` selects workloads, and `settings.mtu` the network.
 ///
 /// # Errors
 /// When it is not run by root, a cluster does not start, Maven cannot download a program, or a workload fails.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
-    ensure!(
-        rustix::process::geteuid().is_root(),
-        "network namespaces need root"
-    );
     let java = Java::new()?;
     let mut tables = Vec::new();
     for setup in plan::setups(&settings.operations, settings.mtu)? {
         let dir = tempfile::tempdir_in(&settings.dir)?;
-        match run_setup(
-            &setup,
-            &java,
-            &std::path::absolute(dir.path())?,
-            settings.runs,
-        ) {
+        match run_setup(&setup, &java, &std::path::absolute(dir.path())?, settings) {
             Ok(more) => tables.extend(more),
             Err(error) => {
                 return Err(error.context(format!("the logs are in {}", dir.keep().display())));
@@ -66,10 +62,10 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     Ok(tables)
 }
 
-fn run_setup(setup: &Setup, java: &Java, dir: &Path, rounds: usize) -> Result<Vec<Table>> {
+fn run_setup(setup: &Setup, java: &Java, dir: &Path, settings: &Settings) -> Result<Vec<Table>> {
     let hosts = Hosts::create(setup.mtu)?;
     let systems = [
-        hadal::start(&hosts, &dir.join("hadal"))?,
+        start_hadal(&hosts, &dir.join("hadal"))?,
         apache::start(&hosts, java, &dir.join("hdfs"), setup.is_hdfs_encrypted)?,
     ];
     let run = |section: &Section| {
@@ -77,12 +73,32 @@ fn run_setup(setup: &Setup, java: &Java, dir: &Path, rounds: usize) -> Result<Ve
         let programs = [start(&systems[0])?, start(&systems[1])?];
         let table = Table {
             title: section.title(setup),
-            rows: run_section(section, &systems, programs, rounds)?,
+            rows: run_section(section, &systems, programs, settings.runs)?,
         };
         println!("{table}");
         Ok(table)
     };
-    setup.sections.iter().map(run).collect()
+    let mut tables = setup.sections.iter().map(run).collect::<Result<Vec<_>>>()?;
+    if setup.has_reports {
+        let table = block_reports::run(settings, java, &hosts, &systems[1])?;
+        println!("{table}");
+        tables.insert(0, table);
+    }
+    Ok(tables)
+}
+
+fn start_hadal(hosts: &Hosts, dir: &Path) -> Result<System> {
+    let (cluster, conf) = (
+        HostedCluster::start(hosts, &binary()?, dir)?,
+        dir.join("conf"),
+    );
+    let write_conf = ["client-config", "--hadoop", "--shared-memory", "--dir"];
+    finish(cluster.hadal(Host::FIRST).args(write_conf).arg(&conf))?;
+    Ok(System {
+        dir: dir.into(),
+        conf,
+        servers: cluster.servers,
+    })
 }
 
 fn run_section(
@@ -95,7 +111,9 @@ fn run_section(
     for round in 0..WARM_UP_ROUNDS + rounds {
         for (workload, row) in section.workloads.iter().zip(&mut rows) {
             for turn in [round % 2, 1 - round % 2] {
-                let measurement = measure(&systems[turn], &mut programs[turn], workload)?;
+                let system = &systems[turn];
+                let measurement =
+                    measure(&system.pids(), &system.dir, || programs[turn].run(workload))?;
                 if round >= WARM_UP_ROUNDS {
                     [&mut row.hadal, &mut row.hdfs][turn].push(measurement);
                 }
@@ -109,13 +127,13 @@ fn run_section(
     Ok(rows)
 }
 
-fn measure(system: &System, program: &mut Program, workload: &Workload) -> Result<Measurement> {
-    let pids = || system.servers.iter().map(Process::pid);
+/// What `work`, which returns its seconds, costs these servers and the disk under `dir`.
+fn measure(servers: &[i32], dir: &Path, work: impl FnOnce() -> Result<f64>) -> Result<Measurement> {
+    let pids = || servers.iter().copied();
     let cpu = || pids().map(process_seconds).sum::<Result<f64>>();
     let threads = || pids().map(ThreadTimes::read).collect::<Result<Vec<_>>>();
-    let (cpu_before, threads_before, requests_before) =
-        (cpu()?, threads()?, disk_requests(&system.dir)?);
-    let seconds = program.run(workload)?;
+    let (cpu_before, threads_before, requests_before) = (cpu()?, threads()?, disk_requests(dir)?);
+    let seconds = work()?;
     let by_process = threads()?
         .into_iter()
         .zip(&threads_before)
@@ -126,7 +144,7 @@ fn measure(system: &System, program: &mut Program, workload: &Workload) -> Resul
     Ok(Measurement {
         seconds,
         cpu_seconds: cpu()? - cpu_before,
-        disk_requests: disk_requests(&system.dir)? - requests_before,
+        disk_requests: disk_requests(dir)? - requests_before,
         busiest_thread: busiest / all.max(f64::MIN_POSITIVE),
     })
 }

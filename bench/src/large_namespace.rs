@@ -88,18 +88,19 @@ impl LargeNamespace {
         Ok(clients)
     }
 
-    /// Sends the full reports of all DataNodes at the same time.
+    /// Has all DataNodes send `count` full reports each, at the same time.
     ///
     /// # Errors
-    /// When one is refused, or the NameNode does not know all blocks afterwards.
+    /// When one is refused.
     pub async fn report(
         &mut self,
-        cluster: &Cluster,
         clients: &[CallClient<DatanodeProtocol>],
+        count: usize,
     ) -> Result<()> {
         let mut reports = JoinSet::new();
         for (datanode, client) in self.datanodes.iter_mut().zip(clients) {
-            let (parts, client) = (datanode.full_report(), client.clone());
+            let parts: Vec<_> = (0..count).flat_map(|_| datanode.full_report()).collect();
+            let client = client.clone();
             reports.spawn(async move {
                 for part in parts {
                     client.call(&part).await?;
@@ -110,6 +111,14 @@ impl LargeNamespace {
         while let Some(report) = reports.join_next().await {
             report.context("a DataNode panicked")??;
         }
+        Ok(())
+    }
+
+    /// Verifies what the reports have achieved.
+    ///
+    /// # Errors
+    /// When the NameNode does not know all replicas.
+    pub async fn check(&self, cluster: &Cluster) -> Result<()> {
         let admin = cluster.clients(1, true)?.remove(0);
         let stats = cluster.namenode_stats(&admin, NAMENODE).await?;
         ensure!(

@@ -7,8 +7,8 @@ use hadal_bench::report::{DOCUMENT_VERSION, Document, Question};
 use hadal_bench::settings::{Settings, normalise, parse_bytes};
 use hadal_bench::{
     background, balancer, block_report, compare, cores, curves, disk, edits, endurance, failover,
-    fairness, flush, goals, hdfs, image, memory, namespace, pipeline, plot, quic, recovery,
-    restart, small_files, standby, tokens, watching,
+    fairness, flush, goals, hdfs, image, memory, namespace, network, pipeline, plot, quic,
+    recovery, restart, small_files, standby, tokens, watching,
 };
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -90,6 +90,12 @@ enum Ask {
     Goals,
     /// Hadal compared with Apache HDFS with the same Java programs, into `--out`. Needs root, iproute2, a JDK and Maven.
     Hdfs,
+    /// CPU time per GiB between network namespaces, and throughput on bad links, into `--out`. Needs root, iproute2 and a C compiler.
+    Network {
+        /// Another `hadal` program to take turns with.
+        #[arg(long, value_name = "PROGRAM")]
+        baseline: Option<PathBuf>,
+    },
     /// What `memory` starts this program as.
     #[command(hide = true)]
     Footprint,
@@ -116,7 +122,7 @@ struct Options {
     /// Seconds of one run of a row that is measured by time.
     #[arg(long, global = true, default_value_t = 2.0)]
     seconds: f64,
-    /// Where curves, goals and hdfs are written; the model is `SCALE.md` beside it.
+    /// Where curves, goals, hdfs and network are written; the model is `SCALE.md` beside it.
     #[arg(
         long,
         global = true,
@@ -151,7 +157,7 @@ struct Options {
     /// Calls per second in all, beside which checkpoints are made (standby): by default half of what the callers can make.
     #[arg(long, global = true)]
     rate: Option<f64>,
-    /// Operations of namespace: mkdirs, create, open, fileStatus, rename, delete. Or workloads of hdfs.
+    /// Operations of namespace: mkdirs, create, open, fileStatus, rename, delete. Or workloads of hdfs, or parts of network: cpu, links.
     #[arg(long, global = true, value_delimiter = ',')]
     op: Vec<String>,
     /// Blocks of one storage, one row each (block-report).
@@ -163,7 +169,7 @@ struct Options {
     /// Repeated reports of each DataNode (block-report).
     #[arg(long, global = true)]
     reports: Option<usize>,
-    /// Bytes of UDP payload per datagram, in clusters of its own (`cluster.mtu`): as the path allows by default.
+    /// Bytes of UDP payload per datagram, in clusters of its own (`cluster.mtu`): 1452 by default, as on Ethernet; 0 for what loopback allows.
     /// For hdfs: only the network with this MTU, 1500 or 9000.
     #[arg(long, global = true)]
     mtu: Option<u16>,
@@ -332,6 +338,32 @@ fn beside_hdfs(options: &Options, command: String) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn on_ethernet(
+    options: &Options,
+    baseline: Option<&std::path::Path>,
+    command: &str,
+) -> Result<ExitCode> {
+    let settings = options.settings()?;
+    let environment = Environment::read(&settings.dir);
+    begin(&environment);
+    let questions = network::run(&settings, baseline)?;
+    let tables: String = questions
+        .iter()
+        .map(|question| format!("\n```\n{}```\n", question.table()))
+        .collect();
+    println!("{tables}");
+    // A selection must not replace the published page.
+    if settings.operations.is_empty() {
+        let (date, machine) = (chrono::Utc::now().date_naive(), environment.line());
+        let page = format!(
+            "# The transport on Ethernet\n\nGenerated on {date} by `hadal-bench {command}`; do not edit.\n\nMachine: {machine}\n{tables}"
+        );
+        std::fs::create_dir_all(&options.out)?;
+        std::fs::write(options.out.join("network.md"), page)?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
 fn grow(options: &Options, command: String) -> Result<ExitCode> {
     let settings = options.settings()?;
     let environment = Environment::read(&settings.dir);
@@ -391,6 +423,7 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
         Ask::All => ask(&ALL, &arguments.options, command),
         Ask::Goals => reach(&arguments.options, command),
         Ask::Hdfs => beside_hdfs(&arguments.options, command),
+        Ask::Network { baseline } => on_ethernet(&arguments.options, baseline.as_deref(), &command),
         Ask::Curves => grow(&arguments.options, command),
         Ask::Footprint => {
             let files = arguments.options.files.context("--files is missing")?;

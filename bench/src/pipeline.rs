@@ -29,7 +29,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     let values = cluster.values()?;
     drop(cluster);
     let mut size = format!("one file of {} MiB", bytes >> 20);
-    if let Some(mtu) = settings.mtu {
+    if let Some(mtu) = settings.datagram_bytes().filter(|mtu| *mtu > 0) {
         size.push_str(&format!(", MTU {mtu}"));
     }
     let rate = ("MB/s", Better::Higher);

@@ -5,29 +5,29 @@ use crate::cpu::own_seconds;
 use crate::report::{Better, Question, Row, Run};
 use crate::settings::Settings;
 use crate::stats::Latencies;
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use hadal_env::{Expect, Net};
 use hadal_proto::frame::FrameKind;
 use hadal_proto::{Protocol, ProtocolId};
 use hadal_quic::{
-    CallClient, ClusterCa, Identity, Incoming, QuicConn, QuicNet, TransportOptions, Validity,
-    accept, open_append,
+    AckReceiver, AppendSender, CallClient, ClusterCa, Identity, Incoming, QuicConn, QuicNet,
+    TransportOptions, Validity, accept, open_append,
 };
 use hadal_shard::{Shard, ShardOptions, run_on_this_thread, udp};
 use hadal_types::Role;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::mpsc;
+use std::net::{Ipv4Addr, UdpSocket};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 /// Datagram sizes: for any Ethernet, for jumbo frames, and for loopback.
 const MTUS: [u16; 3] = [1452, 8900, 65_000];
 /// The number of calls in flight.
 const OUTSTANDING: [usize; 4] = [1, 16, 64, 256];
-/// The payload of a frame, and the size of its chunks, in bytes.
-const FRAME_BYTES: usize = 1 << 20;
-const CHUNK_BYTES: usize = 64 << 10;
+/// The payload of a frame, in bytes.
+const FRAME_BYTES: usize = 64 << 10;
 /// The size of a request and of its answer, in bytes.
 const MESSAGE_BYTES: usize = 100;
 const GIB: f64 = (1u64 << 30) as f64;
@@ -48,19 +48,19 @@ impl Protocol for Echo {
 pub fn run(settings: &Settings) -> Result<Question> {
     let mut rows = Vec::new();
     let mut notes = vec![
-        "mutual TLS 1.3; CPU is that of both ends; streams carry 1 MiB frames with checksummed headers".into(),
+        "mutual TLS 1.3; CPU is that of both ends; streams carry 64 KiB frames with checksummed headers".into(),
         format!("calls: {MESSAGE_BYTES} B asked, {MESSAGE_BYTES} B answered, one connection"),
     ];
     for mtu in MTUS {
         let (time, runs) = (settings.time, settings.runs);
-        let measured = with_pair(mtu, |conn| async move {
+        let measured = with_pair(Ends::on_loopback(mtu)?, |conn| async move {
             stream_row(&conn, mtu, time, runs).await
         })?;
         rows.push(measured);
     }
-    for mtu in [MTUS[2], MTUS[0]] {
+    for mtu in [MTUS[0], MTUS[2]] {
         let (time, runs) = (settings.time, settings.runs);
-        rows.extend(with_pair(mtu, |conn| async move {
+        rows.extend(with_pair(Ends::on_loopback(mtu)?, |conn| async move {
             let mut rows = Vec::new();
             for outstanding in OUTSTANDING {
                 rows.push(call_row(&conn, mtu, outstanding, time, runs).await?);
@@ -91,8 +91,32 @@ fn buffers() -> Result<Option<String>> {
     }))
 }
 
+/// The sockets of a client and a server, and the settings of both.
+pub(crate) struct Ends {
+    pub(crate) server: UdpSocket,
+    pub(crate) client: UdpSocket,
+    pub(crate) options: TransportOptions,
+    /// The server adds the payload bytes of each frame.
+    pub(crate) received: Arc<AtomicU64>,
+}
+
+impl Ends {
+    fn on_loopback(mtu: u16) -> Result<Self> {
+        let bind = || udp::bind((Ipv4Addr::LOCALHOST, 0).into(), udp::BUFFER_BYTES);
+        Ok(Self {
+            server: bind()?.socket,
+            client: bind()?.socket,
+            options: TransportOptions {
+                mtu: Some(mtu),
+                ..TransportOptions::default()
+            },
+            received: Arc::default(),
+        })
+    }
+}
+
 /// Connects a client on this thread to a server on its own shard, and runs `body` with the connection.
-fn with_pair<T, F>(mtu: u16, body: impl FnOnce(QuicConn) -> F) -> Result<T>
+pub(crate) fn with_pair<T, F>(ends: Ends, body: impl FnOnce(QuicConn) -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
 {
@@ -110,50 +134,40 @@ where
         identity(Role::Datanode, "dn1")?,
         identity(Role::Namenode, "nn1")?,
     );
-    let (announce, announced) = mpsc::channel();
+    let Ends {
+        server,
+        client,
+        options,
+        received,
+    } = ends;
+    let (address, server_options) = (server.local_addr()?, options.clone());
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let server = Shard::spawn(ShardOptions::new("bench-server"), move |_| async move {
-        serve(mtu, &listening, &announce).await
+        let net = QuicNet::new(server, udp::runtime(), &listening, &server_options, true)?;
+        tokio::task::spawn_local(async move {
+            while let Some(conn) = net.accept().await {
+                tokio::task::spawn_local(serve(conn, Arc::clone(&received)));
+            }
+        });
+        drop(stopped.await);
+        anyhow::Ok(())
     })?;
-    let Ok(address) = announced.recv() else {
-        server.join()?;
-        anyhow::bail!("the server ended before it listened");
-    };
     let outcome = run_on_this_thread(ShardOptions::new("bench-client"), |_| async move {
-        let net = endpoint(mtu, &dialling, false)?;
+        let net = QuicNet::new(client, udp::runtime(), &dialling, &options, false)?;
         let conn = net
             .connect(address, &Expect::node(Role::Datanode, "dn1"))
             .await?;
-        let measured = body(conn).await;
-        // This also ends the server.
-        net.close(0, "measured");
-        net.wait_idle().await;
-        measured
+        body(conn).await
     })?;
+    drop(stop);
     server.join()?;
     outcome
 }
 
-fn endpoint(mtu: u16, identity: &Identity, listen: bool) -> Result<QuicNet> {
-    let bound = udp::bind((Ipv4Addr::LOCALHOST, 0).into(), udp::BUFFER_BYTES)?;
-    let options = TransportOptions {
-        mtu: Some(mtu),
-        ..TransportOptions::default()
-    };
-    Ok(QuicNet::new(
-        bound.socket,
-        udp::runtime(),
-        identity,
-        &options,
-        listen,
-    )?)
-}
-
 /// Answers calls and discards frames until the connection ends.
-async fn serve(mtu: u16, identity: &Identity, announce: &mpsc::Sender<SocketAddr>) -> Result<()> {
-    let net = endpoint(mtu, identity, true)?;
-    announce.send(net.local_addr())?;
-    let conn = net.accept().await.context("the endpoint was closed")?;
+async fn serve(conn: QuicConn, received: Arc<AtomicU64>) {
     while let Ok(incoming) = accept(&conn).await {
+        let received = Arc::clone(&received);
         tokio::task::spawn_local(async move {
             match incoming {
                 Incoming::Call(_, stream) => {
@@ -166,7 +180,7 @@ async fn serve(mtu: u16, identity: &Identity, announce: &mpsc::Sender<SocketAddr
                 Incoming::Append(_, stream) => {
                     let (mut frames, mut acks) = stream.into_parts();
                     while let Ok(Some(frame)) = frames.next().await {
-                        drop(frame);
+                        received.fetch_add(frame.head.payload_length.into(), Ordering::Relaxed);
                     }
                     acks.finish();
                 }
@@ -174,23 +188,36 @@ async fn serve(mtu: u16, identity: &Identity, announce: &mpsc::Sender<SocketAddr
             }
         });
     }
-    Ok(())
+}
+
+/// Opens a stream and sends frames on it for `time`.
+pub(crate) async fn send_for(
+    conn: &QuicConn,
+    time: Duration,
+) -> Result<(AppendSender<QuicConn>, AckReceiver<QuicConn>)> {
+    let chunk = Bytes::from(vec![7; FRAME_BYTES]);
+    let (mut sender, acks) = open_append(conn, ProtocolId::Transfer, &0u64).await?;
+    let start = Instant::now();
+    while start.elapsed() < time {
+        let offset = sender.payload_bytes();
+        sender
+            .send(
+                FrameKind::Data,
+                0,
+                offset,
+                Bytes::new(),
+                &mut [chunk.clone()],
+            )
+            .await?;
+    }
+    Ok((sender, acks))
 }
 
 async fn stream_row(conn: &QuicConn, mtu: u16, time: Duration, runs: usize) -> Result<Row> {
-    let chunk = Bytes::from(vec![7; CHUNK_BYTES]);
     let mut measured = Vec::new();
     for round in 0..=runs {
-        let cpu = own_seconds()?;
-        let (mut sender, mut acks) = open_append(conn, ProtocolId::Transfer, &0u64).await?;
-        let start = Instant::now();
-        while start.elapsed() < time {
-            let mut payload = vec![chunk.clone(); FRAME_BYTES / CHUNK_BYTES];
-            let offset = sender.payload_bytes();
-            sender
-                .send(FrameKind::Data, 0, offset, Bytes::new(), &mut payload)
-                .await?;
-        }
+        let (cpu, start) = (own_seconds()?, Instant::now());
+        let (mut sender, mut acks) = send_for(conn, time).await?;
         sender.finish();
         // The receiver ends its acknowledgements once it has read everything.
         while acks.next().await?.is_some() {}
@@ -267,7 +294,7 @@ mod tests {
     #[test]
     fn a_short_run_gives_a_stream_and_a_call_row() {
         let time = Duration::from_millis(20);
-        let rows = with_pair(MTUS[2], |conn| async move {
+        let rows = with_pair(Ends::on_loopback(MTUS[2]).unwrap(), |conn| async move {
             let stream = stream_row(&conn, MTUS[2], time, 2).await?;
             Ok([stream, call_row(&conn, MTUS[2], 16, time, 2).await?])
         })

@@ -46,6 +46,15 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// `cluster.mtu` of the clusters that a benchmark starts: Ethernet's unless `mtu` says otherwise,
+    /// because loopback's large datagrams flatter the transport. `None` for a running cluster.
+    #[must_use]
+    pub fn datagram_bytes(&self) -> Option<u16> {
+        self.cluster
+            .is_none()
+            .then(|| self.mtu.unwrap_or(hadal_quic::transport::SAFE_MTU))
+    }
+
     /// The defaults, with measurements in `dir`.
     #[must_use]
     pub fn new(dir: PathBuf) -> Self {

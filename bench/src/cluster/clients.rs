@@ -98,7 +98,10 @@ impl Cluster {
         };
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
         let identity = self.identity(Role::Datanode, name)?;
-        let options = TransportOptions::default();
+        let options = TransportOptions {
+            mtu: Some(self.config.cluster.mtu).filter(|mtu| *mtu > 0),
+            ..TransportOptions::default()
+        };
         let runtime = hadal_shard::udp::runtime();
         let net = QuicNet::new(socket, runtime, &identity, &options, false)?;
         let conn = net.connect(member.address, &expect).await?;

@@ -2,8 +2,8 @@
 //! tokens, and blocks on the disk when a file is closed.
 
 use super::System;
-use super::hosts::{Host, Hosts, Process, all_datanodes, retry};
 use super::java::Java;
+use crate::hosts::{Host, Hosts, Process, all_datanodes, retry};
 use anyhow::Result;
 use std::fs::{self, File};
 use std::path::Path;

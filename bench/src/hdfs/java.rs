@@ -1,8 +1,8 @@
 //! The Java programs in `bench/hdfs`, and the libraries that Maven downloads for them.
 
 use super::System;
-use super::hosts::{Host, Hosts, Process, finish};
 use super::plan::Workload;
+use crate::hosts::{Host, Hosts, Process, finish};
 use anyhow::{Context, Result};
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Write};
@@ -40,6 +40,11 @@ pub(super) const CALLS: Source = Source {
         "org.apache.hadoop:hadoop-hdfs:3.5.0",
         "org.apache.hadoop:hadoop-hdfs-client:3.5.0",
     ],
+};
+
+pub(super) const BLOCK_REPORTS: Source = Source {
+    class: "BlockReports",
+    ..CALLS
 };
 
 /// Short-circuit reads need `NativeIO`, which Hadoop 3.4 and later cannot initialize from [`NATIVE_JAR`]. Their JVM

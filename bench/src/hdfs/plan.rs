@@ -1,7 +1,7 @@
 //! What is compared, and under which conditions.
 
-use super::hosts::Host;
 use super::java::{CALLS, HBASE, LOCAL_CALLS, SPARK, Source};
+use crate::hosts::Host;
 use anyhow::{Result, bail, ensure};
 
 const KIB: u64 = 1 << 10;
@@ -51,10 +51,19 @@ impl Workload {
     pub(super) fn amount(&self) -> (f64, &'static str) {
         match self.bytes {
             BULK.. => ((self.bytes * self.count as u64) as f64 / 1e6, "MB/s"),
+            replicas if self.name == REPORTS.name => {
+                ((replicas * self.count as u64) as f64, "replicas/s")
+            }
             _ => (self.count as f64, "ops/s"),
         }
     }
 }
+
+/// Rounds that do not count. With none, HDFS takes three times the CPU time for a write.
+pub(super) const WARM_UP_ROUNDS: usize = 2;
+
+/// Each thread is a DataNode, each operation a full report, and `bytes` the replicas in it.
+pub(super) const REPORTS: Workload = Workload::new("block-report", "report", 3, 300, 32_000);
 
 /// Removes what a round has left.
 pub(super) const CLEAN: Workload = Workload::new("clean", "clean", 1, 1, 0);
@@ -95,6 +104,8 @@ pub(super) struct Setup {
     /// Hadal always encrypts between its nodes, and never to Hadoop's clients.
     pub(super) is_hdfs_encrypted: bool,
     pub(super) sections: Vec<Section>,
+    /// Whether [`REPORTS`] follows the sections. It leaves HDFS with DataNodes that do not exist.
+    pub(super) has_reports: bool,
 }
 
 /// The workloads of one program on one host.
@@ -125,7 +136,7 @@ impl Section {
 
 /// Everything; or only the workloads with these `names` and those that they need, at this `mtu`.
 pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
-    let all: Vec<_> = [&OF_CALLS[..], &OF_SPARK, &OF_HBASE].concat();
+    let all: Vec<_> = [&OF_CALLS[..], &OF_SPARK, &OF_HBASE, &[REPORTS]].concat();
     if let Some(unknown) = names
         .iter()
         .find(|name| all.iter().all(|workload| workload.name != *name))
@@ -157,6 +168,7 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
         mtu,
         is_hdfs_encrypted,
         sections: sections.into_iter().flatten().collect(),
+        has_reports: false,
     };
     let of_data: Vec<_> = OF_CALLS
         .into_iter()
@@ -177,7 +189,10 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
         section(&HBASE, Host::FIRST, &OF_HBASE),
     ];
     let mut setups = vec![
-        setup(1500, false, usual),
+        Setup {
+            has_reports: is_named(&&REPORTS),
+            ..setup(1500, false, usual)
+        },
         setup(1500, true, vec![data_on(Host::CLIENT)]),
         setup(
             9000,
@@ -185,7 +200,9 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
             vec![data_on(Host::CLIENT), data_on(Host::FIRST)],
         ),
     ];
-    setups.retain(|setup| !setup.sections.is_empty() && mtu.is_none_or(|mtu| mtu == setup.mtu));
+    setups.retain(|setup| {
+        (setup.has_reports || !setup.sections.is_empty()) && mtu.is_none_or(|mtu| mtu == setup.mtu)
+    });
     ensure!(
         !setups.is_empty(),
         "nothing to measure: all workloads run with --mtu 1500, and {OF_DATA:?} with 9000"

@@ -15,26 +15,27 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// A host, by the last byte of its address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Host(pub(super) u8);
+pub(crate) struct Host(pub(crate) u8);
 
 impl Host {
     /// Each runs a JournalNode and a DataNode of both systems.
-    pub(super) const SERVERS: [Self; 3] = [Self(1), Self(2), Self(3)];
+    pub(crate) const SERVERS: [Self; 3] = [Self(1), Self(2), Self(3)];
     /// It also runs the active NameNodes.
-    pub(super) const FIRST: Self = Self::SERVERS[0];
+    pub(crate) const FIRST: Self = Self::SERVERS[0];
     /// It runs no server.
-    pub(super) const CLIENT: Self = Self(4);
-    const SWITCH: Self = Self(0);
+    pub(crate) const CLIENT: Self = Self(4);
+    /// It has the bridge, and no address.
+    pub(crate) const SWITCH: Self = Self(0);
 
     fn all() -> impl Iterator<Item = Self> {
         Self::SERVERS.into_iter().chain([Self::CLIENT])
     }
 
-    pub(super) fn ip(self) -> Ipv4Addr {
+    pub(crate) fn ip(self) -> Ipv4Addr {
         Ipv4Addr::new(10, 99, 0, self.0)
     }
 
-    fn namespace(self) -> String {
+    pub(crate) fn namespace(self) -> String {
         format!("hadal-bench-{}-{}", std::process::id(), self.0)
     }
 
@@ -45,13 +46,17 @@ impl Host {
 }
 
 /// The network. It is removed when this is dropped.
-pub(super) struct Hosts {
+pub(crate) struct Hosts {
     /// For Unix sockets. HDFS refuses a directory below a world-writable one such as `/tmp`.
     sockets: tempfile::TempDir,
 }
 
 impl Hosts {
-    pub(super) fn create(mtu: u16) -> Result<Self> {
+    pub(crate) fn create(mtu: u16) -> Result<Self> {
+        ensure!(
+            rustix::process::geteuid().is_root(),
+            "network namespaces need root"
+        );
         let hosts = Self {
             sockets: tempfile::Builder::new()
                 .prefix("hadal-bench")
@@ -93,7 +98,7 @@ impl Hosts {
         clippy::unused_self,
         reason = "the namespace exists only as long as `self`"
     )]
-    pub(super) fn command(&self, host: Host, program: impl AsRef<OsStr>) -> Command {
+    pub(crate) fn command(&self, host: Host, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("ip");
         command
             .args(["netns", "exec", &host.namespace()])
@@ -102,8 +107,20 @@ impl Hosts {
         command
     }
 
+    /// Runs `work` in a host's network. The sockets that it opens stay there.
+    #[expect(
+        clippy::unused_self,
+        reason = "the namespace exists only as long as `self`"
+    )]
+    pub(crate) fn within<T: Send>(&self, host: Host, work: impl FnOnce() -> T + Send) -> Result<T> {
+        let namespace = File::open(Path::new("/run/netns").join(host.namespace()))?;
+        let enter =
+            || nix::sched::setns(namespace, nix::sched::CloneFlags::CLONE_NEWNET).map(|()| work());
+        Ok(std::thread::scope(|scope| scope.spawn(enter).join()).expect("it does not panic")?)
+    }
+
     /// The socket for short-circuit reads of a system's DataNode. The hosts share one file system.
-    pub(super) fn socket(&self, system: &str, host: Host) -> String {
+    pub(crate) fn socket(&self, system: &str, host: Host) -> String {
         format!("{}/{system}{}", self.sockets.path().display(), host.0)
     }
 }
@@ -123,18 +140,18 @@ impl Drop for Hosts {
 }
 
 /// A process that is killed when this is dropped.
-pub(super) struct Process(pub(super) Child);
+pub(crate) struct Process(pub(crate) Child);
 
 impl Process {
     /// Starts a process whose standard error goes to `log`.
-    pub(super) fn start(command: &mut Command, log: &Path) -> Result<Self> {
+    pub(crate) fn start(command: &mut Command, log: &Path) -> Result<Self> {
         let child = command.stderr(File::create(log)?).spawn();
         Ok(Self(
             child.with_context(|| format!("cannot run {command:?}"))?,
         ))
     }
 
-    pub(super) fn pid(&self) -> i32 {
+    pub(crate) fn pid(&self) -> i32 {
         self.0.id().cast_signed()
     }
 }
@@ -148,7 +165,7 @@ impl Drop for Process {
 }
 
 /// Runs a program to its end, and returns what it printed.
-pub(super) fn finish(command: &mut Command) -> Result<String> {
+pub(crate) fn finish(command: &mut Command) -> Result<String> {
     let output = command
         .output()
         .with_context(|| format!("cannot run {}", command.get_program().display()))?;
@@ -162,7 +179,7 @@ pub(super) fn finish(command: &mut Command) -> Result<String> {
 }
 
 /// Runs a program until it succeeds and prints `wanted`.
-pub(super) fn retry(command: &mut Command, wanted: &str) -> Result<()> {
+pub(crate) fn retry(command: &mut Command, wanted: &str) -> Result<()> {
     let deadline = Instant::now() + START_TIMEOUT;
     loop {
         match finish(command) {
@@ -176,6 +193,6 @@ pub(super) fn retry(command: &mut Command, wanted: &str) -> Result<()> {
 }
 
 /// What `dfsadmin -report` of either system prints once the cluster is complete.
-pub(super) fn all_datanodes() -> String {
+pub(crate) fn all_datanodes() -> String {
     format!("Live datanodes ({})", Host::SERVERS.len())
 }

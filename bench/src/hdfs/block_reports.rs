@@ -1,0 +1,56 @@
+//! Full block reports to a real NameNode process of each system. The protocols between nodes differ,
+//! so each system has DataNodes without disks of its own.
+
+use super::java::{BLOCK_REPORTS, Java};
+use super::plan::{REPORTS, WARM_UP_ROUNDS};
+use super::results::{Comparison, Table};
+use super::{System, measure};
+use crate::cluster::{Cluster, Shape, runtime};
+use crate::hosts::{Host, Hosts};
+use crate::large_namespace::LargeNamespace;
+use crate::settings::Settings;
+use anyhow::Result;
+
+pub(super) fn run(settings: &Settings, java: &Java, hosts: &Hosts, hdfs: &System) -> Result<Table> {
+    let mut program = java.start(&BLOCK_REPORTS, hosts, Host::CLIENT, hdfs)?;
+    let settings = Settings {
+        mtu: None,
+        ..settings.clone()
+    };
+    let cluster = Cluster::open_shape(
+        &settings,
+        Shape {
+            datanodes: 1,
+            ..Shape::default()
+        },
+    )?;
+    let runtime = runtime()?;
+    let (info, _) = runtime.block_on(cluster.as_datanode("nn1", "dn0"))?;
+    let mut namespace =
+        LargeNamespace::install(&cluster, info, REPORTS.bytes as usize, REPORTS.threads)?;
+    let mut row = Comparison::of(&REPORTS);
+    for round in 0..WARM_UP_ROUNDS + settings.runs {
+        let theirs = measure(&hdfs.pids(), &hdfs.dir, || program.run(&REPORTS))?;
+        // Anew in each round, because these DataNodes send no heartbeats during HDFS's turn.
+        let clients = runtime.block_on(namespace.register(&cluster))?;
+        let hadal = [cluster.pid("nn1")?.as_raw()];
+        let ours = measure(&hadal, &hdfs.dir, || {
+            let start = std::time::Instant::now();
+            runtime.block_on(namespace.report(&clients, REPORTS.count / REPORTS.threads))?;
+            Ok(start.elapsed().as_secs_f64())
+        })?;
+        runtime.block_on(namespace.check(&cluster))?;
+        if round >= WARM_UP_ROUNDS {
+            row.hadal.push(ours);
+            row.hdfs.push(theirs);
+        }
+    }
+    let title = format!(
+        "Full block reports of {} unchanged replicas, MTU 1500 (Hadal's on loopback, in datagrams of that size)",
+        REPORTS.bytes
+    );
+    Ok(Table {
+        title,
+        rows: vec![row],
+    })
+}

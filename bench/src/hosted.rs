@@ -1,0 +1,113 @@
+//! A Hadal cluster on separate [`Hosts`]. It has the default settings, apart from the audit log,
+//! which HDFS does not write either.
+
+use crate::hosts::{Host, Hosts, Process, all_datanodes, finish, retry};
+use anyhow::Result;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+pub(crate) struct HostedCluster<'a> {
+    hosts: &'a Hosts,
+    binary: PathBuf,
+    dir: PathBuf,
+    pub(crate) servers: Vec<Process>,
+}
+
+impl<'a> HostedCluster<'a> {
+    /// Formats and starts a cluster in `dir`, and waits for its DataNodes.
+    pub(crate) fn start(hosts: &'a Hosts, binary: &Path, dir: &Path) -> Result<Self> {
+        let mut cluster = Self {
+            hosts,
+            binary: binary.into(),
+            dir: dir.into(),
+            servers: Vec::new(),
+        };
+        fs::create_dir_all(dir)?;
+        cluster.tls(&["init-ca"])?;
+        cluster.tls(&["issue", "--role", "admin", "--name", "hdfs"])?;
+        fs::write(
+            cluster.config(Host::CLIENT),
+            settings(hosts, dir, Host::FIRST),
+        )?;
+        for host in Host::SERVERS {
+            fs::create_dir_all(dir.join(format!("dn{}", host.0)))?;
+            fs::write(cluster.config(host), settings(hosts, dir, host))?;
+            cluster.start_node(host, "journalnode", &format!("jn{}", host.0))?;
+        }
+        cluster.start_node(Host::FIRST, "namenode", "nn1")?;
+        for host in Host::SERVERS {
+            cluster.start_node(host, "datanode", &format!("dn{}", host.0))?;
+        }
+        retry(
+            cluster.hadal(Host::CLIENT).args(["dfsadmin", "-report"]),
+            &all_datanodes(),
+        )?;
+        Ok(cluster)
+    }
+
+    /// The `hadal` program on a host, with that host's configuration.
+    pub(crate) fn hadal(&self, host: Host) -> Command {
+        let mut command = self.hosts.command(host, &self.binary);
+        command.env("HADAL_CONFIG", self.config(host));
+        command
+    }
+
+    fn config(&self, host: Host) -> PathBuf {
+        self.dir.join(format!("host{}.toml", host.0))
+    }
+
+    fn tls(&self, arguments: &[&str]) -> Result<String> {
+        finish(
+            Command::new(&self.binary)
+                .arg("tls")
+                .args(arguments)
+                .arg(self.dir.join("tls")),
+        )
+    }
+
+    fn start_node(&mut self, host: Host, role: &str, id: &str) -> Result<()> {
+        self.tls(&["issue", "--role", role, "--name", id])?;
+        if role == "namenode" {
+            retry(self.hadal(host).args([role, "-format", "--id", id]), "")?;
+        }
+        let log = self.dir.join(format!("{id}.log"));
+        let node = Process::start(self.hadal(host).args([role, "--id", id]), &log)?;
+        self.servers.push(node);
+        Ok(())
+    }
+}
+
+/// As for HDFS, a second NameNode is configured and never started.
+fn settings(hosts: &Hosts, dir: &Path, host: Host) -> String {
+    let members = |kind, on: &[Host], port| {
+        let member = |host: &Host| {
+            format!(
+                "{{ id = '{kind}{}', address = '{}:{port}' }}",
+                host.0,
+                host.ip()
+            )
+        };
+        on.iter().map(member).collect::<Vec<_>>().join(", ")
+    };
+    let (namenodes, journalnodes) = (
+        members("nn", &Host::SERVERS[..2], 8020),
+        members("jn", &Host::SERVERS, 8485),
+    );
+    let (dir, ip, number, socket) = (
+        dir.display(),
+        host.ip(),
+        host.0,
+        hosts.socket("hadal", host),
+    );
+    format!(
+        "cluster = {{ nameservice = 'hadal', namenodes = [{namenodes}], journalnodes = [{journalnodes}] }}
+namenode = {{ dir = '{dir}/nn{number}', safe_mode_extension = '0' }}
+journalnode = {{ dir = '{dir}/jn{number}' }}
+datanode = {{ address = '{ip}:9866', http = '{ip}:9864', dirs = ['{dir}/dn{number}'], state_dir = '{dir}/state{number}' }}
+hadoop = {{ listen = '0.0.0.0', remote_superuser = true, domain_socket = '{socket}' }}
+audit = {{ enabled = false }}
+tls = {{ dir = '{dir}/tls', name = 'hdfs' }}
+"
+    )
+}

@@ -1,0 +1,138 @@
+//! `network`: what the transport costs on Ethernet, and how it copes with bad links.
+
+mod floor;
+mod links;
+
+use crate::cluster::binary;
+use crate::cpu::process_seconds;
+use crate::hosted::HostedCluster;
+use crate::hosts::{Host, Hosts, finish};
+use crate::report::{Better, Question, Row, Run};
+use crate::settings::Settings;
+use anyhow::Result;
+use floor::Floor;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Instant;
+
+const MTUS: [u16; 2] = [1500, 9000];
+const FILE_BYTES: u64 = 512 << 20;
+const GIB: f64 = (1u64 << 30) as f64;
+
+/// Measures the servers' CPU time, then the links. With a `baseline`, which is another `hadal`
+/// program, both take turns.
+///
+/// # Errors
+/// When it is not run by root, a cluster does not start, or there is no C compiler.
+pub fn run(settings: &Settings, baseline: Option<&Path>) -> Result<Vec<Question>> {
+    let dir = tempfile::tempdir_in(&settings.dir)?;
+    let dir = std::path::absolute(dir.path())?;
+    let selects = |part: &str| {
+        settings.operations.is_empty() || settings.operations.iter().any(|it| it == part)
+    };
+    let mut questions = Vec::new();
+    if selects("cpu") {
+        questions.push(cpu_time(settings, baseline, &dir)?);
+    }
+    if selects("links") {
+        questions.push(links::run(settings, &dir)?);
+    }
+    anyhow::ensure!(
+        !questions.is_empty(),
+        "--op: the parts of `network' are cpu and links"
+    );
+    Ok(questions)
+}
+
+fn cpu_time(settings: &Settings, baseline: Option<&Path>, dir: &Path) -> Result<Question> {
+    let (file, bytes) = (dir.join("file"), settings.bytes.unwrap_or(FILE_BYTES));
+    io::copy(
+        &mut File::open("/dev/urandom")?.take(bytes),
+        &mut File::create(&file)?,
+    )?;
+    let mut programs = vec![("", binary()?)];
+    if let Some(baseline) = baseline {
+        programs.push((", baseline", std::path::absolute(baseline)?));
+    }
+    let mut rows = Vec::new();
+    for mtu in MTUS {
+        let hosts = Hosts::create(mtu)?;
+        let floor = Floor::measure(&hosts, mtu, bytes)?;
+        // A write crosses three links, and the servers send on two of them.
+        let floors = [3.0 * floor.receive + 2.0 * floor.send, floor.send];
+        let mut runs = vec![[Vec::new(), Vec::new()]; programs.len()];
+        for _ in 0..settings.runs {
+            for ((_, program), runs) in programs.iter().zip(&mut runs) {
+                let data = tempfile::tempdir_in(dir)?;
+                let cluster = HostedCluster::start(&hosts, program, data.path())?;
+                let put = ["dfs", "-put", &file.to_string_lossy(), "/file"].map(String::from);
+                runs[0].push(transfer(&cluster, &put, bytes)?);
+                runs[1].push(transfer(
+                    &cluster,
+                    &["dfs", "-cat", "/file"].map(String::from),
+                    bytes,
+                )?);
+            }
+        }
+        for (at, work) in ["write", "read"].into_iter().enumerate() {
+            let load = format!("MTU {mtu}");
+            for ((label, _), runs) in programs.iter().zip(&runs) {
+                rows.push(Row::new(
+                    format!("{work}{label}"),
+                    &load,
+                    ("MB/s", Better::Higher),
+                    "GiB",
+                    &runs[at],
+                )?);
+            }
+            let run = Run {
+                value: floors[at],
+                latencies: None,
+                cpu: Some(floors[at]),
+            };
+            rows.push(Row::new(
+                format!("{work}, floor"),
+                load,
+                ("CPU-s/GiB", Better::Lower),
+                "GiB",
+                &[run],
+            )?);
+        }
+    }
+    Ok(Question {
+        name: "network: CPU time".into(),
+        notes: vec![
+            format!(
+                "`hadal dfs -put' and `-cat' of {} MiB with three replicas, between network namespaces; CPU is that of the servers",
+                bytes >> 20
+            ),
+            "floor: AES-128-GCM and UDP with segmentation and receive offload, and nothing else"
+                .into(),
+        ],
+        rows,
+    })
+}
+
+fn transfer(cluster: &HostedCluster<'_>, arguments: &[String], bytes: u64) -> Result<Run> {
+    let cpu = || {
+        cluster
+            .servers
+            .iter()
+            .map(|server| process_seconds(server.pid()))
+            .sum::<Result<f64>>()
+    };
+    let (before, start) = (cpu()?, Instant::now());
+    finish(
+        cluster
+            .hadal(Host::CLIENT)
+            .args(arguments)
+            .stdout(Stdio::null()),
+    )?;
+    Ok(Run {
+        value: bytes as f64 / 1e6 / start.elapsed().as_secs_f64(),
+        latencies: None,
+        cpu: Some((cpu()? - before) / (bytes as f64 / GIB)),
+    })
+}
