@@ -316,9 +316,9 @@ pub struct HdfsFileStatusProto {
     /// Bytes per block.
     #[prost(uint64, optional, tag = "11")]
     pub blocksize: Option<u64>,
-    /// Its blocks, when they were asked for.
-    #[prost(message, optional, tag = "12")]
-    pub locations: Option<LocatedBlocksProto>,
+    /// Its blocks, when they were asked for. Boxed, because a listing moves each status several times.
+    #[prost(message, optional, boxed, tag = "12")]
+    pub locations: Option<Box<LocatedBlocksProto>>,
     /// Number of its inode.
     #[prost(uint64, optional, tag = "13")]
     pub file_id: Option<u64>,

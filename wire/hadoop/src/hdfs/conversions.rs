@@ -239,7 +239,9 @@ impl HdfsFileStatusProto {
             access_time: status.accessed_ms,
             block_replication: Some(status.replication.into()),
             blocksize: Some(status.block_size),
-            locations: status.locations.as_deref().map(LocatedBlocksProto::new),
+            locations: status
+                .locations
+                .map(|blocks| Box::new(LocatedBlocksProto::new(&blocks))),
             file_id: Some(status.inode.0),
             children_num: Some(i32::try_from(status.children).unwrap_or(i32::MAX)),
             storage_policy: Some(0),
