@@ -86,7 +86,7 @@ enum Ask {
     All,
     /// How costs grow: tables, pictures and the figures of the cost model, into `--out`.
     Curves,
-    /// Goals beside what HDFS does and what is measured here, into `--out`.
+    /// The goals and what is measured here, into `--out`.
     Goals,
     /// Hadal compared with Apache HDFS with the same Java programs, into `--out`. Needs root, iproute2, a JDK and Maven.
     Hdfs,

@@ -2,10 +2,11 @@
 
 use opentelemetry::trace::TracerProvider;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
-use opentelemetry_otlp::{ExporterBuildError, SpanExporter, WithHttpConfig};
+use opentelemetry_otlp::{SpanExporter, WithHttpConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use std::env;
+use std::error::Error;
 use tracing::{Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
@@ -28,11 +29,16 @@ impl Exporter {
     /// is configured.
     ///
     /// # Errors
-    /// An `OTEL_EXPORTER_OTLP_*` variable is malformed.
-    pub fn from_env(service: &'static str) -> Result<Option<Self>, ExporterBuildError> {
+    /// An `OTEL_EXPORTER_OTLP_*` variable is malformed, or names an `https` URL.
+    pub fn from_env(service: &'static str) -> Result<Option<Self>, Box<dyn Error>> {
         let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
         if !ENDPOINT_VARIABLES.into_iter().any(is_set) {
             return Ok(None);
+        }
+        let is_https = |name| env::var(name).is_ok_and(|url| url.starts_with("https:"));
+        if ENDPOINT_VARIABLES.into_iter().any(is_https) {
+            let reason = "https is not supported: use a collector on this host, over http";
+            return Err(reason.into());
         }
         let exporter = SpanExporter::builder().with_http();
         let exporter = exporter.with_http_client(PlainHttp).build()?;
@@ -79,10 +85,10 @@ impl HttpClient for PlainHttp {
         }
         let response = post.with_body(request.into_body()).send();
         let response = response
-            .inspect_err(|error| tracing::warn!("cannot export spans to {url}: {error}"))?;
+            .inspect_err(|error| tracing::error!("cannot export spans to {url}: {error}"))?;
         let status = response.status_code;
         if status >= 300 {
-            tracing::warn!("cannot export spans to {url}: HTTP status {status}");
+            tracing::error!("cannot export spans to {url}: HTTP status {status}");
         }
         Ok(Response::builder()
             .status(status)

@@ -151,7 +151,7 @@ pub(crate) async fn open<E: Env>(
     header: &ReadBlock,
     policy: CachePolicy,
 ) -> Result<BlockRead<E>, Fault> {
-    let span = hadal_trace::span!(header.trace, "read block", node = shard.config.name, block = %header.block, offset = header.offset);
+    let span = hadal_trace::span!(header.trace, "read block", node = shard.config.name, block = %header.block.id, offset = header.offset);
     let store = shard.store()?;
     let id = header.block.id;
     shard.check_block(&header.pool, id)?;

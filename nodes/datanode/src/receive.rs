@@ -72,7 +72,7 @@ pub(crate) async fn receive_from<E: Env>(
 ) {
     let _writer = shard.common.writers.count();
     let span = tracing::debug_span!("write", client = %header.client, block = %header.block);
-    let traced = hadal_trace::span!(header.trace, "write block", node = shard.config.name, block = %header.block, otel.status_description = tracing::field::Empty);
+    let traced = hadal_trace::span!(header.trace, "write block", node = shard.config.name, block = %header.block.id, otel.status_description = tracing::field::Empty);
     // The next node's span becomes a child of this one.
     let header = &WriteBlock {
         trace: hadal_trace::context_of(&traced).or(header.trace),

@@ -5,7 +5,7 @@ use crate::call_times::CallTimes;
 use crate::node::Node;
 use hadal_env::{Clock, Env};
 use hadal_namesystem::Namesystem;
-use hadal_proto::client::{ClientCall, ProxiedUser, Reply};
+use hadal_proto::client::{ClientCall, ProxiedUser, Reply, Request};
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{CallId, ClientId, InodeId, LogLimit, Principal, Role, Tick};
 use std::borrow::Cow;
@@ -83,14 +83,10 @@ impl CallNotes {
     /// The peer may not speak for the user it names, or is none.
     pub fn new(clock: &impl Clock, peer: &ClientPeer, call: &ClientCall) -> Result<Self, Fault> {
         let asker = peer.asker(call.proxied.as_ref())?;
-        Ok(Self {
-            event: AuditEvent::new(&asker, &call.request),
-            client: call.client,
-            number: call.call,
-            tag: call.request.tag(),
-            arrived: clock.now(),
-            evaluated: None,
-            span: hadal_trace::span!(
+        let span = match call.request {
+            // Health checks would bury all other traces.
+            Request::GetServiceState if call.trace.is_none() => Span::none(),
+            _ => hadal_trace::span!(
                 call.trace,
                 "call",
                 otel.name = call.request.name(),
@@ -98,6 +94,15 @@ impl CallNotes {
                 txid = Empty,
                 otel.status_description = Empty
             ),
+        };
+        Ok(Self {
+            event: AuditEvent::new(&asker, &call.request),
+            client: call.client,
+            number: call.call,
+            tag: call.request.tag(),
+            arrived: clock.now(),
+            evaluated: None,
+            span,
         })
     }
 

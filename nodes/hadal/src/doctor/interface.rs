@@ -15,7 +15,7 @@ const OFFLOADS: [(&str, &str); 3] = [
     ),
     (
         "tx-udp-segmentation",
-        "the CPU splits each batch into datagrams, which the card could do",
+        "the CPU has to split each batch into datagrams",
     ),
     (
         "generic-receive-offload",
@@ -26,7 +26,9 @@ const OFFLOADS: [(&str, &str); 3] = [
 pub(super) fn check(config: &Config) -> Vec<Finding> {
     let address = config.datanode.address.ip();
     let Some(name) = interface_with(address).filter(|_| !address.is_loopback()) else {
-        return Vec::new();
+        let reason =
+            format!("datanode.address is {address}, which is on no network card of this host");
+        return vec![Finding::skipped("MTU and offloads", reason)];
     };
     let mtu = std::fs::read_to_string(format!("/sys/class/net/{name}/mtu"));
     let features = Command::new("ethtool").args(["-k", &name]).output();
