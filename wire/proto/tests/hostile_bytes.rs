@@ -141,7 +141,7 @@ macro_rules! hostile {
     ($($name:ident: $ty:ty),* $(,)?) => {$(
         #[test]
         fn $name() {
-            let decoded = feed::<$ty>(0x9e37_79b9_7f4a_7c15, 150_000);
+            let decoded = feed::<$ty>(0x9e37_79b9_7f4a_7c15, 400_000);
             assert!(decoded > 20, "only {decoded} inputs decoded: the generator does not reach this type");
         }
     )*};
