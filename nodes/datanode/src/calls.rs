@@ -50,10 +50,18 @@ pub(crate) async fn check<E: Env>(
 }
 
 pub(crate) fn visible_length<E: Env>(shard: &Shard<E>, block: Block) -> Result<u64, Fault> {
-    let length = shard
-        .store()?
-        .visible_length(block.id, block.generation_stamp);
-    length.map_err(|error| fault_of(&error))
+    let store = shard.store()?;
+    let length = store.visible_length(block.id, block.generation_stamp);
+    length.map_err(|error| {
+        let fault = fault_of(&error);
+        let has_failed_volume = || store.volumes().iter().any(|volume| volume.failed.is_some());
+        if fault.class == FaultClass::NotFound && has_failed_volume() {
+            // A reader takes a block that its whole pipeline does not have for one that is empty.
+            let message = format!("{}: it may have been on a failed volume", fault.message);
+            return Fault::new(FaultClass::DiskFailed, message);
+        }
+        fault
+    })
 }
 
 /// Sends a notice to the service on the first shard, and waits for its answer.

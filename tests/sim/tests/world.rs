@@ -132,6 +132,9 @@ fn seed_22_a_copy_that_met_a_full_disk_is_made_again() {
 
 /// Two nodes failed to read the same synced replica twice while starting, and gave it up. The disk was well again a
 /// moment later, but the replica was lost. Reads are now repeated more often.
+///
+/// Later this seed found a DataNode that denied having a replica after its volume failed. A reader
+/// took the block for empty.
 #[test]
 fn seed_16_a_replica_is_not_given_up_for_a_read_that_fails_now_and_then() {
     keeps_its_promises(16, 1);
