@@ -44,47 +44,50 @@ impl System {
 }
 
 /// Runs the comparison. `settings.operations` selects workloads, and `settings.mtu` the network.
+/// `keep` gets each table as soon as it is complete, so that a late failure loses little.
 ///
 /// # Errors
 /// When it is not run by root, a cluster does not start, Maven cannot download a program, or a workload fails.
-pub fn run(settings: &Settings) -> Result<Vec<Table>> {
+pub fn run(settings: &Settings, mut keep: impl FnMut(Table) -> Result<()>) -> Result<()> {
     let java = Java::new()?;
-    let mut tables = Vec::new();
     for setup in plan::setups(&settings.operations, settings.mtu)? {
         let dir = tempfile::tempdir_in(&settings.dir)?;
-        match run_setup(&setup, &java, &std::path::absolute(dir.path())?, settings) {
-            Ok(more) => tables.extend(more),
-            Err(error) => {
-                return Err(error.context(format!("the logs are in {}", dir.keep().display())));
-            }
-        }
+        run_setup(
+            &setup,
+            &java,
+            &std::path::absolute(dir.path())?,
+            settings,
+            &mut keep,
+        )
+        .with_context(|| format!("the logs are in {}", dir.keep().display()))?;
     }
-    Ok(tables)
+    Ok(())
 }
 
-fn run_setup(setup: &Setup, java: &Java, dir: &Path, settings: &Settings) -> Result<Vec<Table>> {
+fn run_setup(
+    setup: &Setup,
+    java: &Java,
+    dir: &Path,
+    settings: &Settings,
+    keep: &mut impl FnMut(Table) -> Result<()>,
+) -> Result<()> {
     let hosts = Hosts::create(setup.mtu)?;
     let systems = [
         start_hadal(&hosts, &dir.join("hadal"))?,
         apache::start(&hosts, java, &dir.join("hdfs"), setup.is_hdfs_encrypted)?,
     ];
-    let run = |section: &Section| {
+    for section in &setup.sections {
         let start = |system| java.start(section.program, &hosts, section.host, system);
         let programs = [start(&systems[0])?, start(&systems[1])?];
-        let table = Table {
+        keep(Table {
             title: section.title(setup),
             rows: run_section(section, &systems, programs, settings.runs)?,
-        };
-        println!("{table}");
-        Ok(table)
-    };
-    let mut tables = setup.sections.iter().map(run).collect::<Result<Vec<_>>>()?;
-    if setup.has_reports {
-        let table = block_reports::run(settings, java, &hosts, &systems[1])?;
-        println!("{table}");
-        tables.insert(0, table);
+        })?;
     }
-    Ok(tables)
+    if setup.has_reports {
+        keep(block_reports::run(settings, java, &hosts, &systems[1])?)?;
+    }
+    Ok(())
 }
 
 fn start_hadal(hosts: &Hosts, dir: &Path) -> Result<System> {

@@ -325,16 +325,21 @@ fn beside_hdfs(options: &Options, command: String) -> Result<ExitCode> {
     let environment = Environment::read(&settings.dir);
     begin(&environment);
     let date = chrono::Utc::now().date_naive().to_string();
-    let results = hdfs::Results {
+    let mut results = hdfs::Results {
         command,
         date,
         environment,
-        tables: hdfs::run(&settings)?,
+        tables: Vec::new(),
     };
-    // A selection must not replace the published page.
-    if settings.operations.is_empty() && settings.mtu.is_none() {
-        results.save(&options.out)?;
-    }
+    hdfs::run(&settings, |table| {
+        println!("{table}");
+        results.tables.push(table);
+        // A selection must not replace the published page.
+        if settings.operations.is_empty() && settings.mtu.is_none() {
+            results.save(&options.out)?;
+        }
+        Ok(())
+    })?;
     Ok(ExitCode::SUCCESS)
 }
 

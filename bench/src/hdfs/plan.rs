@@ -87,6 +87,8 @@ const OF_CALLS: [Workload; 15] = [
 ];
 /// Those that the MTU, encryption and the client's host make a difference to.
 const OF_DATA: [&str; 4] = ["write", "read", "pread-4k", "hflush"];
+/// They run in several setups, so their file is smaller.
+const DATA_BYTES_MAX: u64 = 256 * MIB;
 
 const OF_SPARK: [Workload; 2] = [
     Workload::new("parquet-write", "write", 4, 2_000_000, 0),
@@ -173,6 +175,10 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
     let of_data: Vec<_> = OF_CALLS
         .into_iter()
         .filter(|it| OF_DATA.contains(&it.name))
+        .map(|it| Workload {
+            bytes: it.bytes.min(DATA_BYTES_MAX),
+            ..it
+        })
         .collect();
     let data_on = |host| {
         let program = if host == Host::CLIENT {
@@ -185,6 +191,8 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
     let usual = vec![
         section(&CALLS, Host::CLIENT, &OF_CALLS),
         data_on(Host::FIRST),
+    ];
+    let applications = vec![
         section(&SPARK, Host::FIRST, &OF_SPARK),
         section(&HBASE, Host::FIRST, &OF_HBASE),
     ];
@@ -194,11 +202,8 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
             ..setup(1500, false, usual)
         },
         setup(1500, true, vec![data_on(Host::CLIENT)]),
-        setup(
-            9000,
-            false,
-            vec![data_on(Host::CLIENT), data_on(Host::FIRST)],
-        ),
+        setup(9000, false, vec![data_on(Host::CLIENT)]),
+        setup(1500, false, applications),
     ];
     setups.retain(|setup| {
         (setup.has_reports || !setup.sections.is_empty()) && mtu.is_none_or(|mtu| mtu == setup.mtu)
