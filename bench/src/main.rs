@@ -122,7 +122,7 @@ struct Options {
     /// Seconds of one run of a row that is measured by time.
     #[arg(long, global = true, default_value_t = 2.0)]
     seconds: f64,
-    /// Where curves, goals, hdfs and network are written; the model is `SCALE.md` beside it.
+    /// Where curves, goals, hdfs and network are written; the cost model goes to `SCALE.md` in its parent.
     #[arg(
         long,
         global = true,
