@@ -9,7 +9,7 @@ use crate::cpu::{own_seconds, process_seconds};
 use crate::settings::Settings;
 use anyhow::{Context, Result, bail, ensure};
 use hadal_client::Dfs;
-use hadal_daemon::Config;
+use hadal_config::Config;
 use hadal_env::Expect;
 use hadal_proto::admin::{NamenodeStats, Request, Response};
 use hadal_quic::transport::SAFE_MTU;
@@ -157,7 +157,7 @@ impl Cluster {
         }
         let path = cluster.dir.join("client.toml");
         cluster.config =
-            hadal_daemon::load(Some(&path), std::iter::empty::<(String, String)>(), &[])
+            hadal_config::load(Some(&path), std::iter::empty::<(String, String)>(), &[])
                 .with_context(|| {
                     format!(
                         "is there a development cluster in {}?",

@@ -8,7 +8,7 @@ use hadal_hadoop::transfer::{ChecksumProto, DataChecksum, take_packet};
 use libfuzzer_sys::fuzz_target;
 
 #[allow(dead_code, unreachable_pub)]
-#[path = "../../../nodes/hadoop/datanode/src/chunker.rs"]
+#[path = "../../../nodes/frontends/hadoop-datanode/src/chunker.rs"]
 mod chunker;
 
 const CHUNKS: [u32; 4] = [1, 64, 512, 4096];

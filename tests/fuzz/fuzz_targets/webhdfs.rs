@@ -5,7 +5,7 @@ use libfuzzer_sys::fuzz_target;
 use parameters::{PREFIX, Parameters, escape_path, file_path};
 
 #[allow(dead_code, unreachable_pub)]
-#[path = "../../../nodes/hadoop/web/src/parameters.rs"]
+#[path = "../../../nodes/frontends/webhdfs/src/parameters.rs"]
 mod parameters;
 
 /// The server's own errors know how to be answers, which takes a web server.

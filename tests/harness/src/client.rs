@@ -3,7 +3,7 @@
 use crate::TestCluster;
 use crate::cluster::RETRY_WINDOW;
 use hadal_client::{ClientError, ClientOptions, Dfs, Identity};
-use hadal_daemon::Config;
+use hadal_config::Config;
 use hadal_env::Expect;
 use hadal_proto::admin::{Request, Response};
 use hadal_quic::{ClusterCa, QuicNet, TransportOptions, Validity};
@@ -63,7 +63,7 @@ impl TestClient {
     /// When it cannot be read.
     #[must_use]
     pub fn of_config(path: &Path) -> Self {
-        let loaded = hadal_daemon::load(Some(path), std::iter::empty::<(String, String)>(), &[]);
+        let loaded = hadal_config::load(Some(path), std::iter::empty::<(String, String)>(), &[]);
         Self {
             config: loaded.expect("the client's configuration").config,
             runtime: tokio::runtime::Builder::new_multi_thread()

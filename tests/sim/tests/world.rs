@@ -165,7 +165,7 @@ fn seed_1000_a_tail_is_not_taken_for_what_was_acknowledged() {
 /// One JournalNode was rolled back, so it has no vote, and power failed on another one in the middle of a write.
 /// Recovery waited for the first for ever, and no NameNode became active. The log of the third JournalNode bounds what
 /// the torn record can have been. (This seed has since changed its course and passes without that rule. A test in
-/// `nodes/qjournal` shows the rule directly.)
+/// `nodes/core/qjournal` shows the rule directly.)
 #[test]
 fn seed_70_a_torn_journal_beside_one_that_forgot_is_recovered() {
     keeps_its_promises(70, 2);
@@ -194,7 +194,7 @@ fn duels_leave_one_writer_and_every_acknowledged_edit() {
 fn bugs_planted_in_the_cluster_are_found_within_300_seeds() {
     let cluster = find(Some("cluster")).expect("the whole cluster");
     let bugs = [cluster.planted(), cluster.finds_disk_bugs()].concat();
-    // Only one seed in 200 notices this one. `--nightly` looks for it, and a test in `nodes/namesystem/blocks`.
+    // Only one seed in 200 notices this one. `--nightly` looks for it, and a test in `nodes/core/blocks`.
     for bug in bugs.into_iter().filter(|bug| *bug != "trust-any-digest") {
         let summary = sweep(cluster, 0..300, 1, Some(bug), true, 2, &|_| {});
         assert!(!summary.failures.is_empty(), "{bug} is not found");

@@ -11,7 +11,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 /// A digest, 16 opaque bytes.
 pub type Digest = [u8; 16];
 
-/// Number of a section. `nodes/namesystem` defines the meaning.
+/// Number of a section. `nodes/core/namesystem` defines the meaning.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SectionId(pub u32);
 

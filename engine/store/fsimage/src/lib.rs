@@ -1,6 +1,6 @@
 //! Checkpoint images of the namespace: files of independent, checksummed sections, published atomically.
 //!
-//! `nodes/namesystem` defines what the sections hold. Here each is a stream of bytes that is read back exactly as written, or
+//! `nodes/core/namesystem` defines what the sections hold. Here each is a stream of bytes that is read back exactly as written, or
 //! not at all.
 //!
 //! # Files of an image directory

@@ -1,7 +1,7 @@
 //! The edit segments on one disk, for a JournalNode or for a directory shared by NameNodes.
 //!
 //! This crate makes bytes durable and reports what is on the disk. It does not know what an edit means. Who may write,
-//! which segment wins and what is committed is decided in `nodes/qjournal`.
+//! which segment wins and what is committed is decided in `nodes/core/qjournal`.
 //!
 //! # Files of a journal directory
 //!

@@ -1,5 +1,5 @@
 //! Runs the commands of the handbook as its readers do: page by page, in one directory and on one cluster. These are the code
-//! blocks marked `sh run`. `nodes/hadal/src/handbook.rs` checks the other ones.
+//! blocks marked `sh run`. `nodes/cli/src/handbook.rs` checks the other ones.
 
 use harness::{TestCluster, take_turn};
 use std::path::Path;
@@ -10,7 +10,7 @@ fn the_commands_of_the_handbook_run() {
     let cluster = TestCluster::start_with(2, 3);
     // Here the first command of the handbook would start it.
     std::os::unix::fs::symlink(cluster.root(), cluster.local("hadal-dev")).expect("a link");
-    let book = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../nodes/hadal/docs/src");
+    let book = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../nodes/handbook");
     let read = |page: &str| std::fs::read_to_string(book.join(page)).expect("a page");
     let summary = read("SUMMARY.md");
     let links = summary.split("](").skip(1);

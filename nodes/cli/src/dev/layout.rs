@@ -1,0 +1,403 @@
+//! Node ids, ports, configuration and certificates of the development cluster.
+
+use super::shape::{Shape, UpArgs, write_whole};
+use anyhow::{Context, Result, bail};
+use hadal_config::config::{Config, Member, Nameservice};
+use hadal_config::{Duration, Size};
+use hadal_quic::{ClusterCa, Validity};
+use hadal_types::Role;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+/// Days the development certificates are valid.
+const VALIDITY_DAYS: u32 = 3650;
+/// Number of ports of one cluster, starting at its base.
+const PORTS: u16 = 100;
+/// First HTTP port, relative to the base.
+const HTTP_OFFSET: u16 = 70;
+/// The longest path of a Unix socket, in bytes.
+const SOCKET_PATH_MAX: usize = 107;
+/// Most shards of a DataNode. There are enough ports for them as long as there are few DataNodes.
+const SHARDS_MAX: u16 = 4;
+
+/// One node of the development cluster.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct NodeId {
+    pub(crate) id: String,
+    pub(crate) role: Role,
+}
+
+/// Directory and shape of a cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct Layout {
+    pub(crate) dir: PathBuf,
+    pub(crate) shape: Shape,
+}
+
+impl Layout {
+    /// The layout in `dir`; `None` when there is none.
+    pub(crate) fn read(dir: &Path) -> Result<Option<Self>> {
+        let shape = Shape::read(dir)?;
+        let dir = std::path::absolute(dir)?;
+        Ok(shape.map(|shape| Self { dir, shape }))
+    }
+
+    /// As [`Layout::read`], but without a cluster it is an error.
+    pub(crate) fn require(dir: &Path) -> Result<Self> {
+        Self::read(dir)?.with_context(|| {
+            format!(
+                "no development cluster in {}: start one with `hadal dev --dir {0}`",
+                dir.display()
+            )
+        })
+    }
+
+    /// Creates directories, certificates and configuration for a new cluster, or what is missing of them for an
+    /// existing one. Existing files stay unchanged, because somebody may have edited them.
+    pub(crate) fn prepare(args: &UpArgs) -> Result<Self> {
+        if args.fresh {
+            remove(&args.dir)?;
+        }
+        let known = Self::read(&args.dir)?;
+        if known.is_none() && holds_data(&args.dir) {
+            bail!(
+                "{0} holds the data of a development cluster, but {0}/cluster.json is gone, which says what it consists of: put it back, or throw everything away with --fresh",
+                args.dir.display()
+            );
+        }
+        let dir = std::path::absolute(&args.dir)?;
+        let layout = match known {
+            Some(known) => Self {
+                shape: known.shape.adjusted(args)?,
+                dir,
+            },
+            None => Self {
+                shape: Shape::new(args, &dir),
+                dir,
+            },
+        };
+        if layout.shape.namenodes == 0 {
+            bail!("--namenodes 0: a cluster needs a NameNode");
+        }
+        if layout.shape.nameservices == 0 {
+            bail!("--nameservices 0: a cluster needs a nameservice");
+        }
+        if layout.before_datanodes() > HTTP_OFFSET - SHARDS_MAX {
+            bail!("there are not enough ports for so many NameNodes and journals");
+        }
+        let most = layout.columns() * SHARDS_MAX;
+        if layout.shape.datanodes > most {
+            bail!("a development cluster of this shape has at most {most} DataNodes");
+        }
+        let shards = layout.shape.shards;
+        if !(1..=SHARDS_MAX).contains(&shards) {
+            bail!("--shards {shards}: DataNodes of a development cluster have 1 to {SHARDS_MAX}");
+        }
+        let spaced = layout.columns();
+        if shards > 1 && layout.shape.datanodes > spaced {
+            bail!("--shards {shards}: there are ports for the shards of {spaced} DataNodes");
+        }
+        let port_base = layout.shape.port_base;
+        if port_base > u16::MAX - PORTS {
+            bail!("--port-base {port_base} leaves no room for {PORTS} ports");
+        }
+        for name in ["logs", "conf", "run", "data"] {
+            let path = layout.dir.join(name);
+            std::fs::create_dir_all(&path)
+                .with_context(|| format!("cannot create {}", path.display()))?;
+        }
+        layout.follow_move()
+    }
+
+    /// Writes what is missing. If the directory was moved, its old configuration still names the old place, where
+    /// nodes would use or create data. So the configuration is adapted.
+    fn follow_move(mut self) -> Result<Self> {
+        let was = std::mem::replace(&mut self.shape.dir, self.dir.clone());
+        if was != self.dir {
+            let quoted = |dir: &Path| format!("\"{}/", dir.display());
+            let mut files = vec![self.client_config()];
+            files.extend(self.nodes().iter().map(|node| self.config(&node.id)));
+            for file in files.iter().filter(|file| file.exists()) {
+                let text = std::fs::read_to_string(file)
+                    .with_context(|| format!("cannot read {}", file.display()))?;
+                write_whole(file, &text.replace(&quoted(&was), &quoted(&self.dir)))?;
+            }
+        }
+        // Written first. If this is interrupted, ports and the rest still fit what is written later.
+        self.shape.write(&self.dir)?;
+        self.write_certificates()?;
+        self.write_configuration()?;
+        Ok(self)
+    }
+
+    /// All nodes in the order in which they are started.
+    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+        let some = |role, prefix: &str, count: u16| {
+            (1..=count)
+                .map(|n| NodeId {
+                    id: format!("{prefix}{n}"),
+                    role,
+                })
+                .collect::<Vec<_>>()
+        };
+        let mut nodes = some(Role::Journalnode, "jn", self.shape.journalnodes);
+        nodes.extend(some(Role::Namenode, "nn", self.namenodes()));
+        nodes.extend(some(Role::Datanode, "dn", self.shape.datanodes));
+        nodes
+    }
+
+    /// The number of all NameNodes.
+    fn namenodes(&self) -> u16 {
+        self.shape.namenodes.saturating_mul(self.shape.nameservices)
+    }
+
+    /// The NameNodes of each nameservice.
+    pub(crate) fn nameservices(&self) -> Vec<Vec<NodeId>> {
+        let mut namenodes = self.nodes();
+        namenodes.retain(|node| node.role == Role::Namenode);
+        let each = namenodes.chunks(self.shape.namenodes.max(1).into());
+        each.map(<[NodeId]>::to_vec).collect()
+    }
+
+    /// The node of that id.
+    pub(crate) fn node(&self, id: &str) -> Result<NodeId> {
+        let nodes = self.nodes();
+        let known: Vec<String> = nodes.iter().map(|node| node.id.clone()).collect();
+        nodes
+            .into_iter()
+            .find(|node| node.id == id)
+            .with_context(|| {
+                format!(
+                    "no node `{id}' in this cluster; there are: {}",
+                    known.join(", ")
+                )
+            })
+    }
+
+    fn position(&self, id: &str) -> u16 {
+        let at = self
+            .nodes()
+            .iter()
+            .position(|node| node.id == id)
+            .expect("a node of this cluster");
+        u16::try_from(at).expect("fewer nodes than ports")
+    }
+
+    /// Number of QUIC ports that come before those of the DataNodes: one for each NameNode, and one for each journal of each
+    /// JournalNode.
+    fn before_datanodes(&self) -> u16 {
+        let journals = self.shape.journalnodes;
+        let journals = journals.saturating_mul(self.shape.nameservices);
+        journals.saturating_add(self.namenodes())
+    }
+
+    /// Number of DataNodes whose shards have ports of their own.
+    fn columns(&self) -> u16 {
+        (HTTP_OFFSET.saturating_sub(self.before_datanodes()) / SHARDS_MAX).max(1)
+    }
+
+    /// The QUIC address of a JournalNode for the journal of a nameservice, which are numbered from 0 on.
+    fn journal_address(&self, id: &str, nameservice: u16) -> SocketAddr {
+        let others = self.shape.journalnodes + self.namenodes();
+        let offset = match nameservice.checked_sub(1) {
+            None => self.position(id),
+            Some(further) => others + further * self.shape.journalnodes + self.position(id),
+        };
+        (Ipv4Addr::LOCALHOST, self.shape.port_base + offset).into()
+    }
+
+    /// The QUIC address of a node. Between the DataNodes there is room for the ports of their shards, which
+    /// additional DataNodes use.
+    pub(crate) fn address(&self, id: &str) -> SocketAddr {
+        let at = self.position(id);
+        let others = self.shape.journalnodes + self.namenodes();
+        let offset = match at.checked_sub(others) {
+            Some(datanode) => {
+                let columns = self.columns();
+                self.before_datanodes() + datanode % columns * SHARDS_MAX + datanode / columns
+            }
+            None => at,
+        };
+        (Ipv4Addr::LOCALHOST, self.shape.port_base + offset).into()
+    }
+
+    /// The HTTP address of a node.
+    pub(crate) fn http(&self, id: &str) -> SocketAddr {
+        // NameNodes come first, so that the cluster's web page is at base + 70.
+        let at = match self.node(id).map(|node| node.role) {
+            Ok(Role::Namenode) => self.position(id) - self.shape.journalnodes,
+            Ok(Role::Journalnode) => self.position(id) + self.namenodes(),
+            _ => self.position(id),
+        };
+        (
+            Ipv4Addr::LOCALHOST,
+            self.shape.port_base + HTTP_OFFSET + at.min(PORTS - HTTP_OFFSET - 1),
+        )
+            .into()
+    }
+
+    /// The log file of a node.
+    pub(crate) fn log(&self, id: &str) -> PathBuf {
+        self.dir.join("logs").join(format!("{id}.log"))
+    }
+
+    /// The file with a node's process id.
+    pub(crate) fn pid_file(&self, id: &str) -> PathBuf {
+        self.dir.join("run").join(format!("{id}.pid"))
+    }
+
+    /// A node's configuration.
+    pub(crate) fn config(&self, id: &str) -> PathBuf {
+        self.dir.join("conf").join(format!("{id}.toml"))
+    }
+
+    /// The clients' configuration.
+    pub(crate) fn client_config(&self) -> PathBuf {
+        self.dir.join("client.toml")
+    }
+
+    fn tls_dir(&self) -> PathBuf {
+        self.dir.join("tls")
+    }
+
+    fn write_certificates(&self) -> Result<()> {
+        let dir = self.tls_dir();
+        let ca = if dir.join("ca.pem").exists() {
+            ClusterCa::load(&dir)?
+        } else {
+            std::fs::create_dir_all(&dir)?;
+            ClusterCa::init(&dir, "hadal-dev")?
+        };
+        let user = user_name();
+        let mut wanted: Vec<(Role, String)> = self
+            .nodes()
+            .into_iter()
+            .map(|node| (node.role, node.id))
+            .collect();
+        wanted.push((Role::Admin, user));
+        for (role, name) in wanted {
+            if !dir.join(format!("{name}.pem")).exists() {
+                let sans = ["127.0.0.1".to_owned(), "localhost".to_owned()];
+                ca.issue_to(&dir, role, &name, &sans, Validity::days(VALIDITY_DAYS))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the configuration of every node and of the clients, unless the file exists.
+    fn write_configuration(&self) -> Result<()> {
+        let namenode = |node: NodeId| Member {
+            address: self.address(&node.id),
+            http: Some(self.http(&node.id)),
+            id: node.id,
+        };
+        let journalnodes = |nameservice: u16| -> Vec<Member> {
+            let mut nodes = self.nodes();
+            nodes.retain(|node| node.role == Role::Journalnode);
+            let member = |node: NodeId| Member {
+                address: self.journal_address(&node.id, nameservice),
+                // The page shows the journal of the first one.
+                http: (nameservice == 0).then(|| self.http(&node.id)),
+                id: node.id,
+            };
+            nodes.into_iter().map(member).collect()
+        };
+        let each = self.nameservices().into_iter().zip(0..);
+        let mut nameservices = each.map(|(namenodes, number)| Nameservice {
+            name: match number {
+                0 => "hadal-dev".into(),
+                further => format!("hadal-dev-{}", further + 1),
+            },
+            namenodes: namenodes.into_iter().map(namenode).collect(),
+            journalnodes: journalnodes(number),
+        });
+        let first = nameservices.next().context("there is a nameservice")?;
+        let user = user_name();
+        let mut common = Config::default();
+        common.cluster.nameservice = first.name;
+        common.cluster.namenodes = first.namenodes;
+        common.cluster.journalnodes = first.journalnodes;
+        common.cluster.nameservices = nameservices.collect();
+        common.cluster.superuser.clone_from(&user);
+        common.audit.dir = self.dir.join("logs");
+        common.tls.dir = self.tls_dir();
+        common.tls.name = user;
+        let socket = self.dir.join("run").join("dn._PORT").display().to_string();
+        common.hadoop.domain_socket = if socket.len() <= SOCKET_PATH_MAX {
+            socket
+        } else {
+            String::new()
+        };
+        // A development cluster notices a dead node in seconds and takes small blocks.
+        common.cluster.connection_timeout = Duration(3_000);
+        // Many nodes share the machine.
+        common.namenode.shards = 1;
+        common.datanode.shards = self.shape.shards;
+        common.datanode.heartbeat_interval = Duration(500);
+        common.datanode.handshake_retry = Duration(500);
+        common.datanode.delete_report_interval = Duration(1_000);
+        common.namenode.stale_interval = Duration(2_000);
+        common.namenode.dead_interval = Duration(5_000);
+        common.namenode.replication_interval = Duration(500);
+        common.namenode.max_transfers = 8;
+        common.namenode.safe_mode_extension = Duration(0);
+        common.namenode.safe_mode_min_datanodes = 1;
+        common.namenode.min_block_size = Size(1 << 10);
+        common.datanode.stream_timeout = Duration(10_000);
+        common.client.stream_timeout = Duration(20_000);
+        // With so few nodes there may be no replacement for one that died.
+        common.client.replace_datanode_best_effort = true;
+        common.namenode.replication = self.shape.datanodes.clamp(1, 3);
+        for node in self.nodes() {
+            if self.config(&node.id).exists() {
+                continue;
+            }
+            let mut config = common.clone();
+            let data = self.dir.join("data").join(&node.id);
+            match node.role {
+                Role::Namenode => config.namenode.dir = data,
+                Role::Journalnode => config.journalnode.dir = data,
+                _ => {
+                    config.datanode.dirs = vec![data];
+                    config.datanode.state_dir = self.dir.join("state");
+                    config.datanode.address = self.address(&node.id);
+                    config.datanode.http = self.http(&node.id);
+                }
+            }
+            write_whole(&self.config(&node.id), &toml::to_string_pretty(&config)?)?;
+        }
+        if !self.client_config().exists() {
+            write_whole(&self.client_config(), &toml::to_string_pretty(&common)?)?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether nodes of a development cluster have data in this directory.
+fn holds_data(dir: &Path) -> bool {
+    let entries = std::fs::read_dir(dir.join("data"));
+    dir.join("conf").exists() && entries.is_ok_and(|mut entries| entries.next().is_some())
+}
+
+/// Removes a development cluster, and nothing else: `--dir` may name the wrong directory by mistake.
+fn remove(dir: &Path) -> Result<()> {
+    if !dir.exists() {
+        return Ok(());
+    }
+    let is_empty = || std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none());
+    if Shape::read(dir).is_ok_and(|shape| shape.is_none()) && !holds_data(dir) && !is_empty() {
+        bail!(
+            "--fresh: {} is no development cluster, nothing in it is removed; name another directory with --dir",
+            dir.display()
+        );
+    }
+    std::fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))
+}
+
+/// The user who runs the cluster and is its superuser.
+fn user_name() -> String {
+    nix::unistd::User::from_uid(nix::unistd::getuid())
+        .ok()
+        .flatten()
+        .map_or_else(|| "hadal".into(), |user| user.name)
+}

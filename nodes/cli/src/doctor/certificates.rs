@@ -1,0 +1,148 @@
+//! Checks the certificates on this host: whether each can be used, is that of its node, and for how long.
+
+use super::{Finding, Verdict};
+use hadal_client::Identity;
+use hadal_config::Config;
+use hadal_quic::identity::RENEW_DAYS;
+use hadal_types::{Principal, Role};
+use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::SystemTime;
+
+/// A certificate that ends within so many days is wrong, and not only poor: scripts look at the exit code.
+const URGENT_DAYS: i64 = 7;
+
+/// Checks the client's certificate and all others that are here.
+pub(super) fn check(config: &Config) -> Vec<Finding> {
+    let (dir, cluster) = (&config.tls.dir, &config.cluster);
+    // With the role that the configuration gives to the name.
+    let mut here: BTreeMap<String, Option<Role>> = BTreeMap::new();
+    here.insert(config.tls.name.clone(), None);
+    // A directory that cannot be read shows in the check of the client's certificate.
+    for (name, _) in hadal_quic::holders(dir).unwrap_or_default() {
+        // Without the key it is of no use here, and does no harm.
+        if dir.join(format!("{name}-key.pem")).exists() {
+            here.insert(name, None);
+        }
+    }
+    let namenodes = cluster.all_namenodes().map(|it| (it, Role::Namenode));
+    let journalnodes = cluster.all_journalnodes();
+    let journalnodes = journalnodes.map(|it| (it, Role::Journalnode));
+    for (member, role) in namenodes.chain(journalnodes) {
+        // It may be damaged, and name nobody.
+        if dir.join(format!("{}.pem", member.id)).exists() {
+            here.insert(member.id.clone(), Some(role));
+        }
+    }
+    let here = here.iter();
+    here.map(|(name, role)| certificate(dir, name, *role))
+        .collect()
+}
+
+fn certificate(dir: &Path, name: &str, role: Option<Role>) -> Finding {
+    let path = dir.join(format!("{name}.pem"));
+    let key = dir.join(format!("{name}-key.pem"));
+    let check = format!("certificate {}", path.display());
+    let shown = dir.display();
+    let wanted = role.unwrap_or(Role::Client);
+    let issue = format!("hadal tls issue --role {wanted} --name {name} {shown}");
+    let identity = match Identity::load(&dir.join("ca.pem"), &path, &key) {
+        Ok(identity) => identity,
+        Err(error) => {
+            let remedy = match role {
+                Some(_) => format!("issue one: `{issue}'"),
+                None => format!("set tls.dir and tls.name, or issue one: `{issue}'"),
+            };
+            return Finding::new(check, Verdict::Bad, error.to_string(), remedy);
+        }
+    };
+    let holder = identity.principal();
+    if holder.name != name || role.is_some_and(|role| role != holder.role) {
+        return Finding::new(
+            check,
+            Verdict::Bad,
+            format!("it is the certificate of {holder}"),
+            format!("put the right one there, or issue it: `{issue}'"),
+        );
+    }
+    let others_read =
+        std::fs::metadata(&key).is_ok_and(|key| key.permissions().mode() & 0o007 != 0);
+    if others_read {
+        return Finding::new(
+            check,
+            Verdict::Bad,
+            format!("everybody on this host can read its key {}", key.display()),
+            format!(
+                "`chmod 600 {}', and issue a new one with `hadal tls renew'",
+                key.display()
+            ),
+        );
+    }
+    judge(check, holder, identity.days_left(SystemTime::now()))
+}
+
+fn judge(check: String, holder: &Principal, days: i64) -> Finding {
+    let detail = format!("{holder}, valid for {days} more days");
+    let verdict = match days {
+        RENEW_DAYS.. => return Finding::good(check, detail),
+        URGENT_DAYS.. => Verdict::Poor,
+        _ => Verdict::Bad,
+    };
+    let remedy = "issue a new one with `hadal tls renew'; running nodes notice it";
+    Finding::new(check, verdict, detail, remedy)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hadal_config::config::Member;
+    use hadal_quic::{ClusterCa, Validity};
+
+    #[test]
+    fn certificates_are_judged_by_what_is_left_of_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = Config::default();
+        config.tls.dir = dir.path().into();
+        config.tls.name = "me".into();
+        let missing = check(&config);
+        assert_eq!(missing[0].verdict, Verdict::Bad);
+        assert!(missing[0].remedy.contains("hadal tls issue"));
+        let authority = ClusterCa::init(dir.path(), "test").unwrap();
+        for (name, days) in [("me", 100), ("soon", 20), ("very-soon", 3)] {
+            authority
+                .issue_to(dir.path(), Role::Client, name, &[], Validity::days(days))
+                .unwrap();
+        }
+        let found = check(&config);
+        let verdicts: Vec<Verdict> = found.iter().map(|finding| finding.verdict).collect();
+        assert_eq!(
+            verdicts,
+            [Verdict::Good, Verdict::Poor, Verdict::Bad],
+            "{found:?}"
+        );
+    }
+
+    #[test]
+    fn the_certificate_of_another_node_is_told() {
+        let dir = tempfile::tempdir().unwrap();
+        let authority = ClusterCa::init(dir.path(), "test").unwrap();
+        for (role, name) in [(Role::Client, "me"), (Role::Datanode, "nn1")] {
+            authority
+                .issue_to(dir.path(), role, name, &[], Validity::days(100))
+                .unwrap();
+        }
+        let mut config = Config::default();
+        config.tls.dir = dir.path().into();
+        config.tls.name = "me".into();
+        config.cluster.namenodes = vec![Member {
+            id: "nn1".into(),
+            address: ([127, 0, 0, 1], 8020).into(),
+            http: None,
+        }];
+        let wrong = &check(&config)[1];
+        assert_eq!(wrong.verdict, Verdict::Bad);
+        assert!(wrong.detail.contains("datanode/nn1"), "{wrong:?}");
+        assert!(wrong.remedy.contains("--role namenode"), "{wrong:?}");
+    }
+}

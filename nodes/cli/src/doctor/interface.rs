@@ -1,0 +1,117 @@
+//! The network interface of this host's DataNode: its MTU and its offloads decide what QUIC costs.
+
+use super::{Finding, Verdict};
+use hadal_config::Config;
+use std::net::IpAddr;
+use std::process::Command;
+
+const JUMBO_MTU: u32 = 9000;
+
+/// Features as `ethtool` names them, and what their absence costs.
+const OFFLOADS: [(&str, &str); 3] = [
+    (
+        "tx-checksumming",
+        "the CPU checksums every byte, and older kernels need a system call for each datagram instead of one for 44",
+    ),
+    (
+        "tx-udp-segmentation",
+        "the CPU has to split each batch into datagrams",
+    ),
+    (
+        "generic-receive-offload",
+        "each datagram passes through the kernel alone, instead of in batches of up to 44",
+    ),
+];
+
+pub(super) fn check(config: &Config) -> Vec<Finding> {
+    let address = config.datanode.address.ip();
+    let Some(name) = interface_with(address).filter(|_| !address.is_loopback()) else {
+        let reason =
+            format!("datanode.address is {address}, which is on no network card of this host");
+        return vec![Finding::skipped("MTU and offloads", reason)];
+    };
+    let mtu = std::fs::read_to_string(format!("/sys/class/net/{name}/mtu"));
+    let features = Command::new("ethtool").args(["-k", &name]).output();
+    let features = features.ok().filter(|output| output.status.success());
+    let features = features.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
+    let mut findings = vec![judge_mtu(
+        &name,
+        mtu.ok().and_then(|text| text.trim().parse().ok()),
+    )];
+    findings.extend(judge_offloads(&name, features.as_deref()));
+    findings
+}
+
+fn interface_with(address: IpAddr) -> Option<String> {
+    let mut interfaces = nix::ifaddrs::getifaddrs().ok()?;
+    let found = interfaces.find(|interface| {
+        interface.address.is_some_and(|own| match address {
+            IpAddr::V4(v4) => own.as_sockaddr_in().is_some_and(|own| own.ip() == v4),
+            IpAddr::V6(v6) => own.as_sockaddr_in6().is_some_and(|own| own.ip() == v6),
+        })
+    });
+    // An alias such as `eth0:1` has the settings of its device.
+    found?.interface_name.split(':').next().map(String::from)
+}
+
+fn judge_mtu(interface: &str, mtu: Option<u32>) -> Finding {
+    let check = format!("MTU of {interface}");
+    match mtu {
+        None => Finding::skipped(check, "/sys/class/net does not show it"),
+        Some(mtu @ JUMBO_MTU..) => Finding::good(check, mtu.to_string()),
+        // The figure is from bench/results/network.md.
+        Some(mtu) => Finding::new(
+            check,
+            Verdict::Poor,
+            format!("{mtu}; jumbo frames would save DataNodes about a third of their CPU time"),
+            format!(
+                "if all switches support them: `ip link set {interface} mtu {JUMBO_MTU}' on every host"
+            ),
+        ),
+    }
+}
+
+/// `features` is what `ethtool -k` printed.
+fn judge_offloads(interface: &str, features: Option<&str>) -> Vec<Finding> {
+    let Some(features) = features else {
+        return vec![Finding::skipped(
+            format!("offloads of {interface}"),
+            "install ethtool to check them",
+        )];
+    };
+    let judge = |(feature, cost): (&str, &str)| {
+        let check = format!("{feature} of {interface}");
+        let mut lines = features.lines();
+        match lines.find_map(|line| line.trim().strip_prefix(feature)?.strip_prefix(": ")) {
+            None => Finding::skipped(check, "ethtool does not list it"),
+            Some(state) if state.starts_with("on") => Finding::good(check, "on"),
+            Some(state) => {
+                let remedy = if state.contains("[fixed]") {
+                    "this network card or its driver does not support it".into()
+                } else {
+                    format!("`ethtool -K {interface} {feature} on'")
+                };
+                Finding::new(check, Verdict::Poor, format!("off: {cost}"), remedy)
+            }
+        }
+    };
+    OFFLOADS.map(judge).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offload_that_is_off_gets_a_command_only_if_the_card_has_it() {
+        let features = "Features for eth0:\ntx-checksumming: on\ngeneric-receive-offload: off\ntx-udp-segmentation: off [fixed]\n";
+        let findings = judge_offloads("eth0", Some(features));
+        let verdicts: Vec<_> = findings.iter().map(|finding| finding.verdict).collect();
+        assert_eq!(verdicts, [Verdict::Good, Verdict::Poor, Verdict::Poor]);
+        assert!(!findings[1].remedy.contains("ethtool"));
+        assert_eq!(
+            findings[2].remedy,
+            "`ethtool -K eth0 generic-receive-offload on'"
+        );
+    }
+}

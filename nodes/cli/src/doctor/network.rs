@@ -1,0 +1,213 @@
+//! UDP buffers, and the ports that the nodes of this host need.
+
+use super::cluster::Cluster;
+use super::{Finding, Verdict};
+use hadal_config::Config;
+use hadal_shard::udp;
+use std::fmt::{self, Display, Formatter};
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+
+/// Whether a socket gets the buffers it asks for.
+pub(super) fn buffers() -> Vec<Finding> {
+    let check = "UDP buffers";
+    let bound = match udp::bind((Ipv4Addr::LOCALHOST, 0).into(), udp::BUFFER_BYTES) {
+        Ok(bound) => bound,
+        Err(error) => {
+            return vec![Finding::new(
+                check,
+                Verdict::Bad,
+                error.to_string(),
+                "check that this process may use UDP sockets",
+            )];
+        }
+    };
+    let detail = format!(
+        "receive {} bytes, send {} bytes",
+        bound.recv_buffer_bytes, bound.send_buffer_bytes
+    );
+    vec![if bound.has_buffers_of(udp::BUFFER_BYTES) {
+        Finding::good(check, detail)
+    } else {
+        Finding::new(
+            check,
+            Verdict::Poor,
+            format!("{detail}, {} are better", udp::BUFFER_BYTES),
+            format!(
+                "smaller ones lose packets under load: `sysctl -w net.core.rmem_max={0} net.core.wmem_max={0}', or give the daemons CAP_NET_ADMIN",
+                udp::BUFFER_BYTES
+            ),
+        )
+    }]
+}
+
+/// What is spoken on a port.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Transport {
+    Udp,
+    Tcp,
+}
+
+impl Display for Transport {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Udp => "UDP",
+            Self::Tcp => "TCP",
+        })
+    }
+}
+
+/// A port that a node of this host needs.
+struct Port {
+    who: String,
+    transport: Transport,
+    address: SocketAddr,
+    /// Whether that node answers; `None` if it was not asked.
+    answers: Option<bool>,
+}
+
+/// Only addresses of this host can be bound.
+fn is_here(address: IpAddr) -> bool {
+    UdpSocket::bind((address, 0)).is_ok()
+}
+
+/// Whether the ports that the configuration gives to nodes of this host are free, or used by them.
+pub(super) fn ports(config: &Config, cluster: &Cluster) -> Vec<Finding> {
+    let (nodes, hadoop) = (&config.cluster, &config.hadoop);
+    let mut ports = Vec::new();
+    let mut add = |who: &str, transport, address, answers| {
+        ports.push(Port {
+            who: who.to_owned(),
+            transport,
+            address,
+            answers,
+        });
+    };
+    // Programs written for HDFS talk to NameNodes and DataNodes only.
+    let namenodes = nodes.all_namenodes().map(|it| (it, hadoop.enabled));
+    let journalnodes = nodes.all_journalnodes().map(|it| (it, false));
+    for (member, speaks_hadoop) in namenodes.chain(journalnodes) {
+        if !is_here(member.address.ip()) {
+            continue;
+        }
+        let answers = cluster.answers_at(member.address);
+        let tcp = |port| SocketAddr::new(hadoop.listen, port);
+        add(&member.id, Transport::Udp, member.address, answers);
+        if speaks_hadoop {
+            let address = tcp(member.address.port());
+            add(&member.id, Transport::Tcp, address, answers);
+        }
+        if let Some(http) = member.http
+            && (speaks_hadoop || config.console.enabled)
+        {
+            add(&member.id, Transport::Tcp, tcp(http.port()), answers);
+        }
+    }
+    let section = &config.datanode;
+    let answers = cluster.answers_at(section.address);
+    // An invalid number is reported when the DataNode starts.
+    let shards = hadal_launcher::datanode_shards(section).unwrap_or(1);
+    for shard in 0..shards {
+        let address = SocketAddr::new(section.address.ip(), section.address.port() + shard);
+        let who = format!("DataNode, shard {shard}");
+        add(&who, Transport::Udp, address, answers);
+    }
+    let mut tcp = |port| {
+        let address = (hadoop.listen, port).into();
+        add("DataNode", Transport::Tcp, address, answers);
+    };
+    if hadoop.enabled {
+        tcp(section.address.port());
+    }
+    if hadoop.enabled || config.console.enabled {
+        tcp(section.http.port());
+    }
+    ports.iter().map(port).collect()
+}
+
+fn bind(transport: Transport, address: SocketAddr) -> io::Result<()> {
+    match transport {
+        Transport::Udp => UdpSocket::bind(address).map(drop),
+        Transport::Tcp => TcpListener::bind(address).map(drop),
+    }
+}
+
+fn port(port: &Port) -> Finding {
+    let Port {
+        who,
+        transport,
+        address,
+        answers,
+    } = port;
+    let check = format!("port {address} ({transport}, {who})");
+    let users = match transport {
+        Transport::Udp => "ss -ulpn",
+        Transport::Tcp => "ss -tlpn",
+    };
+    let remedy = format!("see `{users}' and stop the other program, or configure another port");
+    match bind(*transport, *address) {
+        Ok(()) => Finding::good(check, "free"),
+        Err(error) if error.kind() == ErrorKind::AddrInUse => match answers {
+            Some(true) => Finding::good(check, "in use by the node, which answers"),
+            Some(false) => Finding::new(
+                check,
+                Verdict::Bad,
+                "in use, but the node does not answer",
+                remedy,
+            ),
+            None => Finding::new(
+                check,
+                Verdict::Poor,
+                "in use",
+                format!("fine if it is the node itself that runs; else {remedy}"),
+            ),
+        },
+        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {
+            Finding::skipped(check, "not an address of this host")
+        }
+        Err(error) => Finding::new(
+            check,
+            Verdict::Bad,
+            error.to_string(),
+            "ports below 1024 need root or CAP_NET_BIND_SERVICE",
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn verdict(address: SocketAddr, answers: Option<bool>) -> Verdict {
+        let of = Port {
+            who: "nn1".into(),
+            transport: Transport::Udp,
+            address,
+            answers,
+        };
+        port(&of).verdict
+    }
+
+    #[test]
+    fn a_port_is_free_or_should_be_the_node_s() {
+        let is_free_again = || {
+            let held = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+            let address = held.local_addr().unwrap();
+            assert_eq!(verdict(address, Some(true)), Verdict::Good);
+            assert_eq!(verdict(address, Some(false)), Verdict::Bad);
+            assert_eq!(verdict(address, None), Verdict::Poor);
+            drop(held);
+            verdict(address, Some(false)) == Verdict::Good
+        };
+        // The system may give the port to another process at once, but not every time.
+        assert!((0..10).any(|_| is_free_again()));
+    }
+
+    #[test]
+    fn addresses_of_other_hosts_are_skipped() {
+        // TEST-NET-1 (RFC 5737): an address that no host has.
+        let address = SocketAddr::from(([192, 0, 2, 1], 8020));
+        assert_eq!(verdict(address, None), Verdict::Skipped);
+        assert!(!is_here(address.ip()) && is_here(Ipv4Addr::LOCALHOST.into()));
+    }
+}

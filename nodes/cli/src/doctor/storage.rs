@@ -1,0 +1,180 @@
+//! Data directories: O_DIRECT, and which of them share a disk.
+
+use super::{Finding, Verdict};
+use hadal_config::Config;
+use nix::fcntl::OFlag;
+use nix::sys::stat::{major, minor};
+use std::collections::BTreeMap;
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+/// O_DIRECT requires buffers and lengths that are multiples of this.
+const BLOCK: usize = 4096;
+
+/// `given`, or if empty the configured directories that exist.
+pub(super) fn directories(config: &Config, given: &[PathBuf]) -> Vec<PathBuf> {
+    if !given.is_empty() {
+        return given.to_vec();
+    }
+    let configured = [
+        &config.namenode.dir,
+        &config.journalnode.dir,
+        &config.cluster.shared_edits_dir,
+    ];
+    let all = configured.into_iter().chain(&config.datanode.dirs);
+    all.filter(|dir| dir.is_dir()).cloned().collect()
+}
+
+/// The disk of a directory: the name that the kernel gives it, or the number of the device if there is no single disk
+/// behind it.
+fn disk(dir: &Path) -> io::Result<String> {
+    let device = std::fs::metadata(dir)?.dev();
+    let device = format!("{}:{}", major(device), minor(device));
+    let Ok(mut block) = std::fs::canonicalize(format!("/sys/dev/block/{device}")) else {
+        return Ok(device);
+    };
+    // A partition is a directory in that of its disk.
+    if block.join("partition").exists() {
+        block.pop();
+    }
+    let name = block.file_name().and_then(|name| name.to_str());
+    Ok(name.map_or(device, str::to_owned))
+}
+
+/// Whether directories share a disk that are better on disks of their own.
+pub(super) fn disks(config: &Config) -> Vec<Finding> {
+    let on = |dirs: &[PathBuf]| -> Vec<(String, String)> {
+        let known = dirs.iter().filter_map(|dir| {
+            let disk = disk(dir).ok()?;
+            Some((disk, dir.display().to_string()))
+        });
+        known.collect()
+    };
+    let data = on(&config.datanode.dirs);
+    let journal = on(std::slice::from_ref(&config.journalnode.dir));
+    shared(&data, &journal)
+}
+
+/// Finds the disks that are named twice. Takes disks and directories.
+fn shared(data: &[(String, String)], journal: &[(String, String)]) -> Vec<Finding> {
+    let mut disks: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (disk, dir) in data {
+        disks.entry(disk).or_default().push(dir);
+    }
+    let mut findings = Vec::new();
+    for (disk, dirs) in &disks {
+        let check = format!("disk {disk}");
+        if dirs.len() > 1 {
+            findings.push(Finding::new(
+                &check,
+                Verdict::Poor,
+                format!("{} share it (datanode.dirs)", dirs.join(" and ")),
+                "they fail together, and are no faster than one: name one directory for each disk",
+            ));
+        }
+        for (_, dir) in journal.iter().filter(|(other, _)| other == disk) {
+            findings.push(Finding::new(
+                &check,
+                Verdict::Poor,
+                format!("the journal in {dir} shares it with the data in {}", dirs[0]),
+                "every change of a name waits for the journal's disk: give journalnode.dir another one, best an SSD",
+            ));
+        }
+    }
+    if findings.is_empty() && !disks.is_empty() {
+        let names: Vec<&str> = disks.into_keys().collect();
+        let detail = format!("{}: nothing shares them", names.join(", "));
+        findings.push(Finding::good("disks", detail));
+    }
+    findings
+}
+
+/// One finding per directory.
+pub(super) fn check(directories: &[PathBuf]) -> Vec<Finding> {
+    if directories.is_empty() {
+        return vec![Finding::skipped(
+            "O_DIRECT",
+            "no data directory is there yet; name one with --dir",
+        )];
+    }
+    let finding = |dir: &PathBuf| {
+        let check = format!("O_DIRECT in {}", dir.display());
+        match write_directly(dir) {
+            Ok(()) => Finding::good(check, "a direct, synchronous write succeeds"),
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => Finding::new(
+                check,
+                Verdict::Bad,
+                "the file system does not support it",
+                "use ext4 or XFS on a local disk, or NFS for cluster.shared_edits_dir; some FUSE file systems, and tmpfs on older kernels, do not do",
+            ),
+            Err(error) => Finding::new(
+                check,
+                Verdict::Bad,
+                error.to_string(),
+                "the directory must exist and be writable for this user",
+            ),
+        }
+    };
+    directories.iter().map(finding).collect()
+}
+
+fn write_directly(dir: &Path) -> io::Result<()> {
+    // A named file, because some file systems have no anonymous ones.
+    let file = tempfile::Builder::new()
+        .prefix("doctor-")
+        .tempfile_in(dir)?;
+    let flags = OFlag::O_DIRECT | OFlag::O_DSYNC;
+    let mut direct = OpenOptions::new()
+        .write(true)
+        .custom_flags(flags.bits())
+        .open(file.path())?;
+    let buffer = vec![0u8; 2 * BLOCK];
+    let start = buffer.as_ptr().align_offset(BLOCK);
+    direct.write_all(&buffer[start..start + BLOCK])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_that_is_not_there_is_bad() {
+        let findings = check(&["/nowhere/at/all".into()]);
+        assert_eq!(findings[0].verdict, Verdict::Bad);
+        assert!(!findings[0].remedy.is_empty());
+        assert_eq!(check(&[])[0].verdict, Verdict::Skipped);
+    }
+
+    #[test]
+    fn directories_that_share_a_disk_are_told() {
+        let on = |all: &[(&str, &str)]| -> Vec<(String, String)> {
+            let all = all.iter();
+            all.map(|(disk, dir)| ((*disk).into(), (*dir).into()))
+                .collect()
+        };
+        let apart = shared(&on(&[("sda", "/1"), ("sdb", "/2")]), &on(&[("sdc", "/j")]));
+        assert_eq!(apart.len(), 1);
+        assert_eq!(apart[0].verdict, Verdict::Good);
+        let all = shared(&on(&[("sda", "/1"), ("sda", "/2")]), &on(&[("sda", "/j")]));
+        let details: Vec<&str> = all.iter().map(|finding| &*finding.detail).collect();
+        assert!(details[0].contains("/1 and /2"), "{details:?}");
+        assert!(details[1].contains("/j"), "{details:?}");
+        assert!(shared(&[], &on(&[("sda", "/j")])).is_empty());
+    }
+
+    #[test]
+    fn every_directory_has_a_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(disk(dir.path()).unwrap(), disk(dir.path()).unwrap());
+        assert!(disk(Path::new("/nowhere/at/all")).is_err());
+    }
+
+    #[test]
+    fn given_directories_win_over_configured_ones() {
+        let config = Config::default();
+        let given = [PathBuf::from("/x")];
+        assert_eq!(directories(&config, &given), given);
+    }
+}

@@ -1,0 +1,142 @@
+//! What every client command needs: configuration, certificate, connection.
+
+use anyhow::{Context, Result, bail};
+use hadal_client::{ClientOptions, CreateOptions, Dfs, Identity};
+use hadal_config::{Config, Loaded};
+use std::path::{Path, PathBuf};
+
+/// Most threads of a client's runtime, which run QUIC, packets and their encryption.
+const WORKERS_MAX: usize = 4;
+/// Most threads for local files.
+pub(crate) const BLOCKING_THREADS_MAX: usize = 128;
+
+/// The configuration of a host's nodes. Clients on that host may use it, too.
+const HOST_CONFIG: &str = "/etc/hadal/hadal.toml";
+
+/// Where a client looks for its configuration without `--config` and `HADAL_CONFIG`. The first file found is used.
+fn places() -> Vec<PathBuf> {
+    let mut places = vec![PathBuf::from("hadal-dev/client.toml")];
+    if let Some(home) = std::env::home_dir() {
+        places.push(home.join(".config/hadal/client.toml"));
+    }
+    places.push("/etc/hadal/client.toml".into());
+    places.push(HOST_CONFIG.into());
+    places
+}
+
+/// The configuration file of a daemon: `explicit`, else `HADAL_CONFIG`, else the host's, if there is one.
+pub(crate) fn daemon_config_path(explicit: Option<&Path>) -> Option<PathBuf> {
+    let host = || Some(PathBuf::from(HOST_CONFIG)).filter(|path| path.is_file());
+    named(explicit).or_else(host)
+}
+
+fn named(explicit: Option<&Path>) -> Option<PathBuf> {
+    explicit
+        .map(Path::to_owned)
+        .or_else(|| std::env::var_os("HADAL_CONFIG").map(PathBuf::from))
+}
+
+/// The configuration file to use: `explicit`, else `HADAL_CONFIG`, else the first of the usual places.
+pub(crate) fn config_path(explicit: Option<&Path>) -> Option<PathBuf> {
+    named(explicit).or_else(|| places().into_iter().find(|place| place.is_file()))
+}
+
+/// Loads the configuration file, with the overrides of the environment.
+pub(crate) fn load_config(explicit: Option<&Path>) -> Result<Loaded> {
+    load_config_with(explicit, &[])
+}
+
+/// As [`load_config`], with `flags` (`section.key`, value) on top.
+pub(crate) fn load_config_with(
+    explicit: Option<&Path>,
+    flags: &[(String, String)],
+) -> Result<Loaded> {
+    let environment = std::env::vars_os().filter_map(|(name, value)| {
+        // Variables that are not valid UTF-8 cannot be settings.
+        Some((name.into_string().ok()?, value.into_string().ok()?))
+    });
+    let path = config_path(explicit);
+    Ok(hadal_config::load(path.as_deref(), environment, flags)?)
+}
+
+/// The certificate of the user of `config`: `tls.dir/ca.pem`, `tls.dir/NAME.pem`, `tls.dir/NAME-key.pem`.
+pub(crate) fn identity(config: &Config) -> Result<Identity> {
+    let (dir, name) = (&config.tls.dir, &config.tls.name);
+    Identity::load(
+        &dir.join("ca.pem"),
+        &dir.join(format!("{name}.pem")),
+        &dir.join(format!("{name}-key.pem")),
+    )
+    .with_context(|| {
+        format!(
+            "no certificate to present (tls.dir = {}, tls.name = {name})",
+            dir.display()
+        )
+    })
+}
+
+/// The runtime of client commands.
+pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
+    let processors = std::thread::available_parallelism().map_or(2, usize::from);
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(processors.clamp(2, WORKERS_MAX))
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .enable_all()
+        .build()
+        .context("cannot start the client's threads; check `ulimit -u' and `ulimit -n'")
+}
+
+/// A file system with the settings of `config`. Call it inside a [`runtime`].
+pub(crate) fn connect(config: &Config) -> Result<Dfs> {
+    Ok(hadal_client::connect(options(config)?, &identity(config)?)?)
+}
+
+/// As [`connect`], and returns the name of the user in the certificate.
+pub(crate) fn connect_as(config: &Config) -> Result<(Dfs, String)> {
+    let options = options(config)?;
+    let identity = identity(config)?;
+    let dfs = hadal_client::connect(options, &identity)?;
+    Ok((dfs, identity.principal().name.clone()))
+}
+
+fn options(config: &Config) -> Result<ClientOptions> {
+    if config.cluster.namenodes.is_empty() {
+        let places: Vec<String> = places()
+            .iter()
+            .map(|place| place.display().to_string())
+            .collect();
+        bail!(
+            "no NameNode is configured (cluster.namenodes is empty): give --config FILE, set HADAL_CONFIG, or put the configuration at {}",
+            places.join(" or ")
+        );
+    }
+    hadal_launcher::client_options(config)
+}
+
+/// How new files are created: `permission` before the umask is applied, and the client's replication and block size.
+pub(crate) fn create_options(config: &Config, permission: u16) -> CreateOptions {
+    let client = &config.client;
+    CreateOptions {
+        permission,
+        overwrite: false,
+        must_exist: false,
+        create_parent: false,
+        replication: (client.replication > 0).then_some(client.replication),
+        block_size: (client.block_size.0 > 0).then_some(client.block_size.0),
+        first_block: false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_namenodes_the_places_looked_at_are_named() {
+        let error = options(&Config::default()).unwrap_err().to_string();
+        assert!(
+            error.contains("hadal-dev/client.toml") && error.contains("HADAL_CONFIG"),
+            "{error}"
+        );
+    }
+}

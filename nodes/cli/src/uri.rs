@@ -1,0 +1,336 @@
+//! URIs of files, `hdfs://AUTHORITY/path`: which ones mean the cluster of this configuration.
+//!
+//! A URI that names another cluster is refused, because its path must never be read or removed here. The cluster is
+//! identified by its nameservices and by the addresses of their NameNodes. `file:` URIs name the
+//! local disk.
+
+use hadal_config::config::{Cluster, Member};
+use std::net::{SocketAddr, ToSocketAddrs};
+
+/// Port of a NameNode if the URI names none (Hadoop's default).
+const NAMENODE_PORT: u16 = 8020;
+/// Schemes of this file system.
+const SCHEMES: [&str; 2] = ["hdfs", "hadal"];
+
+/// The parts of a path as it was written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Parts<'a> {
+    scheme: Option<&'a str>,
+    /// Between `//` and the next `/`; empty when there is none.
+    authority: &'a str,
+    /// Where the path begins, in bytes.
+    path_at: usize,
+}
+
+fn parts(written: &str) -> Parts<'_> {
+    let plain = Parts {
+        scheme: None,
+        authority: "",
+        path_at: 0,
+    };
+    let Some((scheme, rest)) = written.split_once(':') else {
+        return plain;
+    };
+    let is_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
+        && scheme
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c));
+    // `a:b` is a name with a colon, not a URI.
+    if !is_scheme || !rest.starts_with('/') {
+        return plain;
+    }
+    let authority = rest.strip_prefix("//").map_or("", |after| {
+        let end = after.find('/').unwrap_or(after.len());
+        &after[..end]
+    });
+    let slashes = if rest.starts_with("//") { 2 } else { 0 };
+    Parts {
+        scheme: Some(scheme),
+        authority,
+        path_at: scheme.len() + 1 + slashes + authority.len(),
+    }
+}
+
+/// Whether a path says on which cluster it is.
+pub(crate) fn has_authority(written: &str) -> bool {
+    !parts(written).authority.is_empty()
+}
+
+/// Whether it is a `file:` URI.
+pub(crate) fn is_local(written: &str) -> bool {
+    parts(written).scheme == Some("file")
+}
+
+/// Whether it is an `hdfs:` or `hadal:` URI.
+pub(crate) fn is_cluster(written: &str) -> bool {
+    parts(written)
+        .scheme
+        .is_some_and(|it| SCHEMES.contains(&it))
+}
+
+/// The path of a `file:` URI. A plain path is returned as it is.
+///
+/// # Errors
+/// Hadoop's message, if the URI names another host.
+pub(crate) fn local_path_of(written: &str) -> Result<&str, String> {
+    let Parts {
+        authority, path_at, ..
+    } = parts(written);
+    match (authority, &written[path_at..]) {
+        ("" | "localhost", "") => Ok("/"),
+        ("" | "localhost", path) => Ok(path),
+        _ => Err(format!("Wrong FS: {written}, expected: file:///")),
+    }
+}
+
+/// The NameNode whose address is the authority of this URI.
+pub(crate) fn namenode_of<'a>(written: &str, cluster: &'a Cluster) -> Option<&'a Member> {
+    let authority = parts(written).authority;
+    if authority.is_empty() || authority.eq_ignore_ascii_case(&cluster.nameservice) {
+        return None;
+    }
+    let addresses = addresses(authority);
+    let mut namenodes = cluster.namenodes.iter();
+    namenodes.find(|member| addresses.contains(&member.address))
+}
+
+/// Where the path begins in what a user wrote, in bytes: behind scheme and authority, if there are any.
+pub(crate) fn path_start(written: &str) -> usize {
+    parts(written).path_at
+}
+
+/// Removes scheme and authority: `hdfs://nameservice/a` and `hadal:///a` become `/a`.
+///
+/// # Errors
+/// A message, if the URI means another file system or another cluster.
+pub(crate) fn path_of<'a>(written: &'a str, cluster: &Cluster) -> Result<&'a str, String> {
+    let Parts {
+        scheme,
+        authority,
+        path_at,
+    } = parts(written);
+    let Some(scheme) = scheme else {
+        return Ok(written);
+    };
+    if is_local(written) {
+        return Err("FileSystem file:/// is not an HDFS file system".into());
+    }
+    if !SCHEMES.contains(&scheme) {
+        return Err(format!("No FileSystem for scheme \"{scheme}\""));
+    }
+    if !authority.is_empty() && !is_authority(authority, cluster) {
+        let mut others = cluster.nameservices.iter();
+        if others.any(|other| authority.eq_ignore_ascii_case(&other.name)) {
+            return Err(format!(
+                "{scheme}://{authority} is another nameservice than hdfs://{}, and this command works on only one: choose it with -fs",
+                cluster.nameservice
+            ));
+        }
+        return Err(format!(
+            "{scheme}://{authority} is not the cluster of this configuration, which is {}; use --config FILE for another one",
+            known(cluster)
+        ));
+    }
+    Ok(match &written[path_at..] {
+        "" => "/",
+        path => path,
+    })
+}
+
+/// The cluster as the nameservice that a URI names sees it. `None` if that is none of the configuration, or if this is not a URI with an
+/// authority.
+pub(crate) fn nameservice_of(written: &str, cluster: &Cluster) -> Option<Cluster> {
+    let Parts {
+        scheme, authority, ..
+    } = parts(written);
+    if authority.is_empty() || !SCHEMES.contains(&scheme?) {
+        return None;
+    }
+    let mut all = cluster.of_each_nameservice().into_iter();
+    all.find(|seen| is_authority(authority, seen))
+}
+
+/// The cluster as another nameservice sees it, if the first URI among these arguments names another one.
+pub(crate) fn elsewhere<'a>(
+    arguments: impl IntoIterator<Item = &'a str>,
+    cluster: &Cluster,
+) -> Option<Cluster> {
+    if cluster.nameservices.is_empty() {
+        return None;
+    }
+    let mut arguments = arguments.into_iter();
+    let named = arguments.find_map(|written| nameservice_of(written, cluster))?;
+    (named.nameservice != cluster.nameservice).then_some(named)
+}
+
+/// The URI of the cluster: Hadoop's `fs.defaultFS`. `None` when no NameNode is configured.
+pub(crate) fn default_fs(cluster: &Cluster) -> Option<String> {
+    match cluster.nameservice.as_str() {
+        "" => {
+            let first = cluster.namenodes.first()?;
+            Some(format!("hdfs://{}", first.address))
+        }
+        name => Some(format!("hdfs://{name}")),
+    }
+}
+
+/// The names by which URIs may call the cluster, for messages.
+fn known(cluster: &Cluster) -> String {
+    let nameservice = Some(&cluster.nameservice).filter(|name| !name.is_empty());
+    let nameservice = nameservice.map(|name| format!("hdfs://{name}"));
+    let namenodes = cluster.namenodes.iter();
+    let namenodes = namenodes.map(|member| format!("hdfs://{}", member.address));
+    let all: Vec<String> = nameservice.into_iter().chain(namenodes).collect();
+    match all.len() {
+        0 => "without a nameservice and NameNodes".into(),
+        _ => all.join(" or "),
+    }
+}
+
+fn is_authority(authority: &str, cluster: &Cluster) -> bool {
+    if authority.eq_ignore_ascii_case(&cluster.nameservice) {
+        return true;
+    }
+    let addresses = addresses(authority);
+    let mut namenodes = cluster.namenodes.iter();
+    namenodes.any(|member| addresses.contains(&member.address))
+}
+
+/// The addresses of `HOST:PORT` or `HOST`. Names are resolved by the system.
+fn addresses(authority: &str) -> Vec<SocketAddr> {
+    let with_port = match authority.parse::<SocketAddr>() {
+        Ok(address) => return vec![address],
+        Err(_) => match authority.rsplit_once(':') {
+            Some((_, port)) if port.parse::<u16>().is_ok() => authority.to_owned(),
+            _ => format!("{authority}:{NAMENODE_PORT}"),
+        },
+    };
+    // An unknown name has no address.
+    with_port
+        .to_socket_addrs()
+        .map_or_else(|_| Vec::new(), Iterator::collect)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hadal_config::config::Nameservice;
+
+    fn cluster() -> Cluster {
+        let member = |id: &str, address: &str| Member {
+            id: id.into(),
+            address: address.parse().unwrap(),
+            http: None,
+        };
+        Cluster {
+            nameservice: "lake".into(),
+            namenodes: vec![
+                member("nn1", "127.0.0.1:8020"),
+                member("nn2", "[::1]:18004"),
+            ],
+            ..Cluster::default()
+        }
+    }
+
+    #[test]
+    fn uris_of_the_configured_cluster_are_paths() {
+        for (written, path) in [
+            ("/a", "/a"),
+            ("a:b", "a:b"),
+            ("a:b/c", "a:b/c"),
+            ("hdfs:/a", "/a"),
+            ("hdfs:///a", "/a"),
+            ("hadal:///a/b/", "/a/b/"),
+            ("hdfs://lake/a", "/a"),
+            ("hdfs://LAKE", "/"),
+            ("hadal://lake/a", "/a"),
+            ("hdfs://127.0.0.1:8020/a", "/a"),
+            ("hdfs://127.0.0.1/a", "/a"),
+            ("hdfs://localhost:8020/a", "/a"),
+            ("hdfs://[::1]:18004/a", "/a"),
+        ] {
+            assert_eq!(
+                path_of(written, &cluster()).as_deref(),
+                Ok(path),
+                "{written}"
+            );
+        }
+    }
+
+    #[test]
+    fn another_cluster_is_refused_by_name() {
+        for other in [
+            "another-cluster.invalid:8020",
+            "127.0.0.1:8021",
+            "[::1]",
+            "lake:8020",
+        ] {
+            let error = path_of(&format!("hdfs://{other}/precious"), &cluster()).unwrap_err();
+            assert!(
+                error.starts_with(&format!("hdfs://{other} is not")),
+                "{error}"
+            );
+            assert!(
+                error.contains("hdfs://lake or hdfs://127.0.0.1:8020"),
+                "{error}"
+            );
+        }
+        // Without a configured nameservice no name matches, not even the empty one.
+        let nameless = Cluster {
+            nameservice: String::new(),
+            ..cluster()
+        };
+        assert!(path_of("hdfs://lake/a", &nameless).is_err());
+        for written in ["s3a://bucket/x", "view-fs:/x"] {
+            let error = path_of(written, &cluster()).unwrap_err();
+            assert!(error.starts_with("No FileSystem for scheme"), "{error}");
+        }
+    }
+
+    #[test]
+    fn local_uris_have_no_host_but_localhost() {
+        for written in ["/a/b", "file:///a/b", "file:/a/b", "file://localhost/a/b"] {
+            assert_eq!(local_path_of(written), Ok("/a/b"), "{written}");
+        }
+        assert!(local_path_of("file://other/a").is_err());
+        assert!(path_of("file:///a", &cluster()).is_err());
+    }
+
+    #[test]
+    fn the_first_uri_chooses_among_several_nameservices() {
+        let cluster = Cluster {
+            nameservices: vec![Nameservice {
+                name: "pond".into(),
+                namenodes: vec![Member {
+                    id: "nn3".into(),
+                    address: ([127, 0, 0, 1], 9020).into(),
+                    http: None,
+                }],
+                journalnodes: Vec::new(),
+            }],
+            ..cluster()
+        };
+        let chosen = |arguments: &[&str]| {
+            let other = elsewhere(arguments.iter().copied(), &cluster);
+            other.map(|other| other.nameservice)
+        };
+        assert_eq!(chosen(&["/a", "a"]), None);
+        assert_eq!(chosen(&["hdfs://lake/a", "hdfs://pond/a"]), None);
+        assert_eq!(chosen(&["a", "hdfs://pond/a"]).as_deref(), Some("pond"));
+        assert_eq!(chosen(&["hdfs://127.0.0.1:9020/"]).as_deref(), Some("pond"));
+        assert_eq!(chosen(&["s3a://pond/a"]), None);
+        let error = path_of("hdfs://pond/a", &cluster).unwrap_err();
+        assert!(error.contains("another nameservice than hdfs://lake"));
+    }
+
+    #[test]
+    fn the_default_file_system_is_the_nameservice_or_else_a_namenode() {
+        assert_eq!(default_fs(&cluster()).unwrap(), "hdfs://lake");
+        let nameless = Cluster {
+            nameservice: String::new(),
+            ..cluster()
+        };
+        assert_eq!(default_fs(&nameless).unwrap(), "hdfs://127.0.0.1:8020");
+        assert_eq!(default_fs(&Cluster::default()), None);
+    }
+}

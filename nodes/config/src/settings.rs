@@ -1,0 +1,195 @@
+//! The configuration as a list, for people.
+
+use crate::config::Config;
+use crate::declare::SectionText;
+use toml::Table;
+
+/// One key of the configuration and its value.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Setting {
+    /// `section.key`.
+    pub key: String,
+    /// The value as text.
+    pub value: String,
+    /// The value is the default.
+    pub is_default: bool,
+}
+
+/// What there is to know about a setting, whatever its value is.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SettingInfo {
+    /// `section.key`.
+    pub key: String,
+    /// How its value is written, as in "a path".
+    pub form: &'static str,
+    /// Its default, as it would stand in a configuration file.
+    pub default: String,
+    /// What it means, as one line of Markdown.
+    pub about: String,
+}
+
+/// A section of the configuration.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SectionInfo {
+    /// Its name.
+    pub name: &'static str,
+    /// What it is about, as one line of Markdown.
+    pub about: String,
+    /// Its settings.
+    pub settings: Vec<SettingInfo>,
+}
+
+impl Config {
+    /// Everything that can be configured, whatever is in force.
+    #[must_use]
+    pub fn reference() -> Vec<SectionInfo> {
+        let defaults = Table::try_from(Self::default()).unwrap_or_default();
+        let line = |text: &str| {
+            let lines: Vec<&str> = text.lines().map(str::trim).collect();
+            lines.join(" ")
+        };
+        let section = |&(name, text): &(&'static str, SectionText)| SectionInfo {
+            name,
+            about: line(text.about),
+            settings: text
+                .settings
+                .iter()
+                .map(|setting| SettingInfo {
+                    key: format!("{name}.{}", setting.name),
+                    form: setting.form,
+                    default: default_of(&defaults, name, setting.name),
+                    about: line(setting.about),
+                })
+                .collect(),
+        };
+        Self::SECTIONS.iter().map(section).collect()
+    }
+
+    /// A configuration file with every setting and its meaning. Settings are commented out, with their defaults.
+    #[must_use]
+    pub fn template() -> String {
+        let defaults = Table::try_from(Self::default()).unwrap_or_default();
+        let mut file = String::new();
+        let comment = |file: &mut String, text: &str| {
+            for line in text.lines() {
+                *file += &format!("# {}\n", line.trim());
+            }
+        };
+        for (section, text) in Self::SECTIONS {
+            comment(&mut file, text.about);
+            file += &format!("[{section}]\n\n");
+            for setting in text.settings {
+                comment(&mut file, setting.about);
+                let default = default_of(&defaults, section, setting.name);
+                file += &format!("#{} = {default}\n\n", setting.name);
+            }
+        }
+        file
+    }
+}
+
+fn default_of(defaults: &Table, section: &str, name: &str) -> String {
+    let value = defaults.get(section).and_then(|values| values.get(name));
+    value.map(ToString::to_string).unwrap_or_default()
+}
+
+/// Keys whose values are not shown, because shell commands may contain passwords.
+const HIDDEN: &[&str] = &["fence.command"];
+
+impl Config {
+    /// All keys with their values in force. Values that may contain a secret are not shown.
+    #[must_use]
+    pub fn settings(&self) -> Vec<Setting> {
+        let table = |config: &Self| Table::try_from(config).unwrap_or_default();
+        let defaults = table(&Self::default());
+        let mut settings = Vec::new();
+        for (section, values) in table(self) {
+            let values = values.as_table().cloned().unwrap_or_default();
+            for (name, value) in values {
+                let key = format!("{section}.{name}");
+                let default = defaults.get(&section).and_then(|known| known.get(&name));
+                let is_default = default == Some(&value);
+                let text = match value {
+                    _ if HIDDEN.contains(&&*key) && !is_default => "(not shown)".to_owned(),
+                    toml::Value::String(text) => text,
+                    other => other.to_string(),
+                };
+                settings.push(Setting {
+                    key,
+                    value: text,
+                    is_default,
+                });
+            }
+        }
+        settings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use expect_test::expect_file;
+
+    #[test]
+    fn what_was_set_is_told_from_defaults_and_commands_are_not_shown() {
+        let mut config = Config::default();
+        config.namenode.replication = 2;
+        config.fence.command = "fence --password x".into();
+        let settings = config.settings();
+        let of = |key: &str| {
+            let setting = settings.iter().find(|setting| setting.key == key).unwrap();
+            (&*setting.value, setting.is_default)
+        };
+        assert_eq!(of("namenode.replication"), ("2", false));
+        assert_eq!(of("datanode.rack"), ("/default-rack", true));
+        assert_eq!(of("fence.command"), ("(not shown)", false));
+    }
+
+    const LIST_OF_SETTINGS: &str = "\
+<!-- Written by a test. After a change: UPDATE_EXPECT=1 cargo test -p hadal-config the_handbook_lists -->
+# Settings
+
+They are in `/etc/hadal/hadal.toml`, or in the file that `--config` or `HADAL_CONFIG` names. `HADAL_SECTION__KEY` in the environment
+and `-D section.key=value` on a command line go first. `hadal getconf` shows what is in force, and where it came from.
+`hadal getconf -defaults` writes a file with all of this, to begin with.
+";
+
+    #[test]
+    fn the_template_has_every_default() {
+        let template = Config::template();
+        let settings = template.lines().map(|line| match line.strip_prefix('#') {
+            Some(setting) if !setting.starts_with(' ') => setting,
+            _ => line,
+        });
+        let file: Vec<&str> = settings.collect();
+        let read: Config = toml::from_str(&file.join("\n")).unwrap();
+        assert_eq!(read, Config::default());
+        let count = Config::default().settings().len();
+        assert_eq!(
+            file.iter()
+                .filter(|line| line.contains(" = ") && !line.starts_with('#'))
+                .count(),
+            count
+        );
+    }
+
+    #[test]
+    fn the_handbook_lists_every_setting() {
+        let mut page = LIST_OF_SETTINGS.to_owned();
+        for section in Config::reference() {
+            let (name, about) = (section.name, &section.about);
+            page +=
+                &format!("\n## {name}\n\n{about}\n\n| Key | Default | Meaning |\n|---|---|---|\n");
+            for SettingInfo {
+                key,
+                default,
+                about,
+                ..
+            } in &section.settings
+            {
+                page += &format!("| `{key}` | `{default}` | {about} |\n");
+            }
+        }
+        expect_file!["../../handbook/reference/settings.md"].assert_eq(&page);
+    }
+}

@@ -1,0 +1,28 @@
+//! The decisions of a DataNode: which NameNode to obey, what to report to whom and when, and what may be acknowledged
+//! on a block stream. Pure: no clock, no socket, no file. `nodes/daemons/datanode/README.md` explains the rules.
+#![no_std]
+#![forbid(unsafe_code)]
+extern crate alloc;
+
+mod ack_book;
+pub mod actor;
+pub mod background;
+mod error_reports;
+pub mod offer_service;
+pub mod opened;
+pub mod pending_reports;
+pub mod receiver;
+pub mod recent_mean;
+pub mod recovery;
+pub mod scanner;
+pub mod schedule;
+
+pub use actor::{Actor, ActorConfig, ActorOutput, Failure};
+pub use background::{DiskTime, WorkClass};
+pub use offer_service::{Admission, ClaimOutcome, IdentityError, OfferService};
+pub use opened::OpenedBlocks;
+pub use pending_reports::PendingReports;
+pub use receiver::{BlockReceiver, PipelineError};
+pub use recent_mean::RecentMean;
+pub use scanner::{BlockScanner, ScannerConfig};
+pub use schedule::ReportSchedule;

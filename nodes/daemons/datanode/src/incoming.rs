@@ -1,0 +1,239 @@
+//! The replica that a stream brings: how it is opened, and what becomes of it when the stream breaks.
+
+use crate::error::fault_of;
+use crate::shard::Shard;
+use hadal_blockpool::PipelineError;
+use hadal_config::Notify;
+use hadal_env::Env;
+use hadal_proto::datanode::ChangeKind;
+use hadal_proto::transfer::{WriteBlock, WriteStage};
+use hadal_proto::{Fault, FaultClass};
+use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
+use std::rc::Rc;
+use store_replica::{CreateSpec, ReplicaWriter, StoreError};
+
+/// Whether the stream brings a copy of a replica. It stays TEMPORARY until all bytes have arrived.
+pub(crate) fn is_copy(header: &WriteBlock) -> bool {
+    matches!(
+        header.stage,
+        WriteStage::Copy | WriteStage::TransferRbw | WriteStage::Replace { .. }
+    )
+}
+
+/// The stamp of the empty replica that an earlier attempt to set up this pipeline left here.
+/// Java's client retries with a new stamp and without the node that failed (HDFS-17299).
+pub(crate) fn earlier_attempt<E: Env>(shard: &Shard<E>, block: Block) -> Option<GenerationStamp> {
+    let here = shard.store().ok()?.get(block.id)?;
+    let is_empty = here.state == ReplicaState::Rbw && here.block.length == 0;
+    let stamp = here.block.generation_stamp;
+    (is_empty && stamp < block.generation_stamp).then_some(stamp)
+}
+
+/// Opens the replica. This takes no longer than peers wait for an answer.
+pub(crate) async fn open_in_time<E: Env>(
+    shard: &Rc<Shard<E>>,
+    header: &WriteBlock,
+) -> Result<ReplicaWriter<E::Disk>, PipelineError> {
+    let opened = shard.within(shard.work_timeout_ms(), open_writer(shard, header));
+    let busy = || Err(PipelineError::here(shard.busy(header.block)));
+    opened.await.unwrap_or_else(busy)
+}
+
+async fn open_writer<E: Env>(
+    shard: &Rc<Shard<E>>,
+    header: &WriteBlock,
+) -> Result<ReplicaWriter<E::Disk>, PipelineError> {
+    let store = shard.store().map_err(PipelineError::here)?;
+    let spec = CreateSpec {
+        bytes_per_checksum: header.bytes_per_checksum,
+        writer_crc: header.writer_crc,
+        expected_length: header.expected_length,
+        storage: None,
+    };
+    let Block {
+        id,
+        generation_stamp: stamp,
+        length,
+    } = header.block;
+    if let Some(info) = store.get(id)
+        && !is_copy(header)
+        && info.bytes_per_checksum != header.bytes_per_checksum
+    {
+        let message = format!(
+            "{id} has {} bytes per checksum, the writer has {}",
+            info.bytes_per_checksum, header.bytes_per_checksum
+        );
+        return Err(PipelineError::here(Fault::new(
+            FaultClass::InvalidArgument,
+            message,
+        )));
+    }
+    let on_disk = |generation_stamp: GenerationStamp| Block {
+        id,
+        generation_stamp,
+        length,
+    };
+    let opened = match &header.stage {
+        WriteStage::Create => match earlier_attempt(shard, header.block) {
+            Some(old) => store.recover_rbw(id, old, stamp, 0, 0).await,
+            None => store.create_rbw(id, stamp, spec).await,
+        },
+        WriteStage::Copy | WriteStage::Replace { .. } => {
+            let created = store.create_temporary(id, stamp, spec).await;
+            if let Err(StoreError::AlreadyExists { .. }) = created {
+                report_again(shard, id).await;
+            }
+            created
+        }
+        WriteStage::TransferRbw => {
+            remove_outdated(shard, id, stamp).await;
+            store.create_temporary(id, stamp, spec).await
+        }
+        WriteStage::Append { old } => {
+            store
+                .append(on_disk(*old), stamp, header.expected_length)
+                .await
+        }
+        WriteStage::AppendRecovery { old } => {
+            store
+                .recover_append(on_disk(*old), stamp, header.expected_length)
+                .await
+        }
+        WriteStage::StreamingRecovery { old, acked } => {
+            // An earlier recovery may have failed after it raised the stamp on this node. Any stamp from the last agreed one
+            // up to the new one belongs to this writer.
+            let here = store
+                .get(id)
+                .map(|info| info.block)
+                .filter(|block| (*old..stamp).contains(&block.generation_stamp));
+            let from = here.map_or(*old, |block| block.generation_stamp);
+            match store.recover_rbw(id, from, stamp, *acked, u64::MAX).await {
+                // This node had finalised the replica before another one failed. Reopen it: all bytes are here.
+                Err(StoreError::NotRbw {
+                    state: ReplicaState::Finalized,
+                    ..
+                }) => {
+                    let known = Block {
+                        id,
+                        generation_stamp: from,
+                        length: here.map_or(0, |block| block.length),
+                    };
+                    store
+                        .recover_append(known, stamp, header.expected_length)
+                        .await
+                }
+                other => other,
+            }
+        }
+        WriteStage::CloseRecovery { .. } => unreachable!("a close recovery has no writer"),
+    };
+    opened.map_err(|error| PipelineError::here(fault_of(&error)))
+}
+
+/// The copy of an open replica is complete: makes it RBW. The client then sets up the pipeline with this node in it.
+pub(crate) async fn join_pipeline<E: Env>(
+    shard: &Rc<Shard<E>>,
+    header: &WriteBlock,
+    writer: ReplicaWriter<E::Disk>,
+) -> Result<Block, StoreError> {
+    let Block {
+        id,
+        generation_stamp: stamp,
+        ..
+    } = header.block;
+    let length = writer.info().block.length;
+    let store = shard.store().map_err(|_| StoreError::NotFound { id })?;
+    let writer = store.convert_temporary(id, stamp, length).await?;
+    let block = writer.info().block;
+    writer.keep_for_recovery().await?;
+    Ok(block)
+}
+
+/// Keeps an open replica for a pipeline recovery. A copy that broke off is removed.
+pub(crate) async fn keep_for_recovery<E: Env>(
+    shard: &Rc<Shard<E>>,
+    header: &WriteBlock,
+    writer: ReplicaWriter<E::Disk>,
+) {
+    let block = header.block;
+    // The caller reports the failure to the writer only after this, and the writer must not time out before.
+    let limit_ms = shard.work_timeout_ms() / 2;
+    if is_copy(header) {
+        // A task of its own ends this however long it takes. What stays of a copy would keep later ones out.
+        let removed = Rc::new(Notify::new());
+        let (mark, done) = (removed.mark(), Rc::clone(&removed));
+        shard.env.spawn("datanode remove copy", async move {
+            if let Err(error) = writer.keep_for_recovery().await {
+                tracing::warn!("cannot remove the rest of a copy of {block}: {error}");
+            }
+            done.notify();
+        });
+        shard.within(limit_ms, removed.changed(mark)).await;
+        return;
+    }
+    let reason = match shard.within(limit_ms, writer.keep_for_recovery()).await {
+        Some(Ok(())) => return,
+        Some(Err(error)) => error.to_string(),
+        None => shard.busy(block).to_string(),
+    };
+    if let Some(left_out) = shard.may_log() {
+        tracing::warn!("cannot flush {block}: {reason}{left_out}");
+    }
+}
+
+/// Removes an outdated replica, so that this node can join the pipeline that it left when it died. Only a copy for a pipeline may
+/// replace a replica: it has every acknowledged byte.
+async fn remove_outdated<E: Env>(shard: &Rc<Shard<E>>, id: BlockId, stamp: GenerationStamp) {
+    let Ok(store) = shard.store() else { return };
+    let outdated = store.get(id).filter(|info| {
+        matches!(info.state, ReplicaState::Rwr | ReplicaState::Finalized)
+            && info.block.generation_stamp < stamp
+    });
+    let Some(outdated) = outdated else { return };
+    let removed = match store.delete(id, outdated.block.generation_stamp).await {
+        Ok(deleted) => {
+            shard
+                .report_change(deleted.storage, deleted.block, ChangeKind::Deleted)
+                .await;
+            store.collect(deleted).await
+        }
+        Err(error) => Err(error),
+    };
+    if let Err(error) = removed {
+        tracing::warn!("cannot remove the outdated {}: {error}", outdated.block);
+    }
+}
+
+/// Reports a finished replica that keeps a copy out. A NameNode that orders the copy does not know of it. Only a NameNode can tell whether an
+/// outdated replica is still needed, so it is not removed here.
+async fn report_again<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) {
+    let Ok(store) = shard.store() else { return };
+    let here = store.get(id).filter(|info| {
+        info.state == ReplicaState::Finalized && !shard.is_being_deleted(&info.block)
+    });
+    if let Some(here) = here {
+        shard
+            .report_change(here.storage, here.block, ChangeKind::Received)
+            .await;
+    }
+}
+
+/// Removes a copy that could not be finalised. If it stayed, later copies of the block would be refused.
+pub(crate) async fn discard_copy<E: Env>(shard: &Rc<Shard<E>>, header: &WriteBlock) {
+    let Ok(store) = shard.store() else { return };
+    let block = header.block;
+    let is_copy = store.get(block.id).is_some_and(|info| {
+        info.state == ReplicaState::Temporary
+            && info.block.generation_stamp == block.generation_stamp
+    });
+    if !is_copy {
+        return;
+    }
+    let outcome = match store.delete(block.id, block.generation_stamp).await {
+        Ok(deleted) => store.collect(deleted).await,
+        Err(error) => Err(error),
+    };
+    if let Err(error) = outcome {
+        tracing::warn!("cannot remove the copy of {block}: {error}");
+    }
+}

@@ -1,0 +1,192 @@
+//! Short-circuit reads: readers on this host get the files of a replica and read them themselves.
+//!
+//! A reader asks for a replica over QUIC, where its right to read is checked, and gets a ticket. It presents the ticket at a Unix
+//! socket of this process and gets read-only descriptors. The socket itself is in `nodes/launcher`. Replicas that share a file
+//! with others are read over the network: a descriptor would show the blocks of other users.
+
+use crate::error::fault_of;
+use hadal_blockpool::OpenedBlocks;
+use hadal_env::Disk;
+use hadal_proto::transfer::LocalReplica;
+use hadal_proto::{Fault, FaultClass};
+use hadal_types::{Block, BlockId, StorageUuid, Tick};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use store_replica::ReplicaStore;
+
+/// How long a ticket is valid.
+const TICKET_MS: u64 = 10_000;
+/// Unused tickets. With more, readers are told to read over the network.
+const TICKETS_MAX: usize = 4_096;
+
+struct Ticket {
+    path: PathBuf,
+    expires: Tick,
+}
+
+/// The tickets of one DataNode, and the name of the socket where they are redeemed. Clones share the tickets.
+#[derive(Clone)]
+pub struct LocalReads {
+    socket: Arc<str>,
+    issued: Arc<Mutex<Issued>>,
+}
+
+struct Issued {
+    tickets: BTreeMap<u128, Ticket>,
+    /// By storage, because a block id is unique only within a block pool.
+    opened: OpenedBlocks<(StorageUuid, BlockId)>,
+}
+
+impl LocalReads {
+    /// Starts without tickets. `socket` is a name in Linux's abstract namespace. `cache_bytes` is about what the page cache holds:
+    /// replicas that are opened again within that many opened bytes are read through it.
+    #[must_use]
+    pub fn new(socket: &str, cache_bytes: u64) -> Self {
+        Self {
+            socket: socket.into(),
+            issued: Arc::new(Mutex::new(Issued {
+                tickets: BTreeMap::new(),
+                opened: OpenedBlocks::new(cache_bytes),
+            })),
+        }
+    }
+
+    fn issued(&self) -> MutexGuard<'_, Issued> {
+        self.issued.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The data file that a ticket stands for. A ticket works once; `None` if it is unknown, used or expired.
+    #[must_use]
+    pub fn redeem(&self, now: Tick, ticket: u128) -> Option<PathBuf> {
+        let ticket = self.issued().tickets.remove(&ticket)?;
+        (now < ticket.expires).then_some(ticket.path)
+    }
+
+    /// Issues a ticket for the file of a replica. The ticket has this random number.
+    pub(crate) fn open<D: Disk>(
+        &self,
+        now: Tick,
+        ticket: u128,
+        store: &ReplicaStore<D>,
+        block: Block,
+    ) -> Result<LocalReplica, Fault> {
+        let file = store
+            .local_file(block.id, block.generation_stamp)
+            .map_err(|error| fault_of(&error))?;
+        let Some(file) = file else {
+            return Err(Fault::new(
+                FaultClass::NotFound,
+                format!("{block} has no file of its own here, or is being written"),
+            ));
+        };
+        let geometry = &file.geometry;
+        let bounded = |value: usize| u32::try_from(value).expect("a group is far below 4 GiB");
+        let storage = store.get(block.id).map(|info| info.storage);
+        let opened = (storage.unwrap_or_default(), file.block);
+        let cached = self.issue(now, ticket, file.path, opened)?;
+        Ok(LocalReplica {
+            socket: self.socket.to_string(),
+            ticket,
+            block: file.block,
+            bytes_per_checksum: bounded(geometry.bytes_per_checksum),
+            whole: file.whole,
+            first_head: geometry.head_offset(0),
+            head: bounded(geometry.head),
+            group: bounded(geometry.group),
+            tail: file.tail,
+            cached,
+        })
+    }
+
+    /// Issues the ticket with this random number for the file of a replica. Returns whether the reader should use the page cache.
+    ///
+    /// # Errors
+    /// A fault that asks the reader to use the network, if there are too many unused tickets.
+    pub fn issue(
+        &self,
+        now: Tick,
+        ticket: u128,
+        path: PathBuf,
+        (storage, block): (StorageUuid, Block),
+    ) -> Result<bool, Fault> {
+        let mut issued = self.issued();
+        let Issued { tickets, opened } = &mut *issued;
+        if tickets.len() >= TICKETS_MAX {
+            tickets.retain(|_, ticket| now < ticket.expires);
+        }
+        if tickets.len() >= TICKETS_MAX {
+            return Err(Fault::new(
+                FaultClass::Retry,
+                "too many readers asked for local files and did not open them: read over the network",
+            ));
+        }
+        let expires = now.after_ms(TICKET_MS);
+        tickets.insert(ticket, Ticket { path, expires });
+        Ok(opened.handle_opened((storage, block.id), block.length))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hadal_types::GenerationStamp;
+
+    fn block(id: u64) -> (StorageUuid, Block) {
+        let block = Block {
+            id: BlockId(id),
+            generation_stamp: GenerationStamp(1),
+            length: 10,
+        };
+        (StorageUuid(1), block)
+    }
+
+    #[test]
+    fn a_ticket_works_once_and_expires() {
+        let reads = LocalReads::new("here", 0);
+        let at = |ms| Tick(0).after_ms(ms);
+        reads.issue(at(0), 7, "a".into(), block(1)).unwrap();
+        reads.issue(at(0), 8, "b".into(), block(2)).unwrap();
+        assert_eq!(reads.redeem(at(1), 9), None);
+        assert_eq!(reads.redeem(at(1), 7), Some("a".into()));
+        assert_eq!(reads.redeem(at(1), 7), None);
+        assert_eq!(reads.redeem(at(TICKET_MS), 8), None);
+    }
+
+    #[test]
+    fn tickets_are_bounded_and_expired_ones_make_room() {
+        let reads = LocalReads::new("here", 0);
+        for ticket in 0..TICKETS_MAX as u128 {
+            reads.issue(Tick(0), ticket, "a".into(), block(1)).unwrap();
+        }
+        let fault = reads
+            .issue(Tick(0), 1 << 64, "a".into(), block(1))
+            .unwrap_err();
+        assert_eq!(fault.class, FaultClass::Retry);
+        let later = Tick(0).after_ms(TICKET_MS);
+        reads.issue(later, 1 << 64, "b".into(), block(2)).unwrap();
+        assert_eq!(reads.redeem(later, 1 << 64), Some("b".into()));
+    }
+
+    #[test]
+    fn a_replica_that_is_opened_again_is_read_through_the_cache() {
+        let reads = LocalReads::new("here", 20);
+        let open = |ticket: u64, id| {
+            let path = PathBuf::from("a");
+            reads.issue(Tick(0), ticket.into(), path, block(id))
+        };
+        assert!(!open(1, 1).unwrap());
+        assert!(open(2, 1).unwrap());
+        assert!(!open(3, 2).unwrap());
+        // More than the cache holds came in between.
+        assert!(!open(4, 3).unwrap());
+        assert!(!open(5, 1).unwrap());
+        // A reader that gets no ticket does not count as an opening.
+        for ticket in 6..=TICKETS_MAX as u64 {
+            open(ticket, 1).unwrap();
+        }
+        assert!(open(0, 9).is_err());
+        let later = Tick(0).after_ms(TICKET_MS);
+        assert!(!reads.issue(later, 0, "a".into(), block(9)).unwrap());
+    }
+}

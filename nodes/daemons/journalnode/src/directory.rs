@@ -1,0 +1,287 @@
+//! An open data directory: performs the acceptor's writes to promises and segments, and reads segments. A JournalNode
+//! uses it for its own directory, a NameNode for one shared between NameNodes.
+
+use crate::load::{edits_dir, options};
+use crate::records::edits;
+use bytes::Bytes;
+use hadal_config::Notify;
+use hadal_env::Disk;
+use hadal_proto::codec::kept_version;
+use hadal_proto::encode_kept;
+use hadal_proto::qjournal::{CommitMark, Edits, Records};
+use hadal_qjournal::acceptor::{AcceptorRecord, FetchId, StoreOp};
+use hadal_types::{FormatRange, FormatVersion, TxId};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use store_journal::{Batch, Journal, JournalError, Place, SegmentCopy, Start};
+use store_record::Record;
+
+/// The version in which the directory is written: that of the namespace. Each edit begins with the version it is stored in, so the
+/// edits themselves tell.
+#[derive(Clone, Copy)]
+pub(crate) struct Version {
+    present: FormatVersion,
+    /// No newer one can be written by this software.
+    newest: FormatVersion,
+}
+
+impl Version {
+    pub(crate) fn new(present: FormatVersion, readable: FormatRange) -> Self {
+        Self {
+            present,
+            newest: readable.newest,
+        }
+    }
+
+    /// Follows the first of these records.
+    fn follow(self, records: &Bytes) -> Self {
+        let first = Records::new(records.clone()).next().and_then(Result::ok);
+        let found = first.and_then(|record| kept_version(&record.op).ok());
+        let found = found.map_or(self.present, |found| found.min(self.newest));
+        Self {
+            present: self.present.max(found),
+            ..self
+        }
+    }
+}
+
+/// An open data directory.
+pub struct Directory<D: Disk> {
+    disk: D,
+    dir: PathBuf,
+    segment_bytes: u64,
+    version: Cell<Version>,
+    /// `None` while unformatted.
+    journal: RefCell<Option<Rc<Journal<D>>>>,
+    /// The promises. `None` while they are being written, and for good if that write was abandoned.
+    record: RefCell<Option<Record<D>>>,
+    /// Complete copies that are not installed yet. At most one per fetch, and there is one fetch at a time.
+    copies: RefCell<BTreeMap<FetchId, SegmentCopy<D>>>,
+    /// A sweep is under way, and the signal for its end.
+    sweeping: Cell<bool>,
+    swept: Notify,
+}
+
+/// Resets [`Directory::sweeping`] when dropped, so also when the sweep is abandoned.
+struct Sweeping<'a, D: Disk>(&'a Directory<D>);
+
+impl<D: Disk> Drop for Sweeping<'_, D> {
+    fn drop(&mut self) {
+        self.0.sweeping.set(false);
+        self.0.swept.notify();
+    }
+}
+
+impl<D: Disk> Directory<D> {
+    pub(crate) fn new(
+        disk: &D,
+        dir: &Path,
+        segment_bytes: u64,
+        version: Version,
+        record: Record<D>,
+        journal: Option<Journal<D>>,
+    ) -> Self {
+        if let Some(journal) = &journal {
+            journal.set_version(version.present);
+        }
+        Self {
+            version: Cell::new(version),
+            disk: disk.clone(),
+            dir: dir.to_owned(),
+            segment_bytes,
+            journal: RefCell::new(journal.map(Rc::new)),
+            record: RefCell::new(Some(record)),
+            copies: RefCell::new(BTreeMap::new()),
+            sweeping: Cell::new(false),
+            swept: Notify::new(),
+        }
+    }
+
+    /// The version in which the namespace is stored, as far as its edits tell.
+    #[must_use]
+    pub fn version(&self) -> FormatVersion {
+        self.version.get().present
+    }
+
+    /// The segments; `None` while unformatted.
+    #[must_use]
+    pub fn journal(&self) -> Option<Rc<Journal<D>>> {
+        self.journal.borrow().clone()
+    }
+
+    /// A complete copy of a segment, for the [`StoreOp::Install`] of that fetch.
+    pub(crate) fn keep_copy(&self, fetch: FetchId, copy: SegmentCopy<D>) {
+        self.copies.borrow_mut().insert(fetch, copy);
+    }
+
+    /// Drops a copy that is not needed any more.
+    pub(crate) fn drop_copy(&self, fetch: FetchId) {
+        self.copies.borrow_mut().remove(&fetch);
+    }
+
+    fn formatted(&self) -> Result<Rc<Journal<D>>, String> {
+        self.journal().ok_or_else(|| "no journal is open".into())
+    }
+
+    /// Performs one write of the acceptor. It is durable on return. The exception is a purge: its files are gone by
+    /// the end of the next [`Directory::sweep`]. Appends to the open segment may run concurrently and then share a
+    /// sync. Everything else must run alone.
+    ///
+    /// # Errors
+    /// What failed. It is not known then what is durable, so nothing may be tried again.
+    pub async fn perform(&self, op: StoreOp) -> Result<(), String> {
+        match op {
+            StoreOp::Record(content) => self.store(&content).await,
+            StoreOp::Format { namespace_id } => {
+                let dir = edits_dir(&self.dir);
+                // A sweep still works on the files of the old journal.
+                self.until_swept().await;
+                *self.journal.borrow_mut() = None;
+                Journal::erase(&self.disk, &dir).await.map_err(text)?;
+                let options = options(namespace_id, self.segment_bytes);
+                let journal = Journal::open(&self.disk, &dir, options, TxId(0)).await;
+                let journal = journal.map_err(text)?;
+                journal.set_version(self.version());
+                *self.journal.borrow_mut() = Some(Rc::new(journal));
+                Ok(())
+            }
+            StoreOp::Start {
+                first,
+                epoch,
+                digest_before,
+                restart,
+            } => {
+                let start = if restart {
+                    Start::Restart
+                } else {
+                    Start::Fresh
+                };
+                let journal = self.formatted()?;
+                let started = journal.start_segment(first, epoch, digest_before.0, start);
+                started.await.map_err(text).map(|_| ())
+            }
+            StoreOp::Append {
+                segment,
+                first,
+                last,
+                records,
+                digest_before,
+                digest_end,
+            } => {
+                let journal = self.formatted()?;
+                if journal.tail().is_none_or(|tail| tail.first != segment) {
+                    journal.resume(segment).await.map_err(text)?;
+                }
+                self.version.set(self.version.get().follow(&records));
+                journal.set_version(self.version());
+                // The acceptor has checked each record and the digest.
+                let batch = Batch::verified(records, first, digest_before.0, last, digest_end.0);
+                journal.append(batch).await.map_err(text).map(|_| ())
+            }
+            StoreOp::Finalize { first, last } => {
+                let journal = self.formatted()?;
+                let finalised = journal.finalise(first, last, None).await;
+                finalised.map_err(text).map(|_| ())
+            }
+            StoreOp::Install { fetch, segment } => {
+                let copy = self.copies.borrow_mut().remove(&fetch);
+                let copy =
+                    copy.ok_or_else(|| format!("the copy of segment {} is gone", segment.first))?;
+                let place = if segment.finalized {
+                    Place::Finalised
+                } else {
+                    Place::InProgress
+                };
+                let installed = self.formatted()?.install(copy, place).await;
+                installed.map_err(text).map(|_| ())
+            }
+            StoreOp::Purge { below } => {
+                let purged = self.formatted()?.purge(below).await.map_err(text)?;
+                tracing::info!("purged {} segments below {below}", purged.segments.len());
+                Ok(())
+            }
+        }
+    }
+
+    /// Whether there is work for [`Directory::sweep`].
+    #[must_use]
+    pub fn has_leftovers(&self) -> bool {
+        let leftovers = |journal: Rc<Journal<D>>| journal.has_leftovers();
+        !self.sweeping.get() && self.journal().is_some_and(leftovers)
+    }
+
+    /// Background work: removes purged files, releases unused space and prepares the file of the next segment. May run
+    /// beside any [`Directory::perform`]. Returns at once when another sweep is under way.
+    ///
+    /// # Errors
+    /// What failed: nothing may be written any more.
+    pub async fn sweep(&self) -> Result<(), String> {
+        let Some(journal) = self.journal() else {
+            return Ok(());
+        };
+        if self.sweeping.replace(true) {
+            return Ok(());
+        }
+        let _sweeping = Sweeping(self);
+        journal.sweep().await.map_err(text)
+    }
+
+    async fn until_swept(&self) {
+        loop {
+            let mark = self.swept.mark();
+            if !self.sweeping.get() {
+                return;
+            }
+            self.swept.changed(mark).await;
+        }
+    }
+
+    async fn store(&self, content: &AcceptorRecord) -> Result<(), String> {
+        store_record(&self.record, &encode_kept(content, self.version())).await?;
+        if let Some(journal) = self.journal() {
+            journal.note_committed(content.mark.txid);
+        }
+        Ok(())
+    }
+
+    /// Records from `from` on, with the first txid of their segment. Ends at `upto` or after about `max_bytes`, with
+    /// at least one record. `None` when `from` is not here.
+    ///
+    /// # Errors
+    /// [`JournalError`].
+    pub async fn read(
+        &self,
+        from: TxId,
+        upto: TxId,
+        max_bytes: u32,
+        committed: CommitMark,
+    ) -> Result<Option<(TxId, Edits)>, JournalError> {
+        let Some(journal) = self.journal() else {
+            return Ok(None);
+        };
+        let chunk = journal.read(from, upto, max_bytes as usize).await?;
+        Ok(chunk.map(|chunk| (chunk.segment, edits(&chunk.batch, committed))))
+    }
+}
+
+/// Stores a payload in a record. The slot is empty meanwhile, and stays empty if the caller drops this future: then it
+/// is not known what is on the disk.
+///
+/// # Errors
+/// What failed.
+pub async fn store_record<D: Disk>(
+    slot: &RefCell<Option<Record<D>>>,
+    payload: &[u8],
+) -> Result<(), String> {
+    let record = slot.borrow_mut().take();
+    let mut record = record.ok_or("an earlier write to the directory was abandoned")?;
+    let stored = record.store(payload).await;
+    *slot.borrow_mut() = Some(record);
+    stored.map_err(text)
+}
+
+fn text(error: impl std::fmt::Display) -> String {
+    error.to_string()
+}

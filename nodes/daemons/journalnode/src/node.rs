@@ -1,0 +1,268 @@
+//! The state shared by the driver's tasks, and the loop that carries out the acceptor's outputs.
+
+use crate::config::JournalnodeConfig;
+use crate::directory::Directory;
+use crate::load::Opened;
+use crate::records::log_digest;
+use crate::{EXIT_DISK_FAILED, fetch, peers, read};
+use futures_util::future::{Either, select};
+use hadal_config::Notify;
+use hadal_env::{Env, Net, Runtime};
+use hadal_failover::{Grantor, GrantorConfig};
+use hadal_proto::frame::Ack;
+use hadal_proto::qjournal::QjournalProtocol;
+use hadal_proto::{Fault, FaultClass};
+use hadal_qjournal::acceptor::{
+    Acceptor, AcceptorConfig, FetchId, Output, StoreOp, StreamKey, Ticket, WriteId,
+};
+use hadal_quic::Responder;
+use hadal_types::Tick;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
+use std::rc::Rc;
+
+pub(crate) type NetConn<E> = <<E as Runtime>::Net as Net>::Conn;
+
+/// Most writes that wait at once: the frames in flight of a writer and of a deposed one that does not know it yet,
+/// calls, and what peers reported meanwhile. Checked by the simulator.
+const WRITES_MAX: usize = 64;
+/// Most acks that wait for one append stream: the newest one, and a refusal.
+const ACKS_MAX: usize = 2;
+
+/// Acks waiting for one append stream. Acks are cumulative, so only the newest is kept, and the refusal that ends the
+/// stream.
+#[derive(Default)]
+pub(crate) struct AckQueue {
+    pub(crate) acks: RefCell<VecDeque<Ack>>,
+    pub(crate) wake: Notify,
+    /// The spans of traced batches, by frame. Each ends with the frame's acknowledgment.
+    pub(crate) spans: RefCell<VecDeque<(u64, tracing::Span)>>,
+}
+
+impl AckQueue {
+    fn push(&self, ack: Ack) {
+        self.spans
+            .borrow_mut()
+            .retain(|(frame, _)| Some(*frame) > ack.sequence);
+        let mut acks = self.acks.borrow_mut();
+        let last_refuses = acks.back().map(|last| last.fault.is_some());
+        match (last_refuses, &ack.fault) {
+            // Nothing follows a refusal.
+            (Some(true), _) => return,
+            (Some(false), None) => drop(acks.pop_back()),
+            (Some(false), Some(_)) | (None, _) => {}
+        }
+        acks.push_back(ack);
+        self.wake.notify();
+    }
+}
+
+/// One JournalNode process.
+pub(crate) struct Node<E: Env> {
+    pub(crate) env: E,
+    pub(crate) config: JournalnodeConfig,
+    pub(crate) acceptor: RefCell<Acceptor>,
+    /// Grants the lease of the active role.
+    pub(crate) grantor: RefCell<Grantor>,
+    pub(crate) directory: Directory<E::Disk>,
+    /// Writes not begun yet. Bounded because the number of frames on open streams and of calls is.
+    pub(crate) writes: RefCell<VecDeque<(WriteId, StoreOp)>>,
+    pub(crate) write_wake: Notify,
+    pub(crate) responders: RefCell<BTreeMap<Ticket, Responder<QjournalProtocol>>>,
+    pub(crate) streams: RefCell<BTreeMap<StreamKey, Rc<AckQueue>>>,
+    pub(crate) next_stream: Cell<u64>,
+    /// The fetch under way.
+    pub(crate) fetching: Cell<Option<FetchId>>,
+    pub(crate) peers: Vec<peers::Peer>,
+    timer_wake: Notify,
+    /// The time the timer task sleeps until.
+    timer_at: Cell<Option<Tick>>,
+}
+
+impl<E: Env> Node<E> {
+    pub(crate) fn new(env: E, config: JournalnodeConfig, opened: Opened<E::Disk>) -> Self {
+        let names = config.peers.iter().map(|(name, _)| name.clone()).collect();
+        let seed = env.random_u64();
+        let core = AcceptorConfig::new(config.name.clone(), names, log_digest, seed);
+        let acceptor = Acceptor::new(core, opened.loaded, env.now());
+        let lease = GrantorConfig {
+            name: config.name.clone(),
+            ttl_ms: config.lease_ttl_ms,
+        };
+        let grantor = Grantor::new(lease, env.now());
+        let state = acceptor.state();
+        tracing::info!(
+            "JournalNode {}: {:?}, promised epoch {}, last txid {}",
+            state.name,
+            state.standing,
+            state.promised,
+            state.last
+        );
+        let peers = config
+            .peers
+            .iter()
+            .map(|(name, address)| peers::Peer::new(name.clone(), *address))
+            .collect();
+        Self {
+            env,
+            config,
+            acceptor: RefCell::new(acceptor),
+            grantor: RefCell::new(grantor),
+            directory: opened.directory,
+            writes: RefCell::new(VecDeque::new()),
+            write_wake: Notify::new(),
+            responders: RefCell::new(BTreeMap::new()),
+            streams: RefCell::new(BTreeMap::new()),
+            next_stream: Cell::new(0),
+            fetching: Cell::new(None),
+            peers,
+            timer_wake: Notify::new(),
+            timer_at: Cell::new(None),
+        }
+    }
+
+    /// Carries out all outputs of the acceptor. Must be called after every call of one of its `handle_*` functions.
+    pub(crate) fn pump(self: &Rc<Self>) {
+        loop {
+            let Some(output) = self.acceptor.borrow_mut().poll_output() else {
+                break;
+            };
+            match output {
+                Output::Store { write, op } => {
+                    let mut writes = self.writes.borrow_mut();
+                    writes.push_back((write, op));
+                    self.env
+                        .queue_length("writes of the journal", writes.len(), WRITES_MAX);
+                    drop(writes);
+                    self.write_wake.notify();
+                }
+                Output::Reply { ticket, outcome } => {
+                    if let Some(responder) = self.responders.borrow_mut().remove(&ticket) {
+                        responder.answer(outcome);
+                    }
+                }
+                Output::Ack { stream, ack } => self.acknowledge(stream, ack),
+                Output::Read {
+                    ticket,
+                    segment,
+                    from,
+                    upto,
+                    max_bytes,
+                    committed,
+                    held,
+                } => {
+                    let responder = self.responders.borrow_mut().remove(&ticket);
+                    if let Some(responder) = responder {
+                        let run = read::Run {
+                            segment,
+                            from,
+                            upto,
+                            max_bytes,
+                            committed,
+                            held,
+                        };
+                        let answer = read::answer(Rc::clone(self), responder, run);
+                        self.env.spawn("journalnode read", answer);
+                    }
+                }
+                Output::Fetch {
+                    fetch,
+                    source,
+                    segment,
+                } => {
+                    self.fetching.set(Some(fetch));
+                    let task = fetch::run(Rc::clone(self), fetch, source, segment);
+                    self.env.spawn("journalnode fetch", task);
+                }
+                Output::Ask { ask, peer, request } => {
+                    let question = peers::ask(Rc::clone(self), ask, peer, request);
+                    self.env.spawn("journalnode question", question);
+                }
+                Output::Exchange { peer, request } => {
+                    if let Some(peer) = self.peers.iter().find(|known| known.name == peer) {
+                        peer.tell(request);
+                    }
+                }
+                Output::Stop { reason } => self.disk_failed(&reason),
+            }
+        }
+        // Wake the timer task only for an earlier time. It looks again by itself when it wakes.
+        let next = self.acceptor.borrow().poll_timeout();
+        if next.is_some_and(|next| self.timer_at.get().is_none_or(|at| next < at)) {
+            self.timer_wake.notify();
+        }
+    }
+
+    fn acknowledge(&self, stream: StreamKey, ack: Ack) {
+        let Some(queue) = self.streams.borrow().get(&stream).cloned() else {
+            return;
+        };
+        if let Some(fault) = &ack.fault {
+            self.note_fenced(fault);
+        }
+        queue.push(ack);
+        let length = queue.acks.borrow().len();
+        self.env
+            .queue_length("acks of an append stream", length, ACKS_MAX);
+    }
+
+    /// Counts a refusal because a newer writer exists.
+    pub(crate) fn note_fenced(&self, fault: &Fault) {
+        if fault.class == FaultClass::Fenced {
+            self.env.count_event("fenced writes");
+        }
+    }
+
+    /// Stops the process; nothing is answered any more.
+    pub(crate) fn disk_failed(&self, reason: &str) {
+        tracing::error!("JournalNode {} stops: {reason}", self.config.name);
+        self.env.stop(EXIT_DISK_FAILED, reason);
+    }
+}
+
+/// Calls the acceptor whenever one of its timers is due.
+pub(crate) async fn run_timers<E: Env>(node: Rc<Node<E>>) {
+    loop {
+        let mark = node.timer_wake.mark();
+        let next = node.acceptor.borrow().poll_timeout();
+        node.timer_at.set(next);
+        let changed = pin!(node.timer_wake.changed(mark));
+        let sleep = pin!(node.env.sleep_until(next.unwrap_or(Tick::NEVER)));
+        match (next, select(changed, sleep).await) {
+            (_, Either::Left(_)) | (None, _) => {}
+            (Some(_), Either::Right(_)) => {
+                let now = node.env.now();
+                node.acceptor.borrow_mut().handle_timeout(now);
+                node.pump();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ACKS_MAX, AckQueue};
+    use hadal_proto::frame::Ack;
+    use hadal_proto::{Fault, FaultClass};
+
+    /// Of the acks that wait only the newest is kept, and nothing after a refusal.
+    #[test]
+    fn waiting_acks_do_not_pile_up() {
+        let queue = AckQueue::default();
+        for sequence in 1..=1_000 {
+            queue.push(Ack::of_frame(sequence, sequence));
+        }
+        let fenced = Fault::new(FaultClass::Fenced, "a newer writer");
+        queue.push(Ack::of_frame(1_000, 1_000).with_fault(fenced));
+        queue.push(Ack::of_frame(1_001, 1_001));
+        let left: Vec<(Option<u64>, bool)> = queue
+            .acks
+            .borrow()
+            .iter()
+            .map(|ack| (ack.sequence, ack.fault.is_some()))
+            .collect();
+        assert_eq!(left, [(Some(1_000), false), (Some(1_000), true)]);
+        assert_eq!(left.len(), ACKS_MAX);
+    }
+}

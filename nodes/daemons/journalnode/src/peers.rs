@@ -1,0 +1,154 @@
+//! Calls to the other JournalNodes.
+
+use crate::node::Node;
+use hadal_config::Notify;
+use hadal_env::{Env, Expect, within};
+use hadal_proto::qjournal::{QjournalProtocol, Request, Response};
+use hadal_proto::{Fault, FaultClass};
+use hadal_qjournal::acceptor::AskId;
+use hadal_quic::{CallClient, CallError};
+use hadal_types::Role;
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+/// A peer that does not answer within this time counts as unreachable, in milliseconds.
+const ANSWER_MS: u64 = 5_000;
+
+/// Another JournalNode.
+pub(crate) struct Peer {
+    pub(crate) name: String,
+    address: SocketAddr,
+    client: RefCell<Option<CallClient<QjournalProtocol>>>,
+    /// The newest exchange of counts to send. It replaces one that was not sent yet.
+    pending: RefCell<Option<Request>>,
+    wake: Notify,
+    /// The log already says that this peer belongs to another namespace.
+    foreign: Cell<bool>,
+}
+
+impl Peer {
+    pub(crate) fn new(name: String, address: SocketAddr) -> Self {
+        Self {
+            name,
+            address,
+            client: RefCell::new(None),
+            pending: RefCell::new(None),
+            wake: Notify::new(),
+            foreign: Cell::new(false),
+        }
+    }
+
+    pub(crate) fn tell(&self, request: Request) {
+        *self.pending.borrow_mut() = Some(request);
+        self.wake.notify();
+    }
+}
+
+/// The call stream to a peer, opened when there is none.
+pub(crate) async fn client<E: Env>(
+    node: &Rc<Node<E>>,
+    peer: usize,
+) -> Result<CallClient<QjournalProtocol>, String> {
+    let peer = &node.peers[peer];
+    if let Some(client) = peer.client.borrow().clone().filter(|c| !c.is_closed()) {
+        return Ok(client);
+    }
+    let expect = Expect::node(Role::Journalnode, peer.name.clone());
+    let unreachable = |error: hadal_env::NetError| format!("JournalNode {}: {error}", peer.name);
+    let dialled = CallClient::dial(node.env.net(), peer.address, &expect).await;
+    let (conn, client, driver) = dialled.map_err(unreachable)?;
+    node.env.spawn("journalnode peer calls", async move {
+        let _conn = conn;
+        driver.await;
+    });
+    *peer.client.borrow_mut() = Some(client.clone());
+    Ok(client)
+}
+
+/// Exchanges counts with one peer whenever there is something to tell.
+pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, index: usize) {
+    loop {
+        let peer = &node.peers[index];
+        let mark = peer.wake.mark();
+        let next = peer.pending.borrow_mut().take();
+        let Some(request) = next else {
+            peer.wake.changed(mark).await;
+            continue;
+        };
+        let asked = exchange_counts(&node, index, &request);
+        let counts = within(&node.env, ANSWER_MS, asked).await.flatten();
+        let name = peer.name.clone();
+        node.acceptor.borrow_mut().handle_counts(&name, counts);
+        node.pump();
+    }
+}
+
+/// Sends one call of the acceptor to a peer.
+pub(crate) async fn ask<E: Env>(node: Rc<Node<E>>, id: AskId, name: String, request: Request) {
+    let answer = within(&node.env, ANSWER_MS, call(&node, &name, &request)).await;
+    let outcome = answer.unwrap_or_else(|| Err(unanswered(&name, "no answer in time")));
+    let now = node.env.now();
+    node.acceptor.borrow_mut().handle_answer(now, id, outcome);
+    node.pump();
+}
+
+fn unanswered(name: &str, why: impl std::fmt::Display) -> Fault {
+    Fault::new(FaultClass::Retry, format!("JournalNode {name}: {why}"))
+}
+
+async fn call<E: Env>(
+    node: &Rc<Node<E>>,
+    name: &str,
+    request: &Request,
+) -> Result<Response, Fault> {
+    let peer = node.peers.iter().position(|peer| peer.name == name);
+    let peer = peer.ok_or_else(|| unanswered(name, "not among the configured peers"))?;
+    let client = client(node, peer)
+        .await
+        .map_err(|reason| unanswered(name, reason))?;
+    match client.call(request).await {
+        Ok(response) => Ok(response),
+        Err(CallError::Fault(fault)) => Err(fault),
+        Err(error) => Err(unanswered(name, error)),
+    }
+}
+
+async fn exchange_counts<E: Env>(
+    node: &Rc<Node<E>>,
+    peer: usize,
+    request: &Request,
+) -> Option<hadal_proto::qjournal::Counts> {
+    let client = match client(node, peer).await {
+        Ok(client) => client,
+        Err(reason) => {
+            tracing::debug!("{reason}");
+            return None;
+        }
+    };
+    match client.call(request).await {
+        Ok(Response::Counts { counts }) => {
+            node.peers[peer].foreign.set(false);
+            Some(counts)
+        }
+        Ok(other) => {
+            tracing::warn!("{} answered with {}", node.peers[peer].name, other.name());
+            None
+        }
+        Err(error) => {
+            let name = &node.peers[peer].name;
+            let fault = error.fault().map(|fault| fault.class);
+            // This does not stop the node. While a cluster is formatted anew, its JournalNodes differ for a moment.
+            if fault == Some(FaultClass::IdentityMismatch)
+                && !node.peers[peer].foreign.replace(true)
+            {
+                tracing::error!(
+                    "{} is of another cluster than JournalNode {name}: {error}; one of the two has a wrong data directory, unless a rolling upgrade was just taken back: then the next writer mends it",
+                    node.config.dir.display()
+                );
+            }
+            tracing::debug!("{name}: {error}");
+            None
+        }
+    }
+}

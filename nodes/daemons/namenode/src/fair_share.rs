@@ -1,0 +1,340 @@
+//! Keeps one user from slowing down all others, like HDFS's fair call queue: each user has a share of the shard's time.
+
+use hadal_config::Notify;
+use hadal_env::{Clock, Compute, Env};
+use hadal_types::Tick;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Time that the calls of a user may take in a row while nobody else calls. Then all other tasks of the shard run. Each time the edits
+/// so far go to the JournalNodes, and small batches cost much: with a limit of 0.25 ms, 64 callers made half as many directories.
+const ALONE: Duration = Duration::from_millis(5);
+/// The same while others call, too. It is shorter, as one call goes through several tasks, and each may have to wait.
+const BESIDE_OTHERS: Duration = Duration::from_micros(100);
+/// After this part of [`ALONE`] a round begins early: see [`FairShare::begin_rounds`]. A round costs a look at the network, so a few
+/// short calls begin none.
+const EARLY: Duration = Duration::from_millis(1);
+/// How long others count after their last call. Whoever looks at the web page calls once a second, and does not slow others down.
+const OTHERS_MS: u64 = 100;
+/// Time that the calls of all users together may take in a round, if there are several.
+const ALL: Duration = Duration::from_millis(1);
+
+/// How much longer than a listing its user pauses afterwards, while others call and the machine is short of processors. To encode,
+/// send and free the answer takes longer than to find it, and whoever lists large directories with many threads would keep all
+/// processors busy.
+const PAUSE: u32 = 20;
+/// Shorter pauses are added up first, because no timer is shorter. So listings of small directories rarely wait.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+/// The longest pause for one listing. It may only seem to have taken long, because the thread lost its processor.
+const PAUSE_MAX: Duration = Duration::from_millis(10);
+/// The longest pause for all listings of a user.
+const PAUSES_MAX: Duration = Duration::from_millis(100);
+/// How often to look whether the machine is short of processors.
+const LOOK: Duration = Duration::from_millis(10);
+/// How long a shortage counts. The pauses themselves end it, and the next look would let a burst of listings through.
+const SHORTAGE: Duration = Duration::from_millis(500);
+
+/// Divides the shard's time among users. In a round every task of the shard runs once.
+#[derive(Default)]
+pub(crate) struct FairShare {
+    users: RefCell<BTreeMap<String, Taken>>,
+    /// Time taken in this round while there were several users.
+    total: Cell<Duration>,
+    /// Number of rounds so far.
+    rounds: Cell<u64>,
+    last_user: RefCell<String>,
+    /// Until then more than one user counts.
+    shared_until: Cell<Tick>,
+    /// A user who calls alone took at least [`EARLY`].
+    early: Notify,
+    processors: Cell<Processors>,
+}
+
+/// When the processors were last looked at, and until when they count as too few.
+#[derive(Clone, Copy, Default)]
+struct Processors {
+    looked: Tick,
+    short_until: Tick,
+}
+
+/// What a user took. Each round makes it less.
+#[derive(Default)]
+struct Taken {
+    time: Duration,
+    /// It was too much: calls wait until it is little again.
+    rests: bool,
+    /// The end of the pauses for all listings so far.
+    pauses_until: Tick,
+    /// The next call waits for that.
+    pauses: bool,
+}
+
+impl FairShare {
+    /// Waits while this user, or all users together, have taken their share. Meanwhile the journal, DataNodes and other users are
+    /// served.
+    pub(crate) async fn wait<E: Env>(&self, env: &E, user: &str) {
+        if let Some(until) = self.take_pause(user) {
+            env.sleep_until(until).await;
+        }
+        while self.is_used_up(user) {
+            self.next_round(env).await;
+        }
+    }
+
+    /// Whether [`Self::wait`] would return at once.
+    pub(crate) fn has_turn(&self, user: &str) -> bool {
+        let users = self.users.borrow();
+        self.total.get() < ALL && users.get(user).is_none_or(|it| !it.rests && !it.pauses)
+    }
+
+    /// Begins rounds, for ever, before the share of a user who calls alone is used up. So they wait only if their calls keep other
+    /// tasks from running. Each wait cuts a batch of edits in two.
+    pub(crate) async fn begin_rounds<E: Env>(&self, env: &E) {
+        loop {
+            let mark = self.early.mark();
+            self.early.changed(mark).await;
+            self.next_round(env).await;
+        }
+    }
+
+    /// Resolves when every task that is ready now has run. The role loop could not tell: it is the shard's main future, which also
+    /// runs while many tasks are still waiting for their turn.
+    async fn next_round<E: Env>(&self, env: &E) {
+        let round = self.rounds.get();
+        env.yield_now().await;
+        // The first task that runs again begins the next round for all.
+        if self.rounds.get() == round {
+            self.begin_round(env.now());
+        }
+    }
+
+    fn is_used_up(&self, user: &str) -> bool {
+        let rests = self.users.borrow().get(user).is_some_and(|it| it.rests);
+        rests || self.total.get() >= ALL
+    }
+
+    /// The user's last call was a listing, which took this long.
+    pub(crate) fn note_listing(&self, env: &(impl Clock + Compute), user: &str, took: Duration) {
+        let now = env.now();
+        if now < self.shared_until.get()
+            && self.are_processors_short(env, now)
+            && let Some(taken) = self.users.borrow_mut().get_mut(user)
+        {
+            let pause = (took * PAUSE).min(PAUSE_MAX);
+            let until = taken.pauses_until.max(now) + pause;
+            taken.pauses_until = until.min(now + PAUSES_MAX);
+            taken.pauses = until >= now + PAUSE_MIN;
+        }
+    }
+
+    fn are_processors_short(&self, compute: &impl Compute, now: Tick) -> bool {
+        let mut processors = self.processors.get();
+        if now.since(processors.looked) >= LOOK {
+            processors.looked = now;
+            if compute.are_processors_short() {
+                processors.short_until = now + SHORTAGE;
+            }
+            self.processors.set(processors);
+        }
+        now < processors.short_until
+    }
+
+    /// One call waits for the listings before it. The user's other callers go on.
+    fn take_pause(&self, user: &str) -> Option<Tick> {
+        let mut users = self.users.borrow_mut();
+        let taken = users.get_mut(user).filter(|taken| taken.pauses)?;
+        taken.pauses = false;
+        Some(taken.pauses_until)
+    }
+
+    fn begin_round(&self, now: Tick) {
+        self.rounds.set(self.rounds.get() + 1);
+        self.total.set(Duration::ZERO);
+        let forgiven = match now < self.shared_until.get() {
+            // So every second round is without this user. If nobody needs them, rounds are very short.
+            true => BESIDE_OTHERS / 2,
+            false => ALONE,
+        };
+        self.users.borrow_mut().retain(|_, taken| {
+            taken.time = taken.time.saturating_sub(forgiven);
+            taken.rests &= taken.time >= forgiven;
+            !taken.time.is_zero() || taken.pauses_until > now
+        });
+    }
+
+    /// Carries out a call, which gets the present time, and counts its time for this user. Returns how long it took.
+    pub(crate) fn take(&self, clock: &impl Clock, user: &str, call: impl FnOnce(Tick)) -> Duration {
+        let began = clock.now();
+        call(began);
+        let now = clock.now();
+        let took = now.since(began);
+        let mut last = self.last_user.borrow_mut();
+        if *last != user {
+            if !last.is_empty() {
+                self.shared_until.set(now.after_ms(OTHERS_MS));
+            }
+            user.clone_into(&mut last);
+        }
+        let most = if now < self.shared_until.get() {
+            self.total.set(self.total.get() + took);
+            BESIDE_OTHERS
+        } else {
+            ALONE
+        };
+        let mut users = self.users.borrow_mut();
+        let taken = match users.get_mut(user) {
+            Some(taken) => taken,
+            None => users.entry(user.to_owned()).or_default(),
+        };
+        taken.time += took;
+        taken.rests |= taken.time >= most;
+        if most == ALONE && taken.time >= EARLY {
+            self.early.notify();
+        }
+        took
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sim::World;
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    /// Each call takes 0.1 ms.
+    struct SlowCalls(Cell<u64>);
+
+    impl Clock for SlowCalls {
+        fn now(&self) -> Tick {
+            self.0.set(self.0.get() + 100_000);
+            Tick(self.0.get())
+        }
+
+        fn wall_ms(&self) -> u64 {
+            0
+        }
+
+        async fn sleep_until(&self, _: Tick) {}
+    }
+
+    #[test]
+    fn one_user_cannot_take_the_time_of_others() {
+        let (share, clock) = (FairShare::default(), SlowCalls(Cell::new(0)));
+        for _ in 0..30 {
+            share.take(&clock, "greedy", |_| {});
+            assert!(!share.is_used_up("greedy"), "nobody else calls");
+        }
+        share.take(&clock, "modest", |_| {});
+        share.take(&clock, "greedy", |_| {});
+        for _ in 0..2 {
+            share.begin_round(clock.now());
+        }
+        assert!(share.is_used_up("greedy"));
+        assert!(!share.is_used_up("modest"));
+        for user in 0..10 {
+            share.take(&clock, &format!("user {user}"), |_| {});
+        }
+        assert!(share.is_used_up("nobody"), "all shares are used up");
+    }
+
+    #[test]
+    fn who_calls_alone_waits_only_if_others_could_not_run_in_between() {
+        let world = World::new(1);
+        let env = world.env_of(world.add_client("nn1"));
+        let (share, clock) = (FairShare::default(), SlowCalls(Cell::new(0)));
+        let mut rounds = pin!(share.begin_rounds(&env));
+        let mut let_others_run = || {
+            let mut context = Context::from_waker(Waker::noop());
+            assert!(rounds.as_mut().poll(&mut context).is_pending());
+        };
+        let_others_run();
+        for _ in 0..100 {
+            for _ in 0..15 {
+                share.take(&clock, "alone", |_| {});
+                assert!(!share.is_used_up("alone"));
+            }
+            let_others_run();
+        }
+        let in_a_row = (0..1_000).take_while(|_| {
+            share.take(&clock, "alone", |_| {});
+            !share.is_used_up("alone")
+        });
+        assert!(in_a_row.count() < 50, "5 ms are over, and nobody else ran");
+    }
+
+    /// The machine is always short of processors.
+    impl Compute for SlowCalls {
+        fn are_processors_short(&self) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn whoever_lists_large_directories_pauses_while_others_wait_for_processors() {
+        let (share, clock) = (FairShare::default(), SlowCalls(Cell::new(1 << 30)));
+        let list = |took_ms| {
+            share.take(&clock, "lister", |_| {});
+            share.note_listing(&clock, "lister", Duration::from_millis(took_ms));
+        };
+        list(1);
+        assert_eq!(share.take_pause("lister"), None, "nobody else calls");
+        share.take(&clock, "modest", |_| {});
+        // The second one seems to have taken very long.
+        list(1);
+        list(1_000);
+        let until = share.take_pause("lister").expect("a pause");
+        let pause = until.since(clock.now());
+        assert!(pause > Duration::from_millis(19) && pause <= Duration::from_millis(20));
+        for _ in 0..1_000 {
+            list(1);
+        }
+        let until = share.take_pause("lister").expect("a pause");
+        assert!(until.since(clock.now()) <= PAUSES_MAX);
+        assert_eq!(share.take_pause("lister"), None, "other callers go on");
+        assert_eq!(share.take_pause("modest"), None);
+    }
+
+    #[test]
+    fn listing_a_small_directory_costs_no_pause() {
+        let (share, clock) = (FairShare::default(), SlowCalls(Cell::new(1 << 30)));
+        for user in ["other", "lister"] {
+            share.take(&clock, user, |_| {});
+        }
+        share.note_listing(&clock, "lister", Duration::from_micros(10));
+        assert_eq!(share.take_pause("lister"), None);
+    }
+
+    #[test]
+    fn a_shortage_of_processors_outlasts_a_quiet_moment() {
+        struct Quiet;
+        impl Compute for Quiet {}
+        let (share, now) = (FairShare::default(), Tick::from_ms(1_000));
+        assert!(share.are_processors_short(&SlowCalls(Cell::new(0)), now));
+        assert!(share.are_processors_short(&Quiet, now + LOOK));
+        assert!(!share.are_processors_short(&Quiet, now + SHORTAGE));
+    }
+
+    #[test]
+    fn whoever_makes_long_calls_lets_others_have_more_turns() {
+        let rounds = |beside_others: bool| {
+            let (share, clock) = (FairShare::default(), SlowCalls(Cell::new(0)));
+            if beside_others {
+                share.take(&clock, "modest", |_| {});
+            }
+            share.take(&clock, "greedy", |_| {
+                clock.0.set(clock.0.get() + 50_000_000)
+            });
+            let mut rounds = 0;
+            while share.is_used_up("greedy") {
+                share.begin_round(clock.now());
+                assert!(!share.is_used_up("modest"));
+                rounds += 1;
+            }
+            rounds
+        };
+        assert!(rounds(false) > 4);
+        assert!(rounds(true) > 2 * rounds(false));
+    }
+}

@@ -1,0 +1,333 @@
+//! The groups of callers. They are looked up on other threads than the shard's, so that a slow directory service delays only the
+//! calls of the users it is asked about.
+
+use crate::config::{GroupLookup, NamenodeConfig};
+use crate::node::Node;
+use hadal_config::Notify;
+use hadal_env::{Env, until};
+use hadal_namesystem::Caller;
+use hadal_types::Tick;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// Age in milliseconds at which the groups of a user are looked up again. The old ones are used until the answer comes. The
+/// lookup may have a cache of its own that keeps answers longer.
+const FRESH_MS: u64 = 1_000;
+/// If a user has not called for so many milliseconds, the next call waits for new groups, but no longer than [`PATIENCE_MS`].
+const IDLE_MS: u64 = 10_000;
+const PATIENCE_MS: u64 = 1_000;
+/// Age in milliseconds at which groups are not used any more, however slow the directory service is. HDFS uses groups for this
+/// long, too (`hadoop.security.groups.cache.secs`).
+const OVERDUE_MS: u64 = 300_000;
+/// Most users remembered. Hadoop's clients can invent names, so those who called lately must not be forgotten for new ones.
+const USERS_MAX: usize = 10_000;
+/// Most look-ups at the same time: each keeps a thread for as long as it takes.
+const LOOKUPS_MAX: usize = 16;
+/// Most calls of new users that wait for a look-up. Further ones are told to try again.
+const WAITING_MAX: usize = 256;
+
+/// A user with known groups.
+struct User {
+    caller: Rc<Caller>,
+    looked_up: Tick,
+    refresh: Refresh,
+}
+
+/// The state of the look-up that replaces a user's groups.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Refresh {
+    /// No call has asked for one.
+    Unasked,
+    /// One has, but too many were under way.
+    Wanted,
+    /// Calls wait for it until this time.
+    UnderWay(Tick),
+}
+
+/// What a call does about the groups of its user.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Next {
+    Use,
+    /// It begins a look-up, and asks again.
+    LookUp,
+    /// It waits for the look-up, and uses the old groups if that has not ended by then.
+    WaitUntil(Tick),
+    /// They are unknown, or too old.
+    Wait,
+}
+
+/// A cache of the groups of users.
+pub(crate) struct Groups {
+    lookup: GroupLookup,
+    superuser: String,
+    supergroup: String,
+    /// Half of the users that are remembered: those who called last.
+    users: RefCell<BTreeMap<String, User>>,
+    /// The other half. Whoever calls again changes over.
+    earlier: RefCell<BTreeMap<String, User>>,
+    /// Users without known groups that are being looked up.
+    new: RefCell<Vec<String>>,
+    under_way: Cell<usize>,
+    /// Calls that wait for one.
+    waiting: Cell<usize>,
+    /// A look-up ended.
+    ended: Notify,
+}
+
+impl Groups {
+    pub(crate) fn new(config: &NamenodeConfig) -> Self {
+        let settings = &config.namesystem;
+        let lookup = Arc::clone(&config.groups);
+        Self::with_lookup(lookup, &settings.superuser, &settings.supergroup)
+    }
+
+    fn with_lookup(lookup: GroupLookup, superuser: &str, supergroup: &str) -> Self {
+        Self {
+            lookup,
+            superuser: superuser.to_owned(),
+            supergroup: supergroup.to_owned(),
+            users: RefCell::default(),
+            earlier: RefCell::default(),
+            new: RefCell::default(),
+            under_way: Cell::new(0),
+            waiting: Cell::new(0),
+            ended: Notify::new(),
+        }
+    }
+
+    /// A user with its groups; `None` when they are not known yet. [`ensure_known`] waits for them.
+    pub(crate) fn caller(&self, user: &str) -> Option<Rc<Caller>> {
+        self.with(user, |known| Rc::clone(&known.caller))
+    }
+
+    /// Whether a call that arrived at this time can use the groups that are known, and need not ask for new ones.
+    pub(crate) fn are_fresh(&self, user: &str, arrived: Tick) -> bool {
+        self.with(user, |known| arrived.ms_since(known.looked_up) < FRESH_MS) == Some(true)
+    }
+
+    /// Decides for a call that arrived at this time. Groups that are too old are forgotten.
+    fn next(&self, user: &str, arrived: Tick) -> Next {
+        let next = self.with(user, |known| {
+            let age_ms = arrived.ms_since(known.looked_up);
+            match known.refresh {
+                _ if age_ms < FRESH_MS => Next::Use,
+                _ if age_ms >= OVERDUE_MS => Next::Wait,
+                Refresh::UnderWay(until) if arrived < until => Next::WaitUntil(until),
+                Refresh::UnderWay(_) => Next::Use,
+                _ if self.under_way.get() >= LOOKUPS_MAX => {
+                    known.refresh = Refresh::Wanted;
+                    Next::Use
+                }
+                refresh => {
+                    let was_idle = refresh == Refresh::Unasked && age_ms >= IDLE_MS;
+                    let patience_ms = if was_idle { PATIENCE_MS } else { 0 };
+                    known.refresh = Refresh::UnderWay(arrived.after_ms(patience_ms));
+                    Next::LookUp
+                }
+            }
+        });
+        if next == Some(Next::Wait) {
+            let forgotten = self.users.borrow_mut().remove(user);
+            if forgotten.is_some_and(|it| matches!(it.refresh, Refresh::UnderWay(_))) {
+                self.new.borrow_mut().push(user.to_owned());
+            }
+        }
+        next.unwrap_or(Next::Wait)
+    }
+
+    /// Runs `f` on what is known of a user.
+    fn with<T>(&self, user: &str, f: impl FnOnce(&mut User) -> T) -> Option<T> {
+        if let Some(known) = self.users.borrow_mut().get_mut(user) {
+            return Some(f(known));
+        }
+        let mut known = self.earlier.borrow_mut().remove(user)?;
+        let found = f(&mut known);
+        self.remember(user.to_owned(), known);
+        Some(found)
+    }
+
+    fn remember(&self, user: String, known: User) {
+        let mut users = self.users.borrow_mut();
+        if users.len() >= USERS_MAX / 2 {
+            self.earlier.replace(std::mem::take(&mut *users));
+        }
+        users.insert(user, known);
+    }
+
+    /// Forgets all groups, so that each user is looked up again before the next call is answered.
+    pub(crate) fn forget(&self) {
+        self.users.borrow_mut().clear();
+        self.earlier.borrow_mut().clear();
+    }
+
+    fn learned(&self, user: String, groups: Vec<String>, now: Tick) {
+        self.under_way.set(self.under_way.get() - 1);
+        self.new.borrow_mut().retain(|new| *new != user);
+        let caller = Caller {
+            superuser: user == self.superuser || groups.contains(&self.supergroup),
+            user: user.clone(),
+            groups,
+        };
+        let known = User {
+            caller: Rc::new(caller),
+            looked_up: now,
+            refresh: Refresh::Unasked,
+        };
+        self.earlier.borrow_mut().remove(&user);
+        self.remember(user, known);
+        self.ended.notify();
+    }
+}
+
+/// The place of a call that waits.
+struct Place<'a>(&'a Cell<usize>);
+
+impl<'a> Place<'a> {
+    fn take(waiting: &'a Cell<usize>) -> Option<Self> {
+        let taken = waiting.get();
+        (taken < WAITING_MAX).then(|| {
+            waiting.set(taken + 1);
+            Self(waiting)
+        })
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - 1);
+    }
+}
+
+/// Resolves once the groups of a user are known that were recent when the call `arrived`. That is usually at once. It also resolves
+/// when too many calls wait already.
+pub(crate) async fn ensure_known<E: Env>(node: &Rc<Node<E>>, user: &str, arrived: Tick) {
+    let groups = &node.calls.groups;
+    let mut place = None;
+    loop {
+        match groups.next(user, arrived) {
+            Next::Use => return,
+            Next::LookUp => {
+                look_up(node, user);
+                continue;
+            }
+            Next::WaitUntil(deadline) => {
+                let ended = groups.ended.changed(groups.ended.mark());
+                match until(&node.env, deadline, ended).await {
+                    Some(()) => continue,
+                    None => return,
+                }
+            }
+            Next::Wait => {}
+        }
+        if place.is_none() {
+            place = Place::take(&groups.waiting);
+            if place.is_none() {
+                return;
+            }
+        }
+        let is_new = !groups.new.borrow().iter().any(|new| new == user);
+        if is_new && groups.under_way.get() < LOOKUPS_MAX {
+            groups.new.borrow_mut().push(user.to_owned());
+            look_up(node, user);
+        }
+        // Look-ups end on this thread, so none did since the check above.
+        groups.ended.changed(groups.ended.mark()).await;
+    }
+}
+
+fn look_up<E: Env>(node: &Rc<Node<E>>, user: &str) {
+    let groups = &node.calls.groups;
+    groups.under_way.set(groups.under_way.get() + 1);
+    let (lookup, name) = (Arc::clone(&groups.lookup), user.to_owned());
+    let found = node.env.compute(move || {
+        let groups = lookup(&name);
+        (name, groups)
+    });
+    let node = Rc::clone(node);
+    node.env.clone().spawn("namenode groups", async move {
+        let (name, groups) = found.await;
+        node.calls.groups.learned(name, groups, node.env.now());
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn user(name: &str) -> User {
+        let caller = Caller {
+            user: name.to_owned(),
+            groups: Vec::new(),
+            superuser: false,
+        };
+        User {
+            caller: Rc::new(caller),
+            looked_up: Tick(0),
+            refresh: Refresh::Unasked,
+        }
+    }
+
+    /// Hadoop's clients say themselves who they are, so names cost nothing.
+    #[test]
+    fn invented_users_do_not_displace_those_who_call() {
+        let groups = Groups::with_lookup(Arc::new(|_| Vec::new()), "hdfs", "supergroup");
+        for name in ["ann", "gone"] {
+            groups.remember(name.to_owned(), user(name));
+        }
+        for number in 0..5 * USERS_MAX {
+            let name = format!("invented-{number}");
+            groups.remember(name.clone(), user(&name));
+            assert!(groups.caller("ann").is_some());
+        }
+        assert!(groups.caller("gone").is_none());
+        let known = groups.users.borrow().len() + groups.earlier.borrow().len();
+        assert!(known <= USERS_MAX, "{known}");
+    }
+
+    fn knowing(name: &str) -> Groups {
+        let groups = Groups::with_lookup(Arc::new(|_| Vec::new()), "hdfs", "supergroup");
+        groups.under_way.set(1);
+        groups.learned(name.to_owned(), vec!["supergroup".to_owned()], Tick(0));
+        groups
+    }
+
+    #[test]
+    fn the_first_call_after_a_pause_waits_for_new_groups() {
+        let groups = knowing("ann");
+        let later = Tick::from_ms(IDLE_MS);
+        let deadline = later.after_ms(PATIENCE_MS);
+        assert_eq!(groups.next("ann", later), Next::LookUp);
+        assert_eq!(groups.next("ann", later), Next::WaitUntil(deadline));
+        assert_eq!(groups.next("ann", deadline), Next::Use, "but not for ever");
+        groups.under_way.set(1);
+        groups.learned("ann".to_owned(), Vec::new(), later);
+        assert_eq!(groups.next("ann", later), Next::Use);
+        assert!(!groups.caller("ann").unwrap().superuser);
+    }
+
+    /// Neither for their own look-up, nor when those of others take all threads.
+    #[test]
+    fn who_calls_all_the_time_does_not_wait_for_a_slow_directory_service() {
+        for under_way in [0, LOOKUPS_MAX] {
+            let groups = knowing("ann");
+            groups.under_way.set(under_way);
+            for ms in (0..OVERDUE_MS).step_by(500) {
+                let next = groups.next("ann", Tick::from_ms(ms));
+                assert!(matches!(next, Next::Use | Next::LookUp), "{next:?}");
+            }
+            assert_eq!(groups.next("ann", Tick::from_ms(OVERDUE_MS)), Next::Wait);
+        }
+    }
+
+    #[test]
+    fn only_so_many_calls_wait() {
+        let waiting = Cell::new(0);
+        let places: Vec<_> = (0..WAITING_MAX).map(|_| Place::take(&waiting)).collect();
+        assert!(places.iter().all(Option::is_some));
+        assert!(Place::take(&waiting).is_none());
+        drop(places);
+        assert!(Place::take(&waiting).is_some());
+    }
+}

@@ -1,0 +1,244 @@
+//! The way from a network shard to the shard of the namespace, for the calls of all its clients.
+//!
+//! Most clients make one call at a time. With a channel and a task for each of them, every call would pay for a hand-over of
+//! its own.
+
+use async_channel::{Receiver, Sender};
+use event_listener::Event;
+use hadal_config::Notify;
+use hadal_types::Planted;
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::rc::Rc;
+
+/// Most calls handed over at once: each hand-over may wake a thread.
+const BATCH: usize = 128;
+/// Batches that may wait for the other thread.
+const BATCHES_MAX: usize = 16;
+/// A stream asks for a receipt after so many bytes of requests, and reads no more while two are outstanding. So its calls take
+/// bounded memory wherever they wait.
+const RECEIPT_BYTES: usize = 256 << 10;
+
+/// The number of a stream among those of its network shard.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct StreamNumber(u64);
+
+/// A call in the mailbox.
+pub(crate) struct Posted<T> {
+    pub(crate) stream: StreamNumber,
+    pub(crate) call: T,
+    /// To be dropped when the call waits no longer.
+    pub(crate) receipt: Option<Sender<Infallible>>,
+}
+
+/// The end of a mailbox at the shard of the namespace. The calls of a stream come in the order in which they were made.
+pub(crate) type Batches<T> = Receiver<Vec<Posted<T>>>;
+
+/// The end of a mailbox at its network shard.
+pub(crate) struct Mailbox<T> {
+    gathering: Rc<Gathering<T>>,
+    streams: Cell<u64>,
+}
+
+/// The next batch. Only one thread touches it, so a call pays for no lock until the batch leaves.
+struct Gathering<T> {
+    calls: RefCell<Vec<Posted<T>>>,
+    /// The batch got its first call.
+    begun: Notify,
+    /// Streams wait here while it is full, and are woken in that order.
+    room: Event,
+    to: Sender<Vec<Posted<T>>>,
+}
+
+impl<T> Gathering<T> {
+    /// Adds a call once the batch has room. `false` if the namespace is gone.
+    async fn add(&self, posted: Posted<T>) -> bool {
+        while self.calls.borrow().len() == BATCH {
+            self.room.listen().await;
+        }
+        if self.to.is_closed() {
+            return false;
+        }
+        if self.calls.borrow().is_empty() {
+            self.begun.notify();
+        }
+        self.calls.borrow_mut().push(posted);
+        true
+    }
+
+    async fn carry(self: Rc<Self>) {
+        loop {
+            let mark = self.begun.mark();
+            if self.calls.borrow().is_empty() {
+                // This task then runs after the tasks of all streams that were ready with the first call.
+                self.begun.changed(mark).await;
+            }
+            let length = self.calls.borrow().len();
+            let batch = self.calls.replace(Vec::with_capacity(length));
+            // No more than fit: thousands may wait.
+            self.room.notify_additional(BATCH);
+            if Planted::LoseCalls.is_on() {
+                continue;
+            }
+            if self.to.send(batch).await.is_err() {
+                // Nobody may wait for room or for a receipt any more.
+                self.room.notify(usize::MAX);
+                return drop(self.calls.take());
+            }
+        }
+    }
+}
+
+impl<T> Mailbox<T> {
+    /// Both ends, and a future that carries calls from one to the other. Spawn that on the network shard.
+    pub(crate) fn new() -> (Self, Batches<T>, impl Future<Output = ()>) {
+        let (to, batches) = async_channel::bounded(BATCHES_MAX);
+        let gathering = Rc::new(Gathering {
+            calls: RefCell::default(),
+            begun: Notify::new(),
+            room: Event::new(),
+            to,
+        });
+        let (carrying, streams) = (Rc::clone(&gathering).carry(), Cell::new(0));
+        (Self { gathering, streams }, batches, carrying)
+    }
+
+    pub(crate) fn add_stream(&self) -> StreamNumber {
+        StreamNumber(self.streams.replace(self.streams.get() + 1))
+    }
+
+    /// Posts a call of a stream that limits its calls by itself. It is dropped if the namespace is gone.
+    pub(crate) async fn post(&self, stream: StreamNumber, call: T) {
+        self.gathering
+            .add(Posted {
+                stream,
+                call,
+                receipt: None,
+            })
+            .await;
+    }
+
+    /// Adds a stream that the mailbox slows down while its calls wait.
+    pub(crate) fn poster(&self) -> Poster<T> {
+        Poster {
+            gathering: Rc::clone(&self.gathering),
+            stream: self.add_stream(),
+            bytes: 0,
+            outstanding: None,
+        }
+    }
+}
+
+/// Posts the calls of one stream.
+pub(crate) struct Poster<T> {
+    gathering: Rc<Gathering<T>>,
+    stream: StreamNumber,
+    /// Bytes of requests since the last receipt was asked for.
+    bytes: usize,
+    /// Closes when that receipt is dropped.
+    outstanding: Option<Receiver<Infallible>>,
+}
+
+impl<T> Poster<T> {
+    /// Posts a call whose request had so many bytes, and waits until the next one may be read. `false` if the namespace is gone.
+    pub(crate) async fn post(&mut self, call: T, bytes: usize) -> bool {
+        self.bytes += bytes;
+        let (mut receipt, mut earlier) = (None, None);
+        if self.bytes >= RECEIPT_BYTES {
+            let (sender, receiver) = async_channel::bounded(1);
+            (receipt, earlier) = (Some(sender), self.outstanding.replace(receiver));
+            self.bytes = 0;
+        }
+        let stream = self.stream;
+        if !self
+            .gathering
+            .add(Posted {
+                stream,
+                call,
+                receipt,
+            })
+            .await
+        {
+            return false;
+        }
+        if let Some(earlier) = earlier {
+            let Err(_closed) = earlier.recv().await;
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::stream::FuturesUnordered;
+    use futures_util::{FutureExt, StreamExt};
+    use std::pin::pin;
+
+    #[test]
+    fn calls_that_arrive_together_are_handed_over_together_and_in_order() {
+        let (mailbox, batches, carrying) = Mailbox::new();
+        let mut carrying = pin!(carrying);
+        let mut posters = [mailbox.poster(), mailbox.poster()];
+        for call in 0..6 {
+            assert_eq!(posters[call % 2].post(call, 1).now_or_never(), Some(true));
+        }
+        assert!(carrying.as_mut().now_or_never().is_none());
+        let batch = batches.try_recv().unwrap();
+        let batch: Vec<_> = batch.iter().map(|it| (it.stream.0, it.call)).collect();
+        assert_eq!(batch, [(0, 0), (1, 1), (0, 2), (1, 3), (0, 4), (1, 5)]);
+    }
+
+    /// The namespace takes nothing for a while, and far more streams have a call than the mailbox holds.
+    #[test]
+    fn a_full_mailbox_holds_streams_back_and_loses_no_call() {
+        const STREAMS: usize = 3 * BATCH * BATCHES_MAX;
+        for namespace_ends in [false, true] {
+            let (mailbox, batches, carrying) = Mailbox::new();
+            let mut carrying = pin!(carrying.fuse());
+            let post = |call| {
+                let mut poster = mailbox.poster();
+                async move { poster.post(call, 1).await }
+            };
+            let mut posts: FuturesUnordered<_> = (0..STREAMS).map(post).collect();
+            // Returns how many streams still wait.
+            let mut run = || {
+                for _ in 0..2 * BATCHES_MAX {
+                    while let Some(Some(_)) = posts.next().now_or_never() {}
+                    carrying.as_mut().now_or_never();
+                }
+                posts.len()
+            };
+            // One batch is being handed over, and one is gathered.
+            assert_eq!(run(), STREAMS - (BATCHES_MAX + 2) * BATCH);
+            if namespace_ends {
+                drop(batches);
+                assert_eq!(run(), 0);
+                assert_eq!(post(0).now_or_never(), Some(false));
+                continue;
+            }
+            let mut arrived = Vec::new();
+            while let Ok(batch) = batches.try_recv() {
+                arrived.extend(batch.into_iter().map(|posted| posted.call));
+                run();
+            }
+            assert!(arrived.into_iter().eq(0..STREAMS));
+        }
+    }
+
+    #[test]
+    fn a_stream_whose_large_calls_wait_reads_no_more_and_holds_up_no_other() {
+        let (mailbox, batches, carrying) = Mailbox::new();
+        let mut carrying = pin!(carrying);
+        let (mut large, mut small) = (mailbox.poster(), mailbox.poster());
+        assert_eq!(large.post((), RECEIPT_BYTES).now_or_never(), Some(true));
+        let mut second = pin!(large.post((), RECEIPT_BYTES));
+        assert_eq!(second.as_mut().now_or_never(), None);
+        assert!(carrying.as_mut().now_or_never().is_none());
+        let mut waiting = batches.try_recv().unwrap();
+        assert_eq!(second.as_mut().now_or_never(), None);
+        assert_eq!(small.post((), 1).now_or_never(), Some(true));
+        drop(waiting.remove(0));
+        assert_eq!(second.now_or_never(), Some(true));
+    }
+}

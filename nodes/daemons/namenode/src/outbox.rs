@@ -1,0 +1,222 @@
+//! Answers on their way from the thread of the namespace to another one, which sends them.
+//!
+//! Each waits until all edits that it could have seen are committed. The thread that writes the journal tells of commits, so the
+//! namespace is not woken for them.
+
+use hadal_config::Notify;
+use hadal_types::TxId;
+use std::collections::VecDeque;
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The answers for one thread that sends them.
+pub(crate) struct Outbox<A> {
+    state: Mutex<State<A>>,
+    /// Wakes the thread that sends.
+    filled: Notify,
+}
+
+struct State<A> {
+    /// The last edit known to be on a majority of JournalNodes. Such an edit is never lost, whoever is active, so this never
+    /// decreases.
+    committed: TxId,
+    /// Each with the last edit that it could have seen. These never decrease. There are at most `awaiting_commit_max` of the namespace.
+    held: VecDeque<(TxId, A)>,
+    ready: Vec<A>,
+    has_ended: bool,
+}
+
+impl<A> Default for Outbox<A> {
+    fn default() -> Self {
+        Self {
+            state: Mutex::new(State {
+                committed: TxId(0),
+                held: VecDeque::new(),
+                ready: Vec::new(),
+                has_ended: false,
+            }),
+            filled: Notify::new(),
+        }
+    }
+}
+
+impl<A> Outbox<A> {
+    fn lock(&self) -> MutexGuard<'_, State<A>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the state, and wakes the thread that sends if there is something new for it.
+    fn change(&self, change: impl FnOnce(&mut State<A>)) {
+        let mut state = self.lock();
+        let before = state.ready.len();
+        change(&mut state);
+        let has_more = state.ready.len() > before;
+        drop(state);
+        if has_more {
+            self.filled.notify();
+        }
+    }
+
+    /// Adds answers, each with the last edit that it could have seen; zero if it may leave at once.
+    pub(crate) fn put(&self, answers: impl IntoIterator<Item = (TxId, A)>) {
+        self.change(|state| {
+            for (after, answer) in answers {
+                if after <= state.committed {
+                    state.ready.push(answer);
+                } else {
+                    debug_assert!(state.held.back().is_none_or(|(last, _)| *last <= after));
+                    state.held.push_back((after, answer));
+                }
+            }
+        });
+    }
+
+    /// Everything up to `txid` is committed.
+    pub(crate) fn commit(&self, txid: TxId) {
+        self.change(|state| {
+            state.committed = state.committed.max(txid);
+            let count = state
+                .held
+                .partition_point(|(after, _)| *after <= state.committed);
+            let released = state.held.drain(..count).map(|(_, answer)| answer);
+            state.ready.extend(released);
+        });
+    }
+
+    /// Waits for no more commits: what is held leaves as `change` makes it.
+    pub(crate) fn give_up(&self, change: impl FnMut(A) -> A) {
+        self.change(|state| {
+            let held = state.held.drain(..).map(|(_, answer)| answer);
+            state.ready.extend(held.map(change));
+        });
+    }
+
+    /// There will be nobody to send answers.
+    pub(crate) fn end(&self) {
+        self.lock().has_ended = true;
+        self.filled.notify();
+    }
+
+    /// Waits for answers that may leave, and exchanges them for `sent`, which keeps its memory. `false` after [`Self::end`].
+    pub(crate) async fn take(&self, sent: &mut Vec<A>) -> bool {
+        sent.clear();
+        loop {
+            let mark = self.filled.mark();
+            {
+                let mut state = self.lock();
+                if state.has_ended {
+                    return false;
+                }
+                if !state.ready.is_empty() {
+                    mem::swap(&mut state.ready, sent);
+                    return true;
+                }
+            }
+            self.filled.changed(mark).await;
+        }
+    }
+}
+
+/// All outboxes of a NameNode, for the thread that writes the journal. Clones share them.
+pub(crate) struct Outboxes<A>(Arc<Mutex<Registry<A>>>);
+
+struct Registry<A> {
+    committed: TxId,
+    all: Vec<Arc<Outbox<A>>>,
+}
+
+impl<A> Clone for Outboxes<A> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<A> Default for Outboxes<A> {
+    fn default() -> Self {
+        Self(Arc::new(Mutex::new(Registry {
+            committed: TxId(0),
+            all: Vec::new(),
+        })))
+    }
+}
+
+impl<A> Outboxes<A> {
+    fn lock(&self) -> MutexGuard<'_, Registry<A>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds one. It hears of all commits from now on, and of those before.
+    pub(crate) fn add(&self, outbox: Arc<Outbox<A>>) {
+        let mut registry = self.lock();
+        outbox.commit(registry.committed);
+        registry.all.push(outbox);
+    }
+
+    /// Everything up to `txid` is committed.
+    pub(crate) fn commit(&self, txid: TxId) {
+        let mut registry = self.lock();
+        registry.committed = registry.committed.max(txid);
+        for outbox in &registry.all {
+            outbox.commit(txid);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    /// What may leave now.
+    fn taken(outbox: &Outbox<&'static str>) -> Vec<&'static str> {
+        let mut answers = Vec::new();
+        let _ = outbox.take(&mut answers).now_or_never();
+        answers
+    }
+
+    #[test]
+    fn no_answer_leaves_before_the_edits_it_could_have_seen() {
+        let (outboxes, outbox) = (Outboxes::default(), Arc::new(Outbox::default()));
+        outboxes.add(Arc::clone(&outbox));
+        outbox.put([
+            (TxId(0), "a"),
+            (TxId(5), "b"),
+            (TxId(0), "c"),
+            (TxId(7), "d"),
+        ]);
+        assert_eq!(taken(&outbox), ["a", "c"]);
+        assert_eq!(taken(&outbox), [""; 0]);
+        outboxes.commit(TxId(6));
+        outbox.put([(TxId(7), "e"), (TxId(0), "f")]);
+        assert_eq!(taken(&outbox), ["b", "f"]);
+        outboxes.commit(TxId(7));
+        assert_eq!(taken(&outbox), ["d", "e"]);
+    }
+
+    /// A thread whose first client comes late does not wait for a commit that was told before.
+    #[test]
+    fn an_outbox_learns_of_earlier_commits() {
+        let (outboxes, outbox) = (Outboxes::default(), Arc::new(Outbox::default()));
+        outboxes.commit(TxId(9));
+        outboxes.add(Arc::clone(&outbox));
+        outbox.put([(TxId(9), "a"), (TxId(10), "b")]);
+        assert_eq!(taken(&outbox), ["a"]);
+    }
+
+    /// After a lost role other edits get the same txids. Their commit must not release the answers of the lost ones.
+    #[test]
+    fn answers_of_lost_edits_leave_as_faults() {
+        let outbox = Outbox::default();
+        outbox.put([(TxId(5), "made")]);
+        outbox.give_up(|_| "lost");
+        outbox.commit(TxId(5));
+        assert_eq!(taken(&outbox), ["lost"]);
+    }
+
+    #[test]
+    fn the_sender_ends_with_its_thread() {
+        let outbox = Outbox::<&str>::default();
+        outbox.end();
+        assert_eq!(outbox.take(&mut Vec::new()).now_or_never(), Some(false));
+    }
+}

@@ -1,0 +1,234 @@
+//! The JSON answers from which the page is built.
+
+use crate::history::{Work, quantile};
+use crate::process::FIRST_THREAD;
+use crate::query::Query;
+use crate::snapshot::{Seen, Snapshot, count_dead, count_in};
+use hadal_namesystem::{NAMENODE_HOLDER, TRUNCATE_HOLDER};
+use hadal_proto::admin::{CallTimes, DatanodeState, DatanodeStatus, JournalStats};
+use hadal_proto::client::OpenFile;
+use hadal_types::{HaState, InodeId};
+use serde_json::{Value, json};
+
+/// The most threads in one answer.
+const THREADS_MAX: usize = 40;
+
+/// Everything except the long lists.
+pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> Value {
+    let own = snapshot.own.as_ref().ok();
+    let stats = own.map(|own| &own.stats);
+    let status = own.map(|own| &own.status);
+    let fs = &snapshot.report.stats;
+    let nodes = &snapshot.report.nodes;
+    let failed: u64 = nodes
+        .iter()
+        .map(|node| u64::from(node.failed_volumes))
+        .sum();
+    json!({
+        "nowMs": now_ms,
+        "name": snapshot.member.name,
+        "hasWebhdfs": has_webhdfs,
+        "absent": snapshot.own.as_ref().err().map(|absent| absent.reason()),
+        "trouble": own.map(|own| &own.trouble),
+        "software": status.map(|status| &status.software),
+        "cluster": status.map(|status| status.info.cluster_id.to_string()),
+        "pool": status.map(|status| status.info.block_pool_id.to_string()),
+        "active": snapshot.active,
+        "epoch": stats.map(|stats| stats.epoch.0),
+        "leaseLeftMs": stats.and_then(|stats| stats.lease_left_ms),
+        "safeMode": own.filter(|own| own.stats.safe_mode).map(|own| json!({
+            "message": own.safe_mode,
+            "safe": own.stats.safe_blocks,
+            "total": own.stats.total_blocks,
+        })),
+        "upgrade": stats.and_then(|stats| {
+            stats.upgrade.map(|upgrade| json!({
+                "startedMs": upgrade.started_ms,
+                "hasImage": stats.has_rollback_image,
+            }))
+        }),
+        "capacity": {
+            "total": fs.capacity,
+            "used": fs.used,
+            "remaining": fs.remaining,
+        },
+        "blocks": stats.map(|stats| json!({
+            "total": fs.blocks,
+            "missing": stats.missing,
+            "underReplicated": stats.under_replicated,
+            "corrupt": stats.corrupt,
+            "copying": stats.pending_replication,
+            "deleting": stats.pending_deletion,
+        })),
+        "files": stats.map(|stats| json!({
+            "inodes": stats.inodes,
+            "open": stats.open_files,
+            "inRecovery": stats.leases_in_recovery,
+            "recovered": stats.leases_recovered,
+        })),
+        "memory": fs.tree_bytes + fs.map_bytes,
+        "edits": stats.map(|stats| json!({
+            "written": stats.last_written.0,
+            "committed": stats.committed.0,
+            "image": stats.last_checkpoint.0,
+            "behind": stats.behind_txids,
+            "behindMs": stats.behind_ms,
+        })),
+        "datanodes": {
+            "live": count_in(nodes, &[DatanodeState::Live]),
+            "stale": count_in(nodes, &[DatanodeState::Stale]),
+            "dead": count_dead(nodes),
+            "refused": count_in(nodes, &[DatanodeState::Refused]),
+            "leaving": count_in(nodes, &[
+                DatanodeState::Decommissioning,
+                DatanodeState::Decommissioned,
+                DatanodeState::EnteringMaintenance,
+                DatanodeState::InMaintenance,
+            ]),
+            "failedVolumes": failed,
+        },
+        "namenodes": namenodes(snapshot),
+        "journalnodes": snapshot.journalnodes.iter().map(|seen| journalnode(snapshot, seen)).collect::<Vec<_>>(),
+        "changes": snapshot.changes,
+    })
+}
+
+fn namenodes(snapshot: &Snapshot) -> Vec<Value> {
+    let own = json!({
+        "name": snapshot.member.name,
+        "page": snapshot.member.page(),
+        "state": match &snapshot.own {
+            Ok(_) => snapshot.state().to_string(),
+            Err(_) => "starting".into(),
+        },
+    });
+    let peers = snapshot.peers.iter().map(|seen| {
+        let state = match &seen.answer {
+            Ok(HaState::Initializing) => "starting".into(),
+            Ok(state) => state.to_string(),
+            Err(_) => "silent".into(),
+        };
+        json!({
+            "name": seen.member.name,
+            "page": seen.member.page(),
+            "state": state,
+            "why": seen.answer.as_ref().err(),
+        })
+    });
+    let mut all: Vec<Value> = std::iter::once(own).chain(peers).collect();
+    all.sort_by_key(|node| node["name"].to_string());
+    all
+}
+
+fn journalnode(snapshot: &Snapshot, seen: &Seen<JournalStats>) -> Value {
+    let name = &seen.member.name;
+    let lags = snapshot.own.as_ref().map(|own| &own.stats.journal_lag);
+    let behind = lags.ok().and_then(|lags| {
+        let mut lags = lags.iter();
+        lags.find(|lag| lag.name == *name)?.behind
+    });
+    let stats = seen.answer.as_ref().ok();
+    json!({
+        "name": name,
+        "page": seen.member.page(),
+        "why": seen.answer.as_ref().err(),
+        "behind": behind,
+        "epoch": stats.map(|stats| stats.promised.0),
+        "committed": stats.map(|stats| stats.committed.0),
+        "votes": stats.map(|stats| !stats.learner),
+        "segments": stats.map(|stats| stats.segments.len()),
+    })
+}
+
+/// One page of the list of DataNodes.
+pub(crate) fn datanodes(nodes: &[DatanodeStatus], query: &Query) -> Value {
+    let (found, count) = query.select(nodes);
+    let rows: Vec<Value> = found.into_iter().map(datanode).collect();
+    json!({ "count": count, "all": nodes.len(), "rows": rows })
+}
+
+fn datanode(node: &DatanodeStatus) -> Value {
+    let space = node.space();
+    let volumes = node.storages.iter().map(|storage| {
+        json!({
+            "id": storage.storage.to_string(),
+            "failed": storage.failed,
+            "capacity": storage.capacity,
+            "used": storage.used,
+            "remaining": storage.remaining,
+            "blocks": storage.blocks,
+        })
+    });
+    json!({
+        "name": node.name,
+        "address": node.address,
+        "page": node.http_address.to_string(),
+        "rack": node.rack,
+        "state": node.state.name(),
+        "contactMs": node.last_contact_ms,
+        "streams": node.streams,
+        "failedVolumes": node.failed_volumes,
+        "software": node.software,
+        "heldUp": node.held_up,
+        "slow": node.slow,
+        "capacity": space.capacity,
+        "used": space.used,
+        "remaining": space.remaining,
+        "blocks": space.blocks,
+        "volumes": volumes.collect::<Vec<_>>(),
+    })
+}
+
+/// One page of the list of open files.
+pub(crate) fn open_files(files: &[OpenFile], next: Option<InodeId>) -> Value {
+    let rows = files.iter().map(|file| {
+        let state = match file.holder {
+            NAMENODE_HOLDER => "recovering",
+            TRUNCATE_HOLDER => "truncating",
+            _ => "writing",
+        };
+        json!({"path": file.path, "holder": file.holder.to_string(), "state": state})
+    });
+    json!({
+        "files": rows.collect::<Vec<_>>(),
+        "next": next.map(|next| next.0),
+    })
+}
+
+/// What the threads of the NameNode `own` did in the last interval, the busiest first.
+pub(crate) fn threads(own: &str, work: &Work) -> Value {
+    let rows = work.loads.iter().take(THREADS_MAX).map(|(thread, load)| {
+        let name = thread.strip_prefix(own).unwrap_or(thread).trim_start();
+        // The names are those that `hadal-launcher` gives to the shards of the network.
+        let shard = match name {
+            FIRST_THREAD => Some(0),
+            name => name
+                .strip_prefix("net")
+                .and_then(|shard| shard.parse().ok()),
+        };
+        let mut requests = work.requests.iter();
+        let requests = requests.find(|(known, _)| Some(*known) == shard);
+        json!({
+            "name": name,
+            "load": load,
+            "requests": requests.map(|(_, rate)| rate),
+        })
+    });
+    rows.collect()
+}
+
+/// Counts and latencies of clients' calls since the NameNode started, the most frequent call first.
+pub(crate) fn calls(calls: &[CallTimes]) -> Value {
+    let mut calls: Vec<&CallTimes> = calls.iter().collect();
+    calls.sort_by_key(|call| std::cmp::Reverse(call.count()));
+    let rows = calls.into_iter().map(|call| {
+        json!({
+            "name": call.name,
+            "count": call.count(),
+            "averageUs": call.total_us as f64 / call.count().max(1) as f64,
+            "medianUs": quantile(&call.buckets, 0.5),
+            "slowUs": quantile(&call.buckets, 0.99),
+        })
+    });
+    rows.collect()
+}

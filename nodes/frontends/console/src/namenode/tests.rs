@@ -1,0 +1,479 @@
+//! The routes, with fixed data instead of a cluster.
+
+use super::*;
+use crate::history::{Change, Work};
+use crate::journalnode;
+use crate::metrics::{DatanodeMetrics, JournalnodeMetrics};
+use crate::snapshot::{Absent, Own, Report, Seen, Snapshot};
+use axum::body::{Body, to_bytes};
+use expect_test::expect_file;
+use hadal_client::{Fault, FaultClass, ProxiedUser};
+use hadal_config::{init_logging, recent_log};
+use hadal_hadoop::access::{Access, Origin};
+use hadal_proto::admin::{
+    CALL_TIME_BUCKETS, CallTimes, DatanodeState, DatanodeStatus, JournalLag, JournalStats,
+    NamenodeStats, NodeStatus,
+};
+use hadal_proto::client::{FsStats, OpenFile};
+use hadal_proto::datanode::{HttpAddress, StorageReport};
+use hadal_proto::transfer::DatanodeInfo;
+use hadal_types::{ClientId, DatanodeUuid, Epoch, HaState, NamespaceInfo, TxId};
+use hadal_webhdfs::{Hosts, Peer};
+use std::collections::BTreeMap;
+use tower_service::Service;
+
+pub(crate) fn datanode(name: &str, state: &str) -> DatanodeStatus {
+    DatanodeStatus {
+        uuid: DatanodeUuid(7),
+        name: name.into(),
+        address: ([10, 0, 0, 7], 9866).into(),
+        http_address: HttpAddress(Some(([10, 0, 0, 7], 9864).into())),
+        rack: "/r1".into(),
+        state: DatanodeState::from_name(state).unwrap(),
+        last_contact_ms: 1_500,
+        streams: 2,
+        failed_volumes: 0,
+        storages: vec![StorageReport {
+            capacity: 1_000,
+            used: 200,
+            remaining: 700,
+            blocks: 3,
+            ..StorageReport::default()
+        }],
+        software: "0.1.0".into(),
+        held_up: Vec::new(),
+        shards: 1,
+        slow: Vec::new(),
+        replicas: 0,
+    }
+}
+
+fn member(name: &str, port: u16) -> Member {
+    Member {
+        name: name.into(),
+        address: ([127, 0, 0, 1], port).into(),
+        http: Some(([127, 0, 0, 1], port + 70).into()),
+    }
+}
+
+fn stats() -> NamenodeStats {
+    let mut buckets = vec![0; CALL_TIME_BUCKETS];
+    buckets[0] = 3;
+    buckets[5] = 1;
+    NamenodeStats {
+        state: HaState::Active,
+        epoch: Epoch(4),
+        under_replicated: 5,
+        missing: 1,
+        inodes: 12,
+        last_written: TxId(90),
+        last_applied: TxId(90),
+        committed: TxId(90),
+        lease_left_ms: Some(450),
+        journal_lag: vec![JournalLag {
+            name: "jn1".into(),
+            behind: Some(2),
+        }],
+        calls: vec![CallTimes {
+            name: "GetFileInfo".into(),
+            total_us: 300,
+            buckets,
+        }],
+        ..NamenodeStats::default()
+    }
+}
+
+fn snapshot(state: HaState) -> Snapshot {
+    let own = Own {
+        status: NodeStatus {
+            name: "nn1".into(),
+            state,
+            safe_mode: false,
+            info: NamespaceInfo::default(),
+            software: "0.1.0".into(),
+            wall_ms: 0,
+        },
+        stats: stats(),
+        safe_mode: String::new(),
+        trouble: String::new(),
+    };
+    let report = Report {
+        stats: FsStats {
+            capacity: 1_000,
+            used: 200,
+            remaining: 700,
+            blocks: 3,
+            ..FsStats::default()
+        },
+        nodes: vec![datanode("dn1", "live"), datanode("dn2", "dead")],
+    };
+    Snapshot {
+        member: member("nn1", 8020),
+        own: Ok(own),
+        report: Arc::new(report),
+        active: "nn1".into(),
+        peers: vec![Seen {
+            member: member("nn2", 8021),
+            answer: Err("timed out".into()),
+        }],
+        journalnodes: vec![Seen {
+            member: member("jn1", 8485),
+            answer: Ok(JournalStats {
+                promised: Epoch(4),
+                writer: Epoch(4),
+                committed: TxId(88),
+                learner: false,
+                segments: Vec::new(),
+            }),
+        }],
+        changes: vec![Change {
+            at_ms: 5,
+            active: "nn1".into(),
+            before: "nn2".into(),
+            gap_ms: Some(700),
+            phases: None,
+        }],
+    }
+}
+
+struct Fake(Snapshot);
+
+impl Source for Fake {
+    async fn snapshot(&self) -> Snapshot {
+        self.0.clone()
+    }
+
+    fn transport(&self) -> metrics::TransportMetrics {
+        transport()
+    }
+
+    async fn state(&self) -> Result<HaState, ClientError> {
+        Ok(self.0.state())
+    }
+
+    fn samples(&self, _after_ms: u64) -> Vec<Sample> {
+        Vec::new()
+    }
+
+    fn work(&self) -> Work {
+        Work {
+            loads: vec![
+                ("first shard".into(), 0.5),
+                ("nn1 net1".into(), 0.25),
+                ("nn1 lease".into(), 0.0),
+            ],
+            requests: vec![(0, 3.0), (1, 40.0)],
+        }
+    }
+
+    async fn ask(
+        &self,
+        user: ProxiedUser,
+        _request: client::Request,
+    ) -> Result<client::Response, ClientError> {
+        if !user.may_be_superuser || user.name != "hdfs" {
+            return Err(Fault::new(FaultClass::AccessDenied, "superuser only").into());
+        }
+        let file = OpenFile {
+            inode: InodeId(5),
+            path: "/a<script>".into(),
+            holder: ClientId::default(),
+        };
+        Ok(client::Response::OpenFiles {
+            files: vec![file],
+            next: None,
+        })
+    }
+}
+
+async fn get_from(snapshot: Snapshot, access: Access, path: &str) -> (u16, String) {
+    let request = Request::get(path).body(Body::empty()).unwrap();
+    send(snapshot, access, request).await
+}
+
+fn server(snapshot: Snapshot, access: Access) -> Router {
+    let access_control = AccessControl::new(access, Hosts::default(), &[]);
+    routes(Console {
+        source: Fake(snapshot),
+        access_control,
+        configuration: Vec::new(),
+        has_webhdfs: true,
+    })
+}
+
+async fn send(snapshot: Snapshot, access: Access, mut request: Request) -> (u16, String) {
+    let mut routes = server(snapshot, access);
+    let here = Origin::of([127, 0, 0, 1].into(), [127, 0, 0, 1].into());
+    request.extensions_mut().insert(Peer(here));
+    let response = routes.call(request).await.unwrap();
+    let policy = response.headers().get("content-security-policy");
+    assert!(policy.is_some() || response.status() == StatusCode::FORBIDDEN);
+    let status = response.status().as_u16();
+    let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
+    (status, String::from_utf8(body.to_vec()).unwrap())
+}
+
+async fn fetch(snapshot: Snapshot, path: &str) -> (u16, String) {
+    get_from(snapshot, Access::default(), path).await
+}
+
+#[tokio::test]
+async fn the_page_and_all_that_it_needs_are_there() {
+    let (status, page) = fetch(snapshot(HaState::Active), "/").await;
+    assert_eq!(status, 200);
+    let links = page.split('"').filter(|part| part.starts_with("/assets/"));
+    let mut count = 0;
+    for link in links {
+        assert_eq!(
+            fetch(snapshot(HaState::Active), link).await.0,
+            200,
+            "{link}"
+        );
+        count += 1;
+    }
+    assert!(count >= 3);
+    assert_eq!(
+        fetch(snapshot(HaState::Active), "/assets/none").await.0,
+        404
+    );
+}
+
+#[tokio::test]
+async fn only_the_active_one_says_that_it_is() {
+    assert_eq!(fetch(snapshot(HaState::Active), "/isActive").await.0, 200);
+    assert_eq!(fetch(snapshot(HaState::Standby), "/isActive").await.0, 405);
+}
+
+#[tokio::test]
+async fn a_namenode_is_well_while_it_starts_and_not_when_it_is_silent() {
+    let absent = |absent| Snapshot {
+        own: Err(absent),
+        ..snapshot(HaState::Active)
+    };
+    let health = async |snapshot| fetch(snapshot, "/healthz").await.0;
+    assert_eq!(health(snapshot(HaState::Standby)).await, 200);
+    assert_eq!(
+        health(absent(Absent::Starting("loading".into()))).await,
+        200
+    );
+    assert_eq!(health(absent(Absent::Silent("timeout".into()))).await, 503);
+}
+
+#[tokio::test]
+async fn metrics_are_in_the_form_that_prometheus_reads() {
+    let (_, text) = fetch(snapshot(HaState::Active), "/metrics").await;
+    for line in [
+        "hadal_namenode_state{state=\"active\"} 1.0",
+        "hadal_namenode_datanodes{state=\"dead\"} 1.0",
+        "hadal_namenode_missing_blocks 1.0",
+        "hadal_namenode_capacity_bytes 1000.0",
+        "hadal_namenode_journalnode_behind_edits{journalnode=\"jn1\"} 2.0",
+        "hadal_namenode_call_duration_seconds_count{call=\"GetFileInfo\"} 4",
+        "hadal_namenode_call_duration_seconds_bucket{le=\"+Inf\",call=\"GetFileInfo\"} 4",
+    ] {
+        assert!(text.contains(&format!("{line}\n")), "{line} in {text}");
+    }
+    assert!(text.ends_with("# EOF\n"));
+    let (_, starting) = fetch(
+        Snapshot {
+            own: Err(Absent::Starting("loading".into())),
+            ..snapshot(HaState::Active)
+        },
+        "/metrics",
+    )
+    .await;
+    assert!(starting.contains("hadal_namenode_state{state=\"initializing\"} 1.0"));
+}
+
+const LIST_OF_METRICS: &str = "\
+<!-- Written by a test. After a change: UPDATE_EXPECT=1 cargo test -p hadal-console the_handbook_lists -->
+# Metrics
+
+`/metrics` on the port of a node's HTTP address has them. The names of counters end in `_total` there, those of histograms in
+`_bucket`, `_sum` and `_count`.
+";
+
+/// What the comments `# WORD NAME TEXT` of an OpenMetrics text say, by name.
+fn comments(text: &str, word: &str) -> BTreeMap<String, String> {
+    let start = format!("# {word} ");
+    let comments = text.lines().filter_map(|line| line.strip_prefix(&*start));
+    let pairs = comments.filter_map(|rest| rest.split_once(' '));
+    let pairs = pairs.map(|(name, text)| (name.to_owned(), text.to_owned()));
+    pairs.collect()
+}
+
+#[tokio::test]
+async fn the_handbook_lists_every_metric() {
+    let (_, mut text) = fetch(snapshot(HaState::Active), "/metrics").await;
+    let datanode = DatanodeInfo {
+        uuid: DatanodeUuid(7),
+        namespace: NamespaceInfo::default(),
+        software: "0.1.0".into(),
+        uptime_ms: 0,
+        streams: 0,
+        copies: 0,
+        volumes: Vec::new(),
+        failed: Vec::new(),
+        namenodes: Vec::new(),
+        pools: Vec::new(),
+    };
+    let journalnode = JournalnodeMetrics(Some(journalnode::tests::state()));
+    for answer in [
+        metrics::answer(DatanodeMetrics(Some(datanode)), transport()),
+        metrics::answer(journalnode, transport()),
+    ] {
+        let bytes = to_bytes(answer.into_body(), usize::MAX).await.unwrap();
+        text += std::str::from_utf8(&bytes).unwrap();
+    }
+    let (kinds, meanings) = (comments(&text, "TYPE"), comments(&text, "HELP"));
+    let mut page = LIST_OF_METRICS.to_owned();
+    let of_all = [
+        "hadal_build",
+        "hadal_certificate_",
+        "hadal_peer_",
+        "process_",
+    ];
+    for (title, starts) in [
+        ("NameNodes", &["hadal_namenode_"][..]),
+        ("JournalNodes", &["hadal_journalnode_"]),
+        ("DataNodes", &["hadal_datanode_"]),
+        ("All nodes", &of_all),
+    ] {
+        page += &format!("\n## {title}\n\n| Name | Type | Meaning |\n|---|---|---|\n");
+        for (name, meaning) in &meanings {
+            if starts.iter().any(|start| name.starts_with(start)) {
+                page += &format!("| `{name}` | {} | {meaning} |\n", kinds[name]);
+            }
+        }
+    }
+    expect_file!["../../../../handbook/reference/metrics.md"].assert_eq(&page);
+}
+
+#[test]
+fn alerts_and_dashboard_use_metrics_that_exist() {
+    let list = include_str!("../../../../handbook/reference/metrics.md");
+    for text in [
+        include_str!("../../monitoring/alerts.yml"),
+        include_str!("../../monitoring/grafana.json"),
+    ] {
+        let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+        let names: Vec<&str> = words.filter(|word| word.starts_with("hadal_")).collect();
+        assert!(!names.is_empty());
+        for name in names {
+            let endings = ["_total", "_bucket", "_sum", "_count"];
+            let bare = endings.iter().find_map(|ending| name.strip_suffix(ending));
+            let entry = format!("| `{}` |", bare.unwrap_or(name));
+            assert!(list.contains(&entry), "there is no metric {name}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn beans_have_hadoops_names() {
+    let query = "/jmx?qry=Hadoop:service=NameNode,name=FSNamesystemState";
+    let (_, text) = fetch(snapshot(HaState::Active), query).await;
+    let answer: Value = serde_json::from_str(&text).unwrap();
+    let beans = answer["beans"].as_array().unwrap();
+    assert_eq!(beans.len(), 1);
+    assert_eq!(beans[0]["NumLiveDataNodes"], 1);
+    assert_eq!(beans[0]["NumDeadDataNodes"], 1);
+    assert_eq!(beans[0]["FSState"], "Operational");
+    let one = "/jmx?get=Hadoop:service=NameNode,name=NameNodeStatus::State";
+    let (_, text) = fetch(snapshot(HaState::Active), one).await;
+    let answer: Value = serde_json::from_str(&text).unwrap();
+    assert_eq!(answer["beans"][0]["State"], "active");
+    let (status, _) = fetch(snapshot(HaState::Active), "/jmx?get=none").await;
+    assert_eq!(status, 400);
+}
+
+#[tokio::test]
+async fn open_files_are_for_who_may_ask_for_them() {
+    let snapshot = || snapshot(HaState::Active);
+    assert_eq!(fetch(snapshot(), "/api/open-files").await.0, 403);
+    let (status, text) = fetch(snapshot(), "/api/open-files?user.name=hdfs").await;
+    assert_eq!(status, 200);
+    // As text: the page never makes HTML of it.
+    assert!(text.contains("/a<script>"), "{text}");
+    assert!(text.contains("\"state\":\"writing\""), "{text}");
+}
+
+#[tokio::test]
+async fn a_web_site_whose_name_points_here_sees_nothing() {
+    for (host, status) in [
+        ("example.org:9870", 403),
+        ("localhost:9870", 200),
+        ("127.0.0.1:9870", 200),
+    ] {
+        let request = Request::get("/api/overview").header("host", host);
+        let request = request.header("accept-language", "en");
+        let request = request.body(Body::empty()).unwrap();
+        let answer = send(snapshot(HaState::Active), Access::default(), request).await;
+        assert_eq!(answer.0, status, "{host}: {}", answer.1);
+    }
+}
+
+#[tokio::test]
+async fn each_thread_has_its_load_and_its_requests() {
+    let (_, text) = fetch(snapshot(HaState::Active), "/api/threads").await;
+    let answer: Value = serde_json::from_str(&text).unwrap();
+    let expected = serde_json::json!([
+        {"name": "first shard", "load": 0.5, "requests": 3.0},
+        {"name": "net1", "load": 0.25, "requests": 40.0},
+        {"name": "lease", "load": 0.0, "requests": null},
+    ]);
+    assert_eq!(answer, expected);
+}
+
+#[tokio::test]
+async fn the_log_is_an_answer_in_json() {
+    let path = "/api/log?level=warn&search=none%20such";
+    let (status, text) = fetch(snapshot(HaState::Active), path).await;
+    assert_eq!((status, &*text), (200, "[]"));
+    let (status, _) = fetch(snapshot(HaState::Active), "/api/log?level=loud").await;
+    assert_eq!(status, 400);
+}
+
+#[tokio::test]
+async fn refused_clients_see_nothing() {
+    let access = Access {
+        networks: vec!["10.0.0.0/8".parse().unwrap()],
+        ..Access::default()
+    };
+    for path in ["/", "/metrics", "/jmx", "/api/overview"] {
+        let (status, _) = get_from(snapshot(HaState::Active), access.clone(), path).await;
+        assert_eq!(status, 403, "{path}");
+    }
+}
+
+/// Who is refused again and again is named in the log, but does not fill it.
+#[tokio::test]
+async fn refusals_do_not_flood_the_log() {
+    const KNOCKS: usize = 1_000;
+    init_logging("info", "test");
+    // Another test may have come to the log statement before the log was ready for all threads. `tracing` would remember that nobody
+    // wants this line.
+    tracing::callsite::rebuild_interest_cache();
+    let access = Access {
+        networks: vec!["10.0.0.0/8".parse().unwrap()],
+        ..Access::default()
+    };
+    let mut server = server(snapshot(HaState::Active), access);
+    let stranger = Origin::of([192, 0, 2, 7].into(), [10, 0, 0, 1].into());
+    for _ in 0..KNOCKS {
+        let mut request = Request::get("/").body(Body::empty()).unwrap();
+        request.extensions_mut().insert(Peer(stranger));
+        let response = server.call(request).await.unwrap();
+        assert_eq!(response.status(), StatusCode::FORBIDDEN);
+    }
+    let lines = recent_log(KNOCKS, |line| {
+        line.text.contains("from 192.0.2.7 is refused")
+    });
+    assert!((1..KNOCKS / 2).contains(&lines.len()), "{}", lines.len());
+}
+
+fn transport() -> metrics::TransportMetrics {
+    metrics::TransportMetrics {
+        expires_s: 1_800_000_000,
+        paths: Vec::new(),
+    }
+}

@@ -1,0 +1,325 @@
+//! Writes the audit log of a NameNode to its files, on a thread of its own.
+
+use anyhow::{Context, Result};
+use chrono::{Local, TimeZone};
+use hadal_config::config::Audit;
+use hadal_namenode::{AuditLog, AuditText};
+use std::fs::{File, OpenOptions, create_dir_all, rename};
+use std::io::{self, ErrorKind, Write as _};
+use std::path::PathBuf;
+use std::thread::JoinHandle;
+
+/// Most events that wait for the disk. They take a few megabytes.
+const EVENTS_MAX: usize = 16 * 1024;
+
+/// A running writer. Dropping it writes what is left.
+pub(crate) struct AuditWriter {
+    pub(crate) log: AuditLog,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Drop for AuditWriter {
+    fn drop(&mut self) {
+        self.log.end();
+        if let Some(thread) = self.thread.take() {
+            drop(thread.join());
+        }
+    }
+}
+
+/// Starts the writer for the NameNode `id`; `None` if there is to be no audit log.
+pub(crate) fn start(settings: &Audit, id: &str) -> Result<Option<AuditWriter>> {
+    if !settings.enabled {
+        return Ok(None);
+    }
+    let log = AuditLog::new(EVENTS_MAX, settings.on_full);
+    let mut lines = AuditLines::new(log.clone(), settings, id);
+    let thread = std::thread::Builder::new().name(format!("{id} audit"));
+    let thread = thread.spawn(move || while lines.write_next() {});
+    Ok(Some(AuditWriter {
+        log,
+        thread: Some(thread.context("cannot start the thread of the audit log")?),
+    }))
+}
+
+/// Takes the lines of a log to its files.
+pub struct AuditLines {
+    log: AuditLog,
+    files: Files,
+    text: AuditText,
+    stamps: Stamps,
+    /// Lines that could not be written since the last one that could.
+    missing: u64,
+    is_failing: bool,
+}
+
+impl AuditLines {
+    /// Those of the NameNode `id`.
+    #[must_use]
+    pub fn new(log: AuditLog, settings: &Audit, id: &str) -> Self {
+        Self {
+            log,
+            files: Files {
+                path: settings.dir.join(format!("{id}-audit.log")),
+                bytes_max: settings.max_size.0,
+                old_max: settings.old_files.max(1),
+            },
+            text: AuditText::default(),
+            stamps: Stamps::default(),
+            missing: 0,
+            is_failing: false,
+        }
+    }
+
+    /// Waits for lines and writes them. `false` if the log has ended. What cannot be written is counted, and the next line says
+    /// so: a full disk must not stop the NameNode.
+    pub fn write_next(&mut self) -> bool {
+        let Some(dropped) = self.log.take(&mut self.text) else {
+            if self.missing > 0 {
+                let missing = self.missing;
+                tracing::warn!("the last {missing} lines of the audit log are missing");
+            }
+            return false;
+        };
+        for (at_ms, time) in self.text.times() {
+            time.copy_from_slice(self.stamps.text(at_ms));
+        }
+        match self.write() {
+            Ok(()) => {
+                if self.is_failing {
+                    let missing = self.missing;
+                    tracing::info!("the audit log is written again; {missing} lines are missing");
+                }
+                (self.missing, self.is_failing) = (dropped, false);
+            }
+            Err(error) => {
+                if !self.is_failing {
+                    tracing::error!(
+                        "cannot write the audit log {}: {error}. Its lines are lost until that is mended (audit.dir says where it is, audit.enabled = false does without)",
+                        self.files.path.display()
+                    );
+                }
+                let lost = self.text.count() as u64;
+                self.log.count_lost(lost);
+                self.missing += lost + dropped;
+                self.is_failing = true;
+            }
+        }
+        true
+    }
+
+    fn write(&mut self) -> io::Result<()> {
+        if self.missing == 0 {
+            return self.files.append(&[self.text.text()]);
+        }
+        let (missing, first) = (self.missing, self.text.times().next());
+        let time = String::from_utf8_lossy(self.stamps.text(first.map_or(0, |(at_ms, _)| at_ms)));
+        let warning = format!(
+            "{time} WARN FSNamesystem.audit: {missing} lines are missing before this one\n"
+        );
+        self.files.append(&[warning.as_bytes(), self.text.text()])
+    }
+}
+
+/// Times as log4j writes them. The last one is kept: the next line mostly has the same, or at least the same second.
+struct Stamps {
+    second: i64,
+    text: [u8; 23],
+}
+
+impl Default for Stamps {
+    fn default() -> Self {
+        Self {
+            second: i64::MIN,
+            text: [b' '; 23],
+        }
+    }
+}
+
+impl Stamps {
+    /// A time in milliseconds since 1970, as in `2020-08-15 04:08:44,462`.
+    fn text(&mut self, at_ms: u64) -> &[u8; 23] {
+        let second = i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX);
+        if second != self.second {
+            let time = Local.timestamp_opt(second, 0).earliest();
+            let text = time.map(|time| time.format("%Y-%m-%d %H:%M:%S,").to_string());
+            let text = text.unwrap_or_default();
+            for (to, byte) in self.text.iter_mut().zip(text.bytes()) {
+                *to = byte;
+            }
+            self.second = second;
+        }
+        let [.., hundreds, tens, ones] = &mut self.text;
+        for (digit, unit) in [(hundreds, 100), (tens, 10), (ones, 1)] {
+            *digit = b'0' + (at_ms / unit % 10) as u8;
+        }
+        &self.text
+    }
+}
+
+/// The log's file, and older ones with `.1`, `.2` ... behind the name.
+struct Files {
+    path: PathBuf,
+    /// With more, a new file begins.
+    bytes_max: u64,
+    old_max: u32,
+}
+
+impl Files {
+    /// Appends whole lines, all or none. The file is opened each time, so that others may rename or remove it, as `logrotate` does.
+    fn append(&self, parts: &[&[u8]]) -> io::Result<()> {
+        let (mut file, mut length) = self.open()?;
+        let more: usize = parts.iter().map(|lines| lines.len()).sum();
+        if length > 0 && length + more as u64 > self.bytes_max {
+            self.rotate()?;
+            (file, length) = self.open()?;
+        }
+        let written = parts.iter().try_for_each(|lines| file.write_all(lines));
+        written.inspect_err(|_| {
+            // Half a line would spoil the next one.
+            drop(file.set_len(length));
+        })
+    }
+
+    fn open(&self) -> io::Result<(File, u64)> {
+        let mut options = OpenOptions::new();
+        options.append(true).create(true);
+        let file = match (options.open(&self.path), self.path.parent()) {
+            (Err(error), Some(dir)) if error.kind() == ErrorKind::NotFound => {
+                create_dir_all(dir)?;
+                options.open(&self.path)?
+            }
+            (opened, _) => opened?,
+        };
+        let length = file.metadata()?.len();
+        Ok((file, length))
+    }
+
+    fn rotate(&self) -> io::Result<()> {
+        for number in (0..self.old_max).rev() {
+            match rename(self.old(number), self.old(number + 1)) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                renamed => renamed?,
+            }
+        }
+        Ok(())
+    }
+
+    /// The file that is `number` rotations old.
+    fn old(&self, number: u32) -> PathBuf {
+        let mut path = self.path.clone().into_os_string();
+        if number > 0 {
+            path.push(format!(".{number}"));
+        }
+        path.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hadal_config::config::OnFull;
+    use hadal_namenode::{CallLog, CallNotes, ClientPeer};
+    use hadal_proto::client::{ClientCall, Reply, Request, Response};
+    use hadal_shard::ShardClock;
+    use hadal_types::{CallId, ClientId, Principal, Role, TxId};
+    use std::fs::{read_to_string, remove_file, write};
+
+    fn files(dir: &tempfile::TempDir) -> Files {
+        Files {
+            path: dir.path().join("logs/nn1-audit.log"),
+            bytes_max: 10,
+            old_max: 2,
+        }
+    }
+
+    #[test]
+    fn files_are_rotated_by_size_and_the_oldest_is_dropped() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = files(&dir);
+        for line in [
+            "one\n",
+            "two\n",
+            "three\n",
+            "four\n",
+            "five, long\n",
+            "six\n",
+        ] {
+            files.append(&[line.as_bytes()]).unwrap();
+        }
+        let read = |number| read_to_string(files.old(number)).unwrap();
+        assert_eq!(read(0), "six\n");
+        assert_eq!(read(1), "five, long\n");
+        assert_eq!(read(2), "four\n");
+        assert!(!files.old(3).exists());
+    }
+
+    #[test]
+    fn a_file_that_is_taken_away_is_made_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = files(&dir);
+        files.append(&[b"one\n"]).unwrap();
+        remove_file(&files.path).unwrap();
+        files.append(&[b"two\n"]).unwrap();
+        assert_eq!(read_to_string(&files.path).unwrap(), "two\n");
+    }
+
+    /// The log hears of an answered call.
+    fn note(log: &AuditLog) {
+        let (clock, address) = (ShardClock::new(), [127, 0, 0, 1].into());
+        let ann = Principal {
+            role: Role::Client,
+            name: "ann".into(),
+        };
+        let call = ClientCall {
+            client: ClientId(1),
+            call: CallId(1),
+            seen: TxId(0),
+            from_standby: false,
+            proxied: None,
+            request: Request::GetFileInfo { path: "/a".into() },
+            trace: None,
+        };
+        let mut notes = CallNotes::new(&clock, &ClientPeer::new(ann, address), &call).unwrap();
+        let outcome = Ok(Reply {
+            txid: TxId(1),
+            response: Response::Flag { value: true },
+        });
+        CallLog::new(0, Some(log.clone())).answered(&clock, &mut notes, &outcome);
+    }
+
+    #[test]
+    fn lines_that_could_not_be_written_are_counted_in_the_next_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let settings = Audit {
+            dir: dir.path().join("logs"),
+            ..Audit::default()
+        };
+        write(&settings.dir, "a file where the directory should be").unwrap();
+        let log = AuditLog::new(1, OnFull::Wait);
+        let mut lines = AuditLines::new(log.clone(), &settings, "nn1");
+        for _ in 0..2 {
+            note(&log);
+            assert!(lines.write_next());
+        }
+        assert_eq!(log.lost(), 2);
+        remove_file(&settings.dir).unwrap();
+        note(&log);
+        assert!(lines.write_next());
+        let written = read_to_string(settings.dir.join("nn1-audit.log")).unwrap();
+        let [missing, third] = written.lines().collect::<Vec<_>>()[..] else {
+            panic!("{written}");
+        };
+        assert!(missing.ends_with("WARN FSNamesystem.audit: 2 lines are missing before this one"));
+        assert!(third.contains("cmd=getfileinfo\tsrc=/a\t"), "{third}");
+    }
+
+    #[test]
+    fn times_are_those_of_log4j() {
+        let mut stamps = Stamps::default();
+        let at = Local.with_ymd_and_hms(2020, 8, 15, 4, 8, 44).unwrap();
+        let at_ms = u64::try_from(at.timestamp_millis()).unwrap();
+        assert_eq!(stamps.text(at_ms + 462), b"2020-08-15 04:08:44,462");
+        assert_eq!(stamps.text(at_ms + 1_007), b"2020-08-15 04:08:45,007");
+    }
+}

@@ -1,0 +1,305 @@
+//! `hadal datanode`.
+
+use crate::process::{
+    Endpoints, SideShard, identity, load, run_beside, run_daemon, transport, warn_of_strangers,
+};
+use crate::{NodeArgs, domain_socket, hadoop, http};
+use anyhow::{Context, Result, bail};
+use hadal_blockpool::{ActorConfig, ScannerConfig};
+use hadal_config::config::{Config, Datanode, Member};
+use hadal_datanode::{DatanodeConfig, NamenodeList, NamenodePeer};
+use hadal_env::Compute;
+use hadal_proto::transfer::pause_timeout_ms;
+use hadal_quic::TransportOptions;
+use hadal_shard::{
+    Cores, DEFAULT_BUFFER_POOL_BYTES, ShardOptions, machine_memory_bytes, pool_bytes_for,
+};
+use hadal_types::{PARTITION_COUNT, Role};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use store_replica::StoreOptions;
+
+/// `hadal datanode -acceptVolume`. Each of `dirs` is a data directory, or that of one nameservice in it.
+pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
+    let config = load(args)?;
+    let known = &config.datanode.dirs;
+    let names = config.cluster.of_each_nameservice();
+    for dir in dirs {
+        let dir = std::path::absolute(dir)?;
+        let mut empty = Vec::new();
+        for known in known {
+            for name in names.iter().map(|seen| &seen.nameservice) {
+                let of_one = config.cluster.dir_of(name, known);
+                let is_it = |known: &Path| std::path::absolute(known).is_ok_and(|it| it == dir);
+                if is_it(known) || is_it(&of_one) {
+                    empty.push(of_one);
+                }
+            }
+        }
+        if empty.is_empty() {
+            let known: Vec<String> = known.iter().map(|dir| dir.display().to_string()).collect();
+            bail!(
+                "{} is not in datanode.dirs, which names {}",
+                dir.display(),
+                known.join(", ")
+            );
+        }
+        let accepted = empty.iter().map(|dir| hadal_datanode::accept_volume(dir));
+        let (accepted, refused): (Vec<_>, Vec<_>) = accepted.partition(Result::is_ok);
+        // Of several nameservices, some may still have their volume there.
+        if let Some(Err(reason)) = refused.into_iter().next().filter(|_| accepted.is_empty()) {
+            return Err(anyhow::Error::msg(reason));
+        }
+        println!(
+            "{} is accepted as a new volume, which the DataNode makes at its next start",
+            dir.display()
+        );
+    }
+    Ok(0)
+}
+
+/// Most shards of a DataNode whose number is not configured: enough for the disks and the network of any host.
+const SHARDS_USUAL: usize = 16;
+
+/// Least size of a shard's buffer pool in bytes, if the total allows it.
+const BUFFERS_LEAST: usize = 16 << 20;
+
+/// The number of shards of a DataNode with this configuration. Shard k listens k ports above that of
+/// `datanode.address`.
+///
+/// # Errors
+/// If so many are not possible.
+pub fn datanode_shards(section: &Datanode) -> Result<u16> {
+    let shards = match section.shards {
+        0 => Cores.parallelism().clamp(1, SHARDS_USUAL) as u16,
+        shards => shards,
+    };
+    if usize::from(shards) > PARTITION_COUNT {
+        bail!("datanode.shards = {shards}: blocks can be divided among at most {PARTITION_COUNT}");
+    }
+    if section.address.port().checked_add(shards - 1).is_none() {
+        bail!(
+            "datanode.shards = {shards}: there are not as many ports from that of datanode.address = {} on",
+            section.address
+        );
+    }
+    Ok(shards)
+}
+
+/// The processors to which shards are pinned; empty if they are not.
+fn pins(section: &Datanode, shards: u16) -> Result<Vec<usize>> {
+    if !section.pin_shards {
+        return Ok(Vec::new());
+    }
+    let processors = Cores.processors();
+    if usize::from(shards) > processors.len() {
+        bail!(
+            "datanode.pin_shards: {shards} shards need a processor each, this process may use {}",
+            processors.len()
+        );
+    }
+    Ok(processors)
+}
+
+fn actor_config(section: &Datanode) -> ActorConfig {
+    ActorConfig {
+        heartbeat_interval_ms: section.heartbeat_interval.0.max(1),
+        report_interval_ms: section.report_interval.0.max(1),
+        report_initial_delay_ms: section.report_initial_delay.0,
+        delete_report_interval_ms: section.delete_report_interval.0,
+        handshake_retry_ms: section.handshake_retry.0.max(1),
+        digest_reports: section.digest_reports,
+        ..ActorConfig::default()
+    }
+}
+
+fn scanner_config(section: &Datanode) -> ScannerConfig {
+    ScannerConfig {
+        bytes_per_second: section.scan_rate.0,
+        period_ms: section.scan_period.0,
+        save_interval_ms: section.scan_cursor_interval.0,
+        directory_interval_ms: section.directory_scan_interval.0,
+        ..ScannerConfig::default()
+    }
+}
+
+/// `datanode.background_share`.
+fn background_percent(section: &Datanode) -> Result<u8> {
+    let share = section.background_share;
+    let percent = u8::try_from(share).ok();
+    percent
+        .filter(|percent| (1..=100).contains(percent))
+        .with_context(|| {
+            format!("datanode.background_share = {share}: it is a percentage, from 1 to 100")
+        })
+}
+
+fn peers(config: &Config) -> Vec<NamenodePeer> {
+    let peer = |member: &Member| NamenodePeer {
+        name: member.id.clone(),
+        address: member.address,
+    };
+    config.cluster.namenodes.iter().map(peer).collect()
+}
+
+/// Reads the NameNodes of a nameservice again. The `served` nameservices are fixed: each has state on every thread.
+fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
+    Rc::new(move |nameservice: &str| {
+        let config = load(&args).map_err(|error| format!("{error:#}"))?;
+        let all = config.of_each_nameservice();
+        // It may have got a name meanwhile.
+        if let ([only], [_]) = (&all[..], &served[..]) {
+            return Ok(peers(only));
+        }
+        let mut names = all.iter().map(|seen| &seen.cluster.nameservice);
+        if let Some(new) = names.find(|name| !served.contains(name)) {
+            return Err(format!(
+                "the nameservice {new} is new: restart this DataNode, so that it serves it, too"
+            ));
+        }
+        let own = all
+            .iter()
+            .find(|seen| seen.cluster.nameservice == nameservice);
+        own.map(peers).ok_or_else(|| {
+            format!(
+                "the configuration does not name the nameservice {nameservice} any more: restart this DataNode, so that it serves the others only"
+            )
+        })
+    })
+}
+
+/// The settings of a DataNode for a nameservice. `seen` is `config` as that sees it.
+fn settings(config: &Config, seen: &Config, id: &str, shards: u16) -> Result<DatanodeConfig> {
+    let section = &config.datanode;
+    let nameservice = &seen.cluster.nameservice;
+    let place = |dir: &PathBuf| config.cluster.dir_of(nameservice, dir);
+    let state_dir = Some(&section.state_dir).filter(|dir| !dir.as_os_str().is_empty());
+    let scanner = scanner_config(section);
+    // The configured rate is for the disk, which all nameservices share.
+    let nameservices = 1 + config.cluster.nameservices.len() as u64;
+    Ok(DatanodeConfig {
+        name: id.to_owned(),
+        nameservice: nameservice.clone(),
+        dirs: section.dirs.iter().map(place).collect(),
+        state_dir: state_dir.map(place),
+        address: section.address,
+        shards,
+        http_address: Some(section.http),
+        rack: section.rack.clone(),
+        namenodes: peers(seen),
+        actor: actor_config(section),
+        store: StoreOptions {
+            reserved_bytes: section.reserved.0,
+            capacity_bytes: match section.volume_capacity.0 {
+                0 => u64::MAX,
+                bytes => bytes,
+            },
+            small_bytes: u32::try_from(section.small_replica.0).unwrap_or(u32::MAX),
+            ..StoreOptions::default()
+        },
+        scanner: ScannerConfig {
+            bytes_per_second: scanner.bytes_per_second.div_ceil(nameservices),
+            ..scanner
+        },
+        failed_volumes_tolerated: section.failed_volumes_tolerated,
+        stream_timeout_ms: section.stream_timeout.0.max(1),
+        streams_max: section.streams_max,
+        restart_replica_expiration_ms: section.restart_replica_expiration.0,
+        slow_write_ms: section.slow_write.0,
+        balance_bytes_per_s: section.balance_bandwidth.0,
+        background_percent: background_percent(section)?,
+        balance_moves_max: section.balance_moves_max,
+        block_tokens: config.cluster.block_tokens,
+        software: env!("CARGO_PKG_VERSION").into(),
+    })
+}
+
+/// `hadal datanode`.
+pub fn datanode(args: &NodeArgs) -> Result<i32> {
+    let config = load(args)?;
+    let id = args
+        .id
+        .clone()
+        .context("say which DataNode this is with --id")?;
+    let section = &config.datanode;
+    let shards = datanode_shards(section)?;
+    let pins = pins(section, shards)?;
+    let identity = identity(&config, Role::Datanode, &id)?;
+    for dir in &section.dirs {
+        warn_of_strangers(&config.cluster, dir);
+    }
+    let settings: Result<Vec<DatanodeConfig>> = config
+        .of_each_nameservice()
+        .iter()
+        .map(|seen| settings(&config, seen, &id, shards))
+        .collect();
+    let settings = settings?;
+    let served = settings.iter().map(|it| it.nameservice.clone()).collect();
+    let namenodes = namenode_list(args.clone(), served);
+    let local_reads = section.local_reads;
+    let buffers = match section.buffer_pool.0 {
+        0 => pool_bytes_for(
+            section.streams_max as usize,
+            machine_memory_bytes(),
+            DEFAULT_BUFFER_POOL_BYTES,
+        ),
+        bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
+    };
+    let buffers = (buffers / usize::from(shards)).max(buffers.min(BUFFERS_LEAST));
+    let options = |shard: u16, name: String| ShardOptions {
+        pin: pins.get(usize::from(shard)).copied(),
+        ..ShardOptions::new(name).buffer_pool_bytes(buffers)
+    };
+    let endpoints = Endpoints {
+        address: section.address,
+        identity,
+        transport: TransportOptions {
+            pause_timeout_ms: pause_timeout_ms(section.stream_timeout.0),
+            ..transport(&config.cluster)
+        },
+    };
+    let (first, others) = hadal_datanode::federated_shards(settings);
+    let mut front_ends = hadoop::of_datanode(&config, shards)?.into_iter();
+    let mut next_front_end = || front_ends.next().unwrap_or_else(|| Box::new(drop));
+    let first_front_end = next_front_end();
+    let mut beside: Vec<SideShard> = Vec::new();
+    for other in others {
+        let (shard, endpoints) = (other.index(), endpoints.clone());
+        let front_end = next_front_end();
+        beside.push(run_beside(
+            options(shard, format!("{id}/{shard}")),
+            move || endpoints.listening(shard),
+            move |env| other.run_with(env, front_end),
+        )?);
+    }
+    run_daemon(
+        options(0, id.clone()),
+        &endpoints.identity,
+        || endpoints.listening(0),
+        first.is_shutting_down(),
+        |env| async {
+            http::beside_datanode(&config, &id, &endpoints.identity)?;
+            let local = if local_reads {
+                domain_socket::open(&env)
+            } else {
+                None
+            };
+            Ok(first
+                .run_with(env, Some(namenodes), local, first_front_end)
+                .await?)
+        },
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Simulated clusters run with the defaults of the crates, and users with those of the configuration.
+    #[test]
+    fn both_lists_of_defaults_agree() {
+        let section = Datanode::default();
+        assert_eq!(actor_config(&section), ActorConfig::default());
+        assert_eq!(scanner_config(&section), ScannerConfig::default());
+    }
+}

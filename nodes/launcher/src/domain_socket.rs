@@ -1,0 +1,169 @@
+//! The Unix socket over which readers on a DataNode's host get descriptors of replica files (short-circuit reads).
+
+use anyhow::{Context, Result, ensure};
+use hadal_datanode::LocalReads;
+use hadal_env::{Clock, Env};
+use hadal_shard::machine_memory_bytes;
+use hadal_types::LogLimit;
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use std::cell::Cell;
+use std::fs::File;
+use std::io::IoSlice;
+use std::mem::MaybeUninit;
+use std::os::fd::AsFd;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener};
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+use store_replica::meta_path;
+use tokio::io::AsyncReadExt;
+use tokio::net::UnixStream;
+
+/// Readers served at once. Further ones wait in the socket's queue.
+const READERS_MAX: u32 = 256;
+/// Time limit for a reader to present its ticket.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Opens the socket under a random name that nobody can guess or take first. Without it, readers use the network.
+pub(crate) fn open<E: Env>(env: &E) -> Option<LocalReads> {
+    let name = format!("hadal-{:016x}{:016x}", env.random_u64(), env.random_u64());
+    match bind(&name) {
+        Ok(listener) => {
+            // The page cache may use half of the memory; the other half is for processes.
+            let reads = LocalReads::new(&name, (machine_memory_bytes() / 2) as u64);
+            env.spawn(
+                "short-circuit reads",
+                serve(env.clone(), reads.clone(), listener),
+            );
+            Some(reads)
+        }
+        Err(error) => {
+            tracing::warn!("no short-circuit reads: {error:#}");
+            None
+        }
+    }
+}
+
+fn bind(name: &str) -> Result<tokio::net::UnixListener> {
+    let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(name)?)
+        .context("cannot make a Unix socket in the abstract namespace")?;
+    listener.set_nonblocking(true)?;
+    Ok(tokio::net::UnixListener::from_std(listener)?)
+}
+
+async fn serve<E: Env>(env: E, reads: LocalReads, listener: tokio::net::UnixListener) {
+    let readers = Rc::new(Cell::new(0));
+    let left = Rc::new(hadal_config::Notify::new());
+    let refusal_limit = Rc::new(LogLimit::default());
+    loop {
+        let mark = left.mark();
+        if readers.get() >= READERS_MAX {
+            left.changed(mark).await;
+            continue;
+        }
+        let stream = match listener.accept().await {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                // Out of file descriptors. Readers use the network until some are free again.
+                tracing::warn!("a local reader was not served: {error}");
+                env.sleep_until(env.now().after_ms(1_000)).await;
+                continue;
+            }
+        };
+        readers.set(readers.get() + 1);
+        let (served, gone) = (Rc::clone(&readers), Rc::clone(&left));
+        let (reads, clock, limit) = (reads.clone(), env.clone(), Rc::clone(&refusal_limit));
+        env.spawn("local reader", async move {
+            let handed = tokio::time::timeout(PATIENCE, hand_out(&clock, &reads, stream)).await;
+            if let Ok(Err(error)) = handed
+                && let Some(left_out) = limit.admit(clock.now())
+            {
+                tracing::info!("a local reader is refused: {error:#}{left_out}");
+            }
+            served.set(served.get() - 1);
+            gone.notify();
+        });
+    }
+}
+
+async fn hand_out(clock: &impl Clock, reads: &LocalReads, mut stream: UnixStream) -> Result<()> {
+    let ticket = stream.read_u128_le().await?;
+    let path = reads
+        .redeem(clock.now(), ticket)
+        .context("its ticket is not good, or not any more")?;
+    let open =
+        |path: &Path| File::open(path).with_context(|| format!("cannot open {}", path.display()));
+    let (data, meta) = (open(&path)?, open(&meta_path(&path))?);
+    let sent = stream
+        .async_io(tokio::io::Interest::WRITABLE, || {
+            let files = [data.as_fd(), meta.as_fd()];
+            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+            let mut control = SendAncillaryBuffer::new(&mut space);
+            assert!(
+                control.push(SendAncillaryMessage::ScmRights(&files)),
+                "there is room for two descriptors"
+            );
+            let byte = [IoSlice::new(&[1])];
+            Ok(sendmsg(&stream, &byte, &mut control, SendFlags::NOSIGNAL)?)
+        })
+        .await?;
+    ensure!(sent == 1, "nothing was sent");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hadal_types::{Block, BlockId, GenerationStamp, StorageUuid, Tick};
+    use tokio::io::AsyncWriteExt;
+
+    struct At(Tick);
+
+    impl Clock for At {
+        fn now(&self) -> Tick {
+            self.0
+        }
+
+        fn wall_ms(&self) -> u64 {
+            0
+        }
+
+        async fn sleep_until(&self, _: Tick) {}
+    }
+
+    /// Whoever is on this host can connect. A ticket that was never issued, was used or has expired gets nothing.
+    #[tokio::test]
+    async fn only_a_good_ticket_opens_a_file_and_only_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("blk_1");
+        for path in [&file, &meta_path(&file)] {
+            File::create(path).unwrap();
+        }
+        let reads = LocalReads::new("here", 0);
+        for ticket in [7, 8] {
+            let block = Block {
+                id: BlockId(1),
+                generation_stamp: GenerationStamp(1),
+                length: 0,
+            };
+            let (path, of) = (file.clone(), (StorageUuid(1), block));
+            reads.issue(Tick(0), ticket, path, of).unwrap();
+        }
+        for (case, ms, ticket, is_good) in [
+            ("never issued", 1, 9, false),
+            ("good", 1, 7, true),
+            ("used", 1, 7, false),
+            ("expired", 60_000, 8, false),
+        ] {
+            let (mut reader, stream) = UnixStream::pair().unwrap();
+            reader.write_u128_le(ticket).await.unwrap();
+            let handed = hand_out(&At(Tick::from_ms(ms)), &reads, stream).await;
+            assert_eq!(handed.is_ok(), is_good, "{case}");
+            // The byte that comes with the descriptor.
+            let mut got = Vec::new();
+            reader.read_to_end(&mut got).await.unwrap();
+            assert_eq!(got.len(), usize::from(is_good), "{case}");
+        }
+    }
+}

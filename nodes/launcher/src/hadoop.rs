@@ -1,0 +1,140 @@
+//! The front ends for Hadoop's clients, which run on a node's shards. They listen on the TCP port
+//! with the number of the node's own UDP port.
+
+use crate::{groups, host_names};
+use anyhow::{Context, Result};
+use hadal_config::config::{Config, Hadoop, Member};
+use hadal_datanode::LocalShard;
+use hadal_hadoop::access::Access;
+use hadal_hadoop_datanode::{DomainSocket, SuperuserCheck};
+use hadal_namenode::{GroupLookup, LocalCalls};
+use hadal_quic::QuicNet;
+use hadal_shard::{ShardEnv, ShardListener};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+type Env = ShardEnv<QuicNet>;
+
+/// Starts a NameNode's front end on the calling shard.
+pub(crate) type NamenodeFrontEnd = Box<dyn FnOnce(Env, LocalCalls) + Send>;
+/// Starts a DataNode's front end on the calling shard.
+pub(crate) type DatanodeFrontEnd = Box<dyn FnOnce(LocalShard<Env>) + Send>;
+
+/// One for each of the `shards` that serve clients; none if Hadoop's protocols are disabled.
+pub(crate) fn of_namenode(
+    config: &Config,
+    member: &Member,
+    groups: GroupLookup,
+    shards: u16,
+) -> Result<Vec<NamenodeFrontEnd>> {
+    if !config.hadoop.enabled {
+        return Ok(Vec::new());
+    }
+    let options = hadal_hadoop_namenode::Options {
+        host_name: host_names::of_address(member.address.ip()),
+        access: access(&config.hadoop),
+        groups,
+        ..Default::default()
+    };
+    let mut listener = Some(listen(&config.hadoop, member.address.port())?);
+    let servers = hadal_hadoop_namenode::Server::for_shards(options, shards);
+    let starter = |server: hadal_hadoop_namenode::Server<_>| -> NamenodeFrontEnd {
+        let listener = listener.take();
+        Box::new(move |env, calls| {
+            let front_end = server.start(env, calls);
+            if let Some(listener) = listener {
+                front_end.listen(listener);
+            }
+        })
+    };
+    Ok(servers.into_iter().map(starter).collect())
+}
+
+/// One for each of the DataNode's `shards`; none if Hadoop's protocols are disabled.
+pub(crate) fn of_datanode(config: &Config, shards: u16) -> Result<Vec<DatanodeFrontEnd>> {
+    if !config.hadoop.enabled {
+        return Ok(Vec::new());
+    }
+    let port = config.datanode.address.port();
+    let options = hadal_hadoop_datanode::Options {
+        access: access(&config.hadoop),
+        is_stopping: crate::process::is_stopping,
+        is_superuser: superuser_check(config),
+        sync_on_close: config.client.sync_on_close,
+        stream_timeout_ms: config.datanode.stream_timeout.0.max(1),
+        ..Default::default()
+    };
+    let mut listeners = Some((
+        listen(&config.hadoop, port)?,
+        config.hadoop.domain_socket_at(port),
+    ));
+    let servers = hadal_hadoop_datanode::Server::for_shards(options, shards);
+    let starter = |server: hadal_hadoop_datanode::Server<_>| -> DatanodeFrontEnd {
+        let listeners = listeners.take();
+        Box::new(move |shard| {
+            let front_end = server.start(shard);
+            if let Some((listener, path)) = listeners {
+                front_end.listen(listener);
+                if let Some(socket) = path.as_deref().and_then(domain_socket) {
+                    front_end.listen_locally(socket);
+                }
+            }
+        })
+    };
+    Ok(servers.into_iter().map(starter).collect())
+}
+
+/// Clients fall back to TCP, so a DataNode also starts without its socket.
+fn domain_socket(path: &Path) -> Option<DomainSocket> {
+    let bound = DomainSocket::bind(path);
+    let path = path.display();
+    match &bound {
+        Ok(_) => tracing::info!("short-circuit reads for Hadoop's clients at {path}"),
+        Err(error) => tracing::warn!(
+            "short-circuit reads are off: cannot listen at {path}: {error}; set hadoop.domain_socket to another path, or to \"\""
+        ),
+    }
+    bound.ok()
+}
+
+fn listen(settings: &Hadoop, port: u16) -> Result<ShardListener> {
+    let address = SocketAddr::new(settings.listen, port);
+    let listener = ShardListener::bind(address)
+        .with_context(|| cannot_listen(address))
+        .context("cannot serve Hadoop's clients (to do without, set hadoop.enabled = false)")?;
+    tracing::info!(
+        "hdfs:// for Hadoop's clients on TCP {address}: {}",
+        access(settings)
+    );
+    Ok(listener)
+}
+
+pub(crate) fn cannot_listen(address: SocketAddr) -> String {
+    format!(
+        "cannot listen on TCP {address}: is another process using the port? (`ss -tlpn` shows who)"
+    )
+}
+
+/// A DataNode decides by its own configuration, as in HDFS, so that it can be shut down while no
+/// NameNode answers.
+fn superuser_check(config: &Config) -> Option<SuperuserCheck> {
+    let cluster = config.cluster.clone();
+    let check = move |user: &str| {
+        Ok(user == cluster.superuser
+            || groups::read_now(&cluster.groups, user)?.contains(&cluster.supergroup))
+    };
+    config
+        .namenode
+        .permissions_enabled
+        .then(|| Arc::new(check) as SuperuserCheck)
+}
+
+/// Which clients are let in.
+pub(crate) fn access(settings: &Hadoop) -> Access {
+    Access {
+        networks: settings.networks.iter().map(|network| network.0).collect(),
+        users: (!settings.users.is_empty()).then(|| settings.users.iter().cloned().collect()),
+        remote_superuser: settings.remote_superuser,
+    }
+}

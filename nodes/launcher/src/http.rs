@@ -1,0 +1,195 @@
+//! The thread that serves HTTP for a node: WebHDFS, the web UI and metrics. It reaches its own node
+//! through memory ([`Identity::in_process`]), and other nodes as any client does.
+
+use crate::hadoop::{access, cannot_listen};
+use crate::{client_options, host_names};
+use anyhow::{Context, Result, bail};
+use axum::Router;
+use hadal_client::NamenodeAddress;
+use hadal_config::config::{Config, Member};
+use hadal_hadoop::access::Access;
+use hadal_quic::Identity;
+use hadal_shard::Cores;
+use hadal_webhdfs::DataPath;
+use std::net::SocketAddr;
+use std::sync::mpsc;
+use tokio::net::TcpListener;
+
+/// Serves WebHDFS and the web UI for a NameNode.
+pub(crate) fn beside_namenode(config: &Config, member: &Member, identity: &Identity) -> Result<()> {
+    let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
+    let Some(http) = member.http.filter(|_| hadoop || console) else {
+        return Ok(());
+    };
+    let access = access(&config.hadoop);
+    let page = console_options(config, identity, &access)?;
+    let cluster = hadal_console::Cluster {
+        namenodes: members(&config.cluster.namenodes),
+        journalnodes: members(&config.cluster.journalnodes),
+    };
+    let own = of_console(member);
+    let web = web(config, identity, access)?;
+    let namenode = NamenodeAddress {
+        name: member.id.clone(),
+        address: member.address,
+    };
+    let data = if config.hadoop.proxy {
+        DataPath::Namenode
+    } else {
+        DataPath::Datanodes
+    };
+    start(
+        &member.id,
+        (config.hadoop.listen, http.port()).into(),
+        move || {
+            let files = hadoop
+                .then(|| hadal_webhdfs::namenode(web, namenode, data))
+                .transpose()?;
+            let page = console
+                .then(|| hadal_console::namenode(page, own, cluster))
+                .transpose()?;
+            Ok(files.unwrap_or_default().merge(page.unwrap_or_default()))
+        },
+    )
+}
+
+/// Serves WebHDFS and the web UI for a DataNode.
+pub(crate) fn beside_datanode(config: &Config, id: &str, identity: &Identity) -> Result<()> {
+    let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
+    if !hadoop && !console {
+        return Ok(());
+    }
+    let section = &config.datanode;
+    let access = access(&config.hadoop);
+    let page = console_options(config, identity, &access)?;
+    let namenodes = config.cluster.all_namenodes().map(of_console).collect();
+    let own = hadal_console::Member {
+        name: id.to_owned(),
+        address: section.address,
+        http: Some(section.http),
+    };
+    let nameservices = config.of_each_nameservice();
+    let web: Result<Vec<_>> = nameservices
+        .iter()
+        .map(|seen| web(seen, identity, access.clone()))
+        .collect();
+    let web = web?;
+    start(
+        id,
+        (config.hadoop.listen, section.http.port()).into(),
+        move || {
+            let files = hadoop.then(|| hadal_webhdfs::datanode(web));
+            let page = console
+                .then(|| hadal_console::datanode(page, own, namenodes))
+                .transpose()?;
+            Ok(files.unwrap_or_default().merge(page.unwrap_or_default()))
+        },
+    )
+}
+
+/// Serves browsers and monitoring for a JournalNode.
+pub(crate) fn beside_journalnode(
+    config: &Config,
+    member: &Member,
+    identity: &Identity,
+) -> Result<()> {
+    let Some(http) = member.http.filter(|_| config.console.enabled) else {
+        return Ok(());
+    };
+    let page = console_options(config, identity, &access(&config.hadoop))?;
+    let (own, namenodes) = (of_console(member), members(&config.cluster.namenodes));
+    let nameservice = config.cluster.nameservice.clone();
+    let address = SocketAddr::new(config.hadoop.listen, http.port());
+    start(&member.id, address, move || {
+        Ok(hadal_console::journalnode(
+            page,
+            own,
+            namenodes,
+            nameservice,
+        )?)
+    })
+}
+
+fn of_console(member: &Member) -> hadal_console::Member {
+    hadal_console::Member {
+        name: member.id.clone(),
+        address: member.address,
+        http: member.http,
+    }
+}
+
+fn members(members: &[Member]) -> Vec<hadal_console::Member> {
+    members.iter().map(of_console).collect()
+}
+
+fn console_options(
+    config: &Config,
+    identity: &Identity,
+    access: &Access,
+) -> Result<hadal_console::Options> {
+    let settings = config.settings().into_iter();
+    let settings = settings.map(|setting| hadal_console::Setting {
+        key: setting.key,
+        value: setting.value,
+        is_default: setting.is_default,
+    });
+    Ok(hadal_console::Options {
+        client: client_options(config)?,
+        identity: identity.in_process(),
+        access: access.clone(),
+        hosts: host_names::of_this_host(&config.hadoop.host_names),
+        configuration: settings.collect(),
+        has_webhdfs: config.hadoop.enabled,
+    })
+}
+
+fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_webhdfs::Options> {
+    let cluster = &config.cluster;
+    // Without a nameservice, URIs name the NameNode. Hadoop's client rejects an empty authority.
+    let authority = match cluster.namenodes.first() {
+        Some(namenode) if cluster.nameservice.is_empty() => namenode.address.to_string(),
+        _ => cluster.nameservice.clone(),
+    };
+    Ok(hadal_webhdfs::Options {
+        client: client_options(config)?,
+        identity: identity.in_process(),
+        authority,
+        access,
+        hosts: host_names::of_this_host(&config.hadoop.host_names),
+    })
+}
+
+/// Serves `routes` for the life of the process. Returns once the server listens. The node starts only
+/// after that, so a port that is taken stops the start-up and not a running node.
+fn start(
+    node: &str,
+    address: SocketAddr,
+    routes: impl FnOnce() -> Result<Router> + Send + 'static,
+) -> Result<()> {
+    let (tx, rx) = mpsc::sync_channel(1);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let thread = std::thread::Builder::new().name(format!("{node} http"));
+    thread.spawn(move || {
+        Cores.unpin_thread();
+        runtime.block_on(async move {
+            let listener = TcpListener::bind(address)
+                .await
+                .with_context(|| cannot_listen(address));
+            match listener.and_then(|listener| Ok((listener, routes()?))) {
+                Ok((listener, routes)) => {
+                    drop(tx.send(Ok(())));
+                    hadal_webhdfs::serve(listener, routes).await;
+                }
+                Err(error) => drop(tx.send(Err(error))),
+            }
+        });
+    })?;
+    match rx.recv() {
+        Ok(outcome) => outcome.context(
+            "cannot serve WebHDFS and the web UI (to do without, set hadoop.enabled = false and console.enabled = false)",
+        ),
+        Err(_) => bail!("the thread that serves HTTP ended; the log says why"),
+    }
+}

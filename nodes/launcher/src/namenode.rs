@@ -1,0 +1,345 @@
+//! `hadal namenode`: its settings, and the threads that it runs on.
+
+use crate::hadoop::NamenodeFrontEnd;
+use crate::process::{
+    Endpoints, SideShard, identity, load_of_namenode, member, run_beside, run_daemon,
+    transport_of_calls,
+};
+use crate::{NodeArgs, audit, groups, hadoop, helpers, hosts, http, proxy_users};
+use anyhow::{Result, bail};
+use hadal_blocks::BlockConfig;
+use hadal_config::config::{Config, Member};
+use hadal_env::{Compute, Net};
+use hadal_namenode::{
+    Arrival, HaSettings, JournalKeeper, JournalnodePeer, LeaseKeeper, NamenodeConfig, Refreshes,
+    Start, StartFrontEnd, Threads,
+};
+use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
+use hadal_quic::QuicNet;
+use hadal_shard::{Cores, ShardEnv, ShardOptions};
+use hadal_types::Role;
+use std::cell::RefCell;
+use std::num::NonZeroU8;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+
+fn journalnode_peers(config: &Config) -> Vec<JournalnodePeer> {
+    let peer = |member: &Member| JournalnodePeer {
+        name: member.id.clone(),
+        address: member.address,
+    };
+    config.cluster.journalnodes.iter().map(peer).collect()
+}
+
+fn namenode_peers(config: &Config, id: &str) -> Vec<hadal_namenode::NamenodePeer> {
+    let others = config.cluster.namenodes.iter();
+    let others = others.filter(|member| member.id != id);
+    let peer = |member: &Member| hadal_namenode::NamenodePeer {
+        name: member.id.clone(),
+        address: member.address,
+    };
+    others.map(peer).collect()
+}
+
+/// The shared directory for edits, if one is configured. Without a fencing command it is refused: JournalNodes reject
+/// a deposed writer, a directory does not.
+fn shared_edits_dir(config: &Config) -> Result<Option<PathBuf>> {
+    let dir = &config.cluster.shared_edits_dir;
+    if dir.as_os_str().is_empty() {
+        return Ok(None);
+    }
+    let shown = dir.display();
+    if !config.cluster.journalnodes.is_empty() {
+        bail!(
+            "cluster.shared_edits_dir = {shown} and cluster.journalnodes are both set: edits go to the one or to the others"
+        );
+    }
+    if config.fence.command.is_empty() {
+        bail!(
+            "cluster.shared_edits_dir = {shown} needs a fencing method: nothing else keeps a NameNode that lost the active role from writing there. Set fence.command"
+        );
+    }
+    if config.ha.automatic {
+        bail!(
+            "cluster.shared_edits_dir = {shown} and ha.automatic = true: with a shared directory only `haadmin' moves the active role. Set ha.automatic = false"
+        );
+    }
+    Ok(Some(dir.clone()))
+}
+
+/// Names this host until it is started again, in containers, too. Empty if the kernel does not tell.
+fn boot_id() -> String {
+    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
+    id.unwrap_or_default().trim().to_owned()
+}
+
+/// For how long a block token is valid at least (HDFS: `dfs.block.access.token.lifetime`).
+const TOKEN_LIFE_MS: u64 = 10 * 3_600_000;
+
+fn block_config(config: &Config) -> BlockConfig {
+    let section = &config.namenode;
+    BlockConfig {
+        min_replication: section.min_replication,
+        maintenance_min_replication: section.maintenance_min_replication,
+        max_replication: section.max_replication,
+        heartbeat_interval_ms: config.datanode.heartbeat_interval.0,
+        stale_interval_ms: section.stale_interval.0,
+        dead_interval_ms: section.dead_interval.0,
+        replication_interval_ms: section.replication_interval.0,
+        pending_timeout_ms: section.pending_timeout.0,
+        replication_work_multiplier: section.replication_work_multiplier.max(1),
+        max_transfers: section.max_transfers,
+        max_transfers_hard: section.max_transfers.saturating_mul(2),
+        report_slots: section.report_slots,
+        safe_mode_threshold: section.safe_mode_threshold,
+        safe_mode_min_datanodes: section.safe_mode_min_datanodes,
+        safe_mode_extension_ms: section.safe_mode_extension.0,
+        ..BlockConfig::default()
+    }
+}
+
+/// The canonical form of an entry in `namenode.protected_directories`.
+fn protected_directory(path: &str) -> Result<String> {
+    if !path.starts_with('/') || path.starts_with("/.reserved/") {
+        bail!("namenode.protected_directories: `{path}' is not a plain absolute path");
+    }
+    let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
+    Ok(format!("/{}", names.join("/")))
+}
+
+fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
+    let section = &config.namenode;
+    let protected = section.protected_directories.iter();
+    let protected = protected.map(|path| protected_directory(path));
+    let proxy_users = config.hadoop.proxy_users.iter().map(proxy_users::rule);
+    Ok(NamesystemConfig {
+        protected_directories: protected.collect::<Result<_>>()?,
+        protect_subdirectories: section.protect_subdirectories,
+        proxy_users: proxy_users.collect(),
+        access_time_precision_ms: section.access_time_precision.0,
+        listing_limit: section.listing_limit,
+        alone: config.cluster.namenodes.len() == 1,
+        superuser: config.cluster.superuser.clone(),
+        supergroup: config.cluster.supergroup.clone(),
+        block_tokens: config.cluster.block_tokens,
+        permissions_enabled: section.permissions_enabled,
+        lease_soft_limit_ms: section.lease_soft_limit.0,
+        lease_hard_limit_ms: section.lease_hard_limit.0,
+        retry_cache_ms: section.retry_cache.0,
+        min_block_size: section.min_block_size.0,
+        min_replication: section.min_replication,
+        max_replication: section.max_replication,
+        block_size: section.block_size.0,
+        bytes_per_checksum: u32::try_from(section.bytes_per_checksum.0).unwrap_or(u32::MAX),
+        packet_size: u32::try_from(section.packet_size.0).unwrap_or(u32::MAX),
+        replication: section.replication,
+        ..NamesystemConfig::default()
+    })
+}
+
+pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfig> {
+    let section = &config.namenode;
+    let shared_edits_dir = shared_edits_dir(config)?;
+    if config.cluster.journalnodes.is_empty() && shared_edits_dir.is_none() {
+        bail!(
+            "cluster.journalnodes is empty: name the JournalNodes of the cluster in the configuration"
+        );
+    }
+    let (groups, refresh_groups) = groups::lookup(&config.cluster.groups)?;
+    // Watched before they are read, so that no change is missed.
+    let hosts_changed = hosts::changes([
+        &section.hosts,
+        &section.hosts_exclude,
+        &section.hosts_maintenance,
+    ]);
+    Ok(NamenodeConfig {
+        name: id.to_owned(),
+        dir: section.dir.clone(),
+        journalnodes: journalnode_peers(config),
+        shared_edits_dir,
+        boot_id: boot_id(),
+        peers: namenode_peers(config, id),
+        ha: HaSettings {
+            automatic: config.ha.automatic,
+            lease_ttl_ms: u32::try_from(config.ha.lease_ttl.0).unwrap_or(u32::MAX),
+            renew_interval_ms: config.ha.renew_interval.0,
+            not_become_active_in_safe_mode: config.ha.not_become_active_in_safe_mode,
+        },
+        namesystem: namesystem_config(config)?,
+        blocks: block_config(config),
+        token_life_ms: config.cluster.block_tokens.then_some(TOKEN_LIFE_MS),
+        groups,
+        refreshes: Refreshes {
+            groups: Some(refresh_groups),
+            hosts_changed,
+        },
+        hosts: hosts::lookup(
+            &section.hosts,
+            &section.hosts_exclude,
+            &section.hosts_maintenance,
+        )?,
+        batches_in_flight: section.batches_in_flight.max(1),
+        software: env!("CARGO_PKG_VERSION").into(),
+        images_retained: section.images_retained.max(1),
+        extra_edits_retained: section.extra_edits_retained,
+        checkpoint: CheckpointConfig {
+            txns: section.checkpoint_txns.max(1),
+            period_ms: section.checkpoint_period.0,
+            check_ms: section.checkpoint_check_period.0,
+            ..CheckpointConfig::default()
+        },
+        image_bytes_per_second: section.image_transfer_rate.0,
+        log_dir: config.audit.dir.clone(),
+        audit: None,
+        helpers: None,
+        slow_call_ms: section.slow_call.0,
+    })
+}
+
+/// Most threads that accept clients and DataNodes.
+const NETWORK_SHARDS_MAX: u8 = 15;
+/// Most shards by default. The namespace has one thread, which more than these cannot keep busier.
+const SHARDS_USUAL: usize = 8;
+/// Streams that may wait for the shard of the namespace.
+const ARRIVALS_MAX: usize = 1024;
+/// Size of the buffer pool of shards that use no disk, in bytes.
+const NO_DISK: usize = 1 << 20;
+
+type Arrivals = async_channel::Receiver<Arrival<<QuicNet as Net>::Conn>>;
+
+fn on_shard(front_end: NamenodeFrontEnd, env: &ShardEnv<QuicNet>) -> StartFrontEnd {
+    let env = env.clone();
+    Box::new(move |calls| front_end(env, calls))
+}
+
+/// Starts `shards` network shards, which share one port.
+fn start_network_shards(
+    endpoints: &Endpoints,
+    name: &str,
+    shards: NonZeroU8,
+    front_ends: &mut Vec<NamenodeFrontEnd>,
+) -> Result<(Vec<SideShard>, Arrivals)> {
+    let (sender, arrivals) = async_channel::bounded(ARRIVALS_MAX);
+    let mut running = Vec::new();
+    for (shard, lane) in (1..).zip(endpoints.lanes(shards)?) {
+        let options = ShardOptions::new(format!("{name} net{shard}")).buffer_pool_bytes(NO_DISK);
+        let (endpoint, to) = (move || Ok(lane.listen()?), sender.clone());
+        let front_end = front_ends.pop();
+        let receive = move |env| {
+            let front_end = front_end.map(|front_end| on_shard(front_end, &env));
+            hadal_namenode::receive(env, shard, to, front_end)
+        };
+        running.push(run_beside(options, endpoint, receive)?);
+    }
+    Ok((running, arrivals))
+}
+
+/// A thread for a part of the NameNode, with connections of its own.
+struct Thread {
+    name: String,
+    endpoints: Endpoints,
+    running: Rc<RefCell<Vec<SideShard>>>,
+}
+
+impl Thread {
+    /// Starts it once that part is there.
+    fn start<Keeper: Send + 'static, F: Future<Output = ()> + 'static>(
+        self,
+        run: impl FnOnce(Keeper, ShardEnv<QuicNet>) -> F + Send + 'static,
+    ) -> Start<Keeper> {
+        Box::new(move |keeper| {
+            let options = ShardOptions::new(self.name).buffer_pool_bytes(NO_DISK);
+            let endpoint = move || self.endpoints.dialling();
+            let started = run_beside(options, endpoint, move |env| run(keeper, env));
+            let started = started.map_err(|error| format!("{error:#}"))?;
+            self.running.borrow_mut().push(started);
+            Ok(())
+        })
+    }
+}
+
+/// `hadal namenode`.
+pub fn namenode(args: &NodeArgs) -> Result<i32> {
+    let config = load_of_namenode(args)?;
+    let member = member(&config.cluster.namenodes, args.id.as_deref(), "namenode")?;
+    let mut settings = namenode_config(&config, &member.id)?;
+    let identity = identity(&config, Role::Namenode, &member.id)?;
+    let groups = Arc::clone(&settings.groups);
+    // It ends after the NameNode, and writes the last lines.
+    let audit = audit::start(&config.audit, &member.id)?;
+    settings.audit = audit.as_ref().map(|writer| writer.log.clone());
+    let endpoints = Endpoints {
+        address: member.address,
+        identity,
+        transport: transport_of_calls(&config.cluster),
+    };
+    let shards = match config.namenode.shards {
+        0 => Cores.parallelism().clamp(1, SHARDS_USUAL) as u16,
+        shards => shards,
+    };
+    let further = u8::try_from(shards.saturating_sub(1))
+        .unwrap_or(u8::MAX)
+        .min(NETWORK_SHARDS_MAX);
+    let mut front_ends = hadoop::of_namenode(&config, member, groups, further.max(1).into())?;
+    let (network, arrivals) = match NonZeroU8::new(further) {
+        None => (Vec::new(), None),
+        Some(network_shards) => {
+            settings.helpers = Some(helpers::start(&member.id, usize::from(shards))?);
+            let (running, arrivals) =
+                start_network_shards(&endpoints, &member.id, network_shards, &mut front_ends)?;
+            (running, Some(arrivals))
+        }
+    };
+    let own = || match &arrivals {
+        Some(_) => endpoints.dialling(),
+        None => endpoints.listening(0),
+    };
+    // They end after the NameNode.
+    let keepers = Rc::new(RefCell::new(Vec::new()));
+    let thread = |name: &str| Thread {
+        name: format!("{} {name}", member.id),
+        endpoints: endpoints.clone(),
+        running: Rc::clone(&keepers),
+    };
+    let lease = thread("lease").start(|keeper: LeaseKeeper, env| keeper.run(env));
+    let journal = thread("journal").start(|keeper: JournalKeeper, env| keeper.run(env));
+    let mut threads = Threads {
+        // A single NameNode has no lease to renew.
+        lease: Some(lease).filter(|_| !settings.peers.is_empty()),
+        journal: Some(journal).filter(|_| arrivals.is_some()),
+        arrivals: arrivals.clone(),
+        front_end: None,
+    };
+    let (shard, known_as) = (ShardOptions::new(&member.id), &endpoints.identity);
+    let ended = run_daemon(
+        shard,
+        known_as,
+        own,
+        || false,
+        |env| async {
+            http::beside_namenode(&config, member, &endpoints.identity)?;
+            // One is left if there are no network shards.
+            threads.front_end = front_ends.pop().map(|front_end| on_shard(front_end, &env));
+            Ok(hadal_namenode::run_with(env, settings, threads).await?)
+        },
+    );
+    drop(network);
+    ended
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Simulated clusters run with the defaults of the crates, and users with those of the configuration.
+    #[test]
+    fn both_lists_of_defaults_agree() {
+        let config = Config::default();
+        assert_eq!(block_config(&config), BlockConfig::default());
+        assert_eq!(
+            namesystem_config(&config).unwrap(),
+            NamesystemConfig::default()
+        );
+    }
+}

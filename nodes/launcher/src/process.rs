@@ -1,0 +1,334 @@
+//! What all daemons share: loading the configuration and the certificate, making the endpoint, and stopping.
+
+use crate::NodeArgs;
+use anyhow::{Context, Result, bail};
+use hadal_config::config::{Cluster, Config, Member};
+use hadal_env::Net;
+use hadal_quic::{Identity, LaneSocket, QuicNet, TransportOptions};
+use hadal_shard::{Shard, ShardEnv, ShardOptions, run_on_this_thread, udp};
+use hadal_types::Role;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::stat::{Mode, umask};
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::num::NonZeroU8;
+use std::path::Path;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc;
+use std::time::Duration;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::watch;
+
+/// The configuration, with the settings of the environment and of the command line.
+pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
+    hide_files();
+    Ok(hadal_config::load(args.config.as_deref(), std::env::vars(), &args.set)?.config)
+}
+
+/// As [`load`], as the nameservice of this NameNode sees it. Nodes of other roles may have the same id.
+pub(crate) fn load_of_namenode(args: &NodeArgs) -> Result<Config> {
+    let config = load(args)?;
+    Ok(match &args.id {
+        Some(id) => config.seen_by_namenode(id),
+        None => config,
+    })
+}
+
+/// Warns of data in a node's directory that nobody serves.
+pub(crate) fn warn_of_strangers(cluster: &Cluster, dir: &Path) {
+    for stranger in cluster.strangers_in(dir) {
+        tracing::warn!(
+            "{} belongs to a nameservice that cluster.nameservices does not name: if that was renamed, stop this node and rename the directory, too",
+            stranger.display()
+        );
+    }
+}
+
+/// From now on this process creates files that others on this host cannot read: the data of all users are in them (HDFS:
+/// `dfs.datanode.data.dir.perm`).
+fn hide_files() {
+    let before = umask(Mode::S_IRWXO);
+    umask(before | Mode::S_IRWXO);
+}
+
+/// The node's certificate. It must name this role and id, because peers would not accept another one.
+pub(crate) fn identity(config: &Config, role: Role, id: &str) -> Result<Identity> {
+    let dir = &config.tls.dir;
+    let path = dir.join(format!("{id}.pem"));
+    let key = dir.join(format!("{id}-key.pem"));
+    let identity = Identity::load(&dir.join("ca.pem"), &path, &key)?;
+    let holder = identity.principal();
+    if holder.role != role || holder.name != id {
+        bail!(
+            "{} is the certificate of {holder}, this is {role}/{id}: issue its own with `hadal tls issue --role {role} --name {id} {}'",
+            path.display(),
+            dir.display()
+        );
+    }
+    // This starts the thread that watches the files, before a shard pins its own. It says at once if the certificate ends soon.
+    identity.refresh_soon();
+    Ok(identity)
+}
+
+/// The member with this id; without an id, the only member there is.
+pub(crate) fn member<'a>(
+    members: &'a [Member],
+    id: Option<&str>,
+    role: &str,
+) -> Result<&'a Member> {
+    match id {
+        Some(id) => members
+            .iter()
+            .find(|member| member.id == id)
+            .with_context(|| {
+                let known: Vec<&str> = members.iter().map(|member| member.id.as_str()).collect();
+                format!(
+                    "no {role} `{id}' in cluster.{role}s; there are: {}",
+                    known.join(", ")
+                )
+            }),
+        None => match members {
+            [only] => Ok(only),
+            [] => bail!(
+                "cluster.{role}s is empty: name the {role}s of the cluster in the configuration"
+            ),
+            _ => bail!("cluster.{role}s names several: say which with --id"),
+        },
+    }
+}
+
+/// The transport settings of this cluster.
+pub fn transport(cluster: &Cluster) -> TransportOptions {
+    let timeout_ms = cluster.connection_timeout.0;
+    let idle_timeout_ms = u32::try_from(timeout_ms).unwrap_or(u32::MAX).max(300);
+    TransportOptions {
+        mtu: (cluster.mtu > 0).then_some(cluster.mtu),
+        idle_timeout_ms,
+        keep_alive_ms: idle_timeout_ms / 3,
+        user_connections: cluster.user_connections as usize,
+        ..TransportOptions::default()
+    }
+}
+
+/// Streams that a user may have open on a connection to a node that only answers calls. Clients need one.
+const USER_STREAMS_MAX: u32 = 64;
+/// Unread bytes on all of them together.
+const USER_WINDOW: u32 = 8 << 20;
+
+/// The transport settings of a node that only answers calls: a NameNode or a JournalNode.
+pub(crate) fn transport_of_calls(cluster: &Cluster) -> TransportOptions {
+    TransportOptions {
+        concurrent_streams: USER_STREAMS_MAX,
+        user_window: USER_WINDOW,
+        ..transport(cluster)
+    }
+}
+
+/// What a node needs to make the endpoints of its threads. Each endpoint is made on the thread that uses it.
+#[derive(Clone)]
+pub(crate) struct Endpoints {
+    pub(crate) address: SocketAddr,
+    pub(crate) identity: Identity,
+    pub(crate) transport: TransportOptions,
+}
+
+impl Endpoints {
+    /// An endpoint that listens, `above` ports above that of the address.
+    pub(crate) fn listening(&self, above: u16) -> Result<QuicNet> {
+        let (ip, port) = (self.address.ip(), self.address.port());
+        let port = port
+            .checked_add(above)
+            .with_context(|| format!("there is no port {above} above that of {}", self.address))?;
+        let net = endpoint((ip, port).into(), &self.identity, &self.transport, true)?;
+        self.log_listening(net.local_addr());
+        Ok(net)
+    }
+
+    /// Sockets for `count` threads that all listen on the port of the address.
+    pub(crate) fn lanes(&self, count: NonZeroU8) -> Result<Vec<LaneSocket>> {
+        let bound = udp::bind_lanes(self.address, udp::BUFFER_BYTES, count);
+        let bound = bound.with_context(|| cannot_listen(self.address))?;
+        warn_of_small_buffers(&bound[0]);
+        let address = bound[0].socket.local_addr()?;
+        let sockets = bound.into_iter().map(|bound| bound.socket).collect();
+        let lanes = QuicNet::lanes(sockets, udp::runtime(), &self.identity, &self.transport)?;
+        self.log_listening(address);
+        Ok(lanes)
+    }
+
+    fn log_listening(&self, address: SocketAddr) {
+        tracing::info!("{} listens on {address}", self.identity.principal());
+    }
+
+    /// An endpoint that only dials.
+    pub(crate) fn dialling(&self) -> Result<QuicNet> {
+        let any = (self.address.ip(), 0).into();
+        endpoint(any, &self.identity, &self.transport, false)
+    }
+}
+
+/// Binds the node's UDP port and makes its endpoint. Runs on the shard's thread.
+pub fn endpoint(
+    address: SocketAddr,
+    identity: &Identity,
+    transport: &TransportOptions,
+    listen: bool,
+) -> Result<QuicNet> {
+    let bound = udp::bind(address, udp::BUFFER_BYTES).with_context(|| cannot_listen(address))?;
+    warn_of_small_buffers(&bound);
+    Ok(QuicNet::new(
+        bound.socket,
+        udp::runtime(),
+        identity,
+        transport,
+        listen,
+    )?)
+}
+
+fn cannot_listen(address: SocketAddr) -> String {
+    format!(
+        "cannot listen on UDP {address}: is another process using the port? (`ss -ulpn` shows who)"
+    )
+}
+
+fn warn_of_small_buffers(bound: &udp::Bound) {
+    if !bound.has_buffers_of(udp::BUFFER_BYTES) {
+        tracing::warn!(
+            "UDP socket buffers are {} and {} bytes, {} were asked for: bulk traffic will lose packets; run `hadal doctor`",
+            bound.recv_buffer_bytes,
+            bound.send_buffer_bytes,
+            udp::BUFFER_BYTES
+        );
+    }
+}
+
+/// Raises the limit of open files to what the system allows: every client connection takes a descriptor, and the
+/// limit of a shell is far too low.
+fn allow_open_files() {
+    let raised = getrlimit(Resource::RLIMIT_NOFILE)
+        .and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
+    if let Err(error) = raised {
+        tracing::warn!("the limit of open files stays as it is: {error}");
+    }
+}
+
+/// A further shard of a node, on its own thread. Dropping this tells its peers and waits for its end.
+pub(crate) struct SideShard {
+    stop: Option<watch::Sender<()>>,
+    shard: Option<Shard<()>>,
+}
+
+impl Drop for SideShard {
+    fn drop(&mut self) {
+        drop(self.stop.take());
+        if let Some(shard) = self.shard.take() {
+            shard.join();
+        }
+    }
+}
+
+/// Runs a part of a daemon on a shard with its own thread, where its endpoint is made, too. Returns once the endpoint
+/// exists.
+pub(crate) fn run_beside<F>(
+    shard: ShardOptions,
+    endpoint: impl FnOnce() -> Result<QuicNet> + Send + 'static,
+    part: impl FnOnce(ShardEnv<QuicNet>) -> F + Send + 'static,
+) -> Result<SideShard>
+where
+    F: Future<Output = ()> + 'static,
+{
+    allow_open_files();
+    let (told, outcome) = mpsc::sync_channel(1);
+    let (stop, mut stopped) = watch::channel(());
+    let shard = Shard::spawn(shard, move |shard| async move {
+        let net = match endpoint() {
+            Ok(net) => net,
+            Err(error) => return drop(told.send(Err(error))),
+        };
+        drop(told.send(Ok(())));
+        tokio::select! {
+            () = part(shard.env(net.clone())) => {}
+            _ = stopped.changed() => {}
+        }
+        tell_peers(&net).await;
+    })?;
+    outcome.recv().context("a shard ended at its start")??;
+    Ok(SideShard {
+        stop: Some(stop),
+        shard: Some(shard),
+    })
+}
+
+/// How long a thread goes on after it has closed its connections.
+const CLOSE_WAIT: Duration = Duration::from_millis(10);
+
+static IS_STOPPING: AtomicBool = AtomicBool::new(false);
+
+/// Whether any shard of this process has begun to close its connections.
+pub(crate) fn is_stopping() -> bool {
+    IS_STOPPING.load(Ordering::Relaxed)
+}
+
+/// Closes all connections, so that peers need not wait for a time-out.
+async fn tell_peers(net: &QuicNet) {
+    IS_STOPPING.store(true, Ordering::Relaxed);
+    net.close(0, "stopping");
+    // Each connection's own task sends the last datagram, at its next turn. The endpoint becomes idle much later.
+    drop(tokio::time::timeout(CLOSE_WAIT, net.wait_idle()).await);
+}
+
+/// Has the certificates read again at each SIGHUP.
+async fn refresh_on(mut hangup: Signal, identity: &Identity) -> Infallible {
+    while hangup.recv().await.is_some() {
+        tracing::info!(
+            "SIGHUP: {} reads its certificates again",
+            identity.principal()
+        );
+        identity.refresh_soon();
+    }
+    std::future::pending().await
+}
+
+/// How long a signal waits for a daemon that is already shutting down.
+const SHUTDOWN_GRACE: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// Runs a daemon's future on a shard until it ends, or until SIGTERM or SIGINT. A signal lets a
+/// daemon that `is_shutting_down` finish first.
+pub(crate) fn run_daemon<F>(
+    shard: ShardOptions,
+    identity: &Identity,
+    endpoint: impl FnOnce() -> Result<QuicNet>,
+    is_shutting_down: impl Fn() -> bool,
+    daemon: impl FnOnce(ShardEnv<QuicNet>) -> F,
+) -> Result<i32>
+where
+    F: Future<Output = Result<()>>,
+{
+    allow_open_files();
+    let outcome = run_on_this_thread(shard, |shard| async move {
+        let name = shard.name().to_owned();
+        let net = endpoint()?;
+        let env = shard.env(net.clone());
+        let mut terminate = signal(SignalKind::terminate()).context("cannot watch for SIGTERM")?;
+        let mut interrupt = signal(SignalKind::interrupt()).context("cannot watch for SIGINT")?;
+        let hangup = signal(SignalKind::hangup()).context("cannot watch for SIGHUP")?;
+        // It keeps its directories locked for as long as the tasks that it spawned run.
+        let mut daemon = pin!(daemon(env));
+        let signal = tokio::select! {
+            ended = &mut daemon => return ended,
+            never = refresh_on(hangup, identity) => match never {},
+            _ = terminate.recv() => "SIGTERM",
+            _ = interrupt.recv() => "SIGINT",
+        };
+        tracing::info!("{name} stops: {signal}");
+        if is_shutting_down()
+            && let Ok(ended) = tokio::time::timeout(SHUTDOWN_GRACE, &mut daemon).await
+        {
+            return ended;
+        }
+        tell_peers(&net).await;
+        Ok(())
+    })?;
+    outcome.map(|()| 0)
+}

@@ -1,0 +1,47 @@
+//! Turns `hadoop.proxy_users` into the rules that the namespace checks.
+
+use hadal_config::{Network, config};
+use hadal_hadoop::access::IpNet;
+use hadal_namesystem::{Allowed, ProxyUser};
+use std::net::ToSocketAddrs;
+
+/// The rule for one service. Host names are resolved now, so that no call waits for a name server.
+pub(crate) fn rule(service: &config::ProxyUser) -> ProxyUser {
+    let hosts = match allowed(&service.hosts) {
+        Allowed::Any => Allowed::Any,
+        Allowed::Only(hosts) => {
+            let networks = hosts.iter().flat_map(|host| networks(&service.name, host));
+            Allowed::Only(networks.collect())
+        }
+    };
+    ProxyUser {
+        name: service.name.clone(),
+        hosts,
+        users: allowed(&service.users),
+        groups: allowed(&service.groups),
+    }
+}
+
+fn allowed(list: &[String]) -> Allowed<String> {
+    match list.iter().any(|item| item == "*") {
+        true => Allowed::Any,
+        false => Allowed::Only(list.to_vec()),
+    }
+}
+
+fn networks(service: &str, host: &str) -> Vec<IpNet> {
+    if let Ok(Network(network)) = host.parse() {
+        return vec![network];
+    }
+    match (host, 0).to_socket_addrs() {
+        Ok(addresses) => addresses.map(|address| address.ip().into()).collect(),
+        // A host that was retired must not keep a NameNode from starting.
+        Err(error) => {
+            tracing::warn!(
+                "hadoop.proxy_users: {service} cannot connect from `{host}', which is not an \
+                 address, a network or a name that resolves: {error}"
+            );
+            Vec::new()
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! What `hadal namenode` does instead of serving, with options such as `-format` (HDFS's `StartupOption`).
+
+use crate::NodeArgs;
+use crate::namenode::namenode_config;
+use crate::process::{endpoint, identity, load_of_namenode, member, transport};
+use anyhow::Result;
+use hadal_config::config::Member;
+use hadal_namenode::{BootstrapError, Damage, FormatOptions, NamenodeConfig, Recovered, RunError};
+use hadal_quic::{Identity, QuicNet, TransportOptions};
+use hadal_shard::{ShardEnv, ShardOptions, run_on_this_thread};
+use hadal_types::Role;
+use std::net::SocketAddr;
+use std::path::Path;
+
+/// Options of `namenode -format`.
+#[derive(Clone, Debug, Default)]
+pub struct FormatArgs {
+    /// Name of the cluster.
+    pub cluster_id: Option<String>,
+    /// Replace an existing namespace.
+    pub force: bool,
+    /// Never ask.
+    pub non_interactive: bool,
+}
+
+/// A NameNode that does not serve.
+struct Node {
+    member: Member,
+    identity: Identity,
+    transport: TransportOptions,
+}
+
+impl Node {
+    fn load(args: &NodeArgs) -> Result<(Self, NamenodeConfig)> {
+        let config = load_of_namenode(args)?;
+        let member = member(&config.cluster.namenodes, args.id.as_deref(), "namenode")?;
+        let settings = namenode_config(&config, &member.id)?;
+        let node = Self {
+            identity: identity(&config, Role::Namenode, &member.id)?,
+            transport: transport(&config.cluster),
+            member: member.clone(),
+        };
+        Ok((node, settings))
+    }
+
+    /// Runs `work` on a shard of this name. It can connect to other nodes, which cannot connect to it.
+    fn run<T>(&self, name: &str, work: impl AsyncFnOnce(ShardEnv<QuicNet>) -> T) -> Result<T> {
+        let any: SocketAddr = (self.member.address.ip(), 0).into();
+        run_on_this_thread(ShardOptions::new(name), |shard| async move {
+            let net = endpoint(any, &self.identity, &self.transport, false)?;
+            anyhow::Ok(work(shard.env(net)).await)
+        })?
+    }
+}
+
+/// `hadal namenode -format`.
+pub fn format(args: &NodeArgs, format: &FormatArgs) -> Result<i32> {
+    let (node, settings) = Node::load(args)?;
+    let force = format.force || (!format.non_interactive && asked_to_reformat(&settings.dir)?);
+    let options = FormatOptions {
+        cluster_id: format.cluster_id.clone().unwrap_or_default(),
+        force,
+    };
+    let info = node.run("format", async move |env| {
+        hadal_namenode::format(env, &settings, &options).await
+    })??;
+    println!(
+        "formatted {}: cluster {}, block pool {}",
+        node.member.id, info.cluster_id, info.block_pool_id
+    );
+    Ok(0)
+}
+
+/// Exit codes of `-bootstrapStandby`, HDFS's.
+const NO_NAMENODE: i32 = 2;
+const OTHER_VERSION: i32 = 3;
+const ALREADY_FORMATTED: i32 = 5;
+const EDITS_UNAVAILABLE: i32 = 6;
+
+/// `hadal namenode -bootstrapStandby`.
+pub fn bootstrap_standby(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i32> {
+    let (node, settings) = Node::load(args)?;
+    let force = force || (!non_interactive && asked_to_reformat(&settings.dir)?);
+    let outcome = node.run("bootstrap", async move |env| {
+        hadal_namenode::bootstrap_standby(env, &settings, force).await
+    })?;
+    let error = match outcome {
+        Ok(done) => {
+            println!(
+                "{} joined cluster {}, block pool {}: image {} of {}",
+                node.member.id,
+                done.info.cluster_id,
+                done.info.block_pool_id,
+                done.image,
+                done.from
+            );
+            return Ok(0);
+        }
+        Err(error) => error,
+    };
+    eprintln!("namenode -bootstrapStandby: {error}");
+    Ok(match error {
+        BootstrapError::NoNamenode { .. } | BootstrapError::Fetch(_) => NO_NAMENODE,
+        BootstrapError::Run(RunError::Version { .. }) => OTHER_VERSION,
+        BootstrapError::Run(_) => 1,
+        BootstrapError::Exists { .. } => ALREADY_FORMATTED,
+        BootstrapError::MissingEdits { .. } => EDITS_UNAVAILABLE,
+    })
+}
+
+/// `hadal namenode -initializeSharedEdits`.
+pub fn initialize_shared_edits(args: &NodeArgs, force: bool) -> Result<i32> {
+    let (node, settings) = Node::load(args)?;
+    let done = node.run("initialize", async move |env| {
+        hadal_namenode::initialize_shared_edits(env, settings, force).await
+    })??;
+    println!(
+        "the journal of cluster {}, block pool {}, begins behind txid {}; the other NameNodes join with -bootstrapStandby",
+        done.info.cluster_id, done.info.block_pool_id, done.behind
+    );
+    Ok(0)
+}
+
+/// `hadal namenode -recover`.
+pub fn recover(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i32> {
+    use std::io::IsTerminal;
+    let (node, settings) = Node::load(args)?;
+    let can_ask = !non_interactive && std::io::stdin().is_terminal();
+    let confirm = move |damage: &Damage| {
+        let (first, last) = damage.dropped;
+        eprintln!("namenode -recover: {}", damage.reason);
+        eprintln!(
+            "namenode -recover: the namespace can be read up to txid {}; edits {first} to {last} would be dropped, and the journal begun anew (copy the JournalNodes' directories first if what is left of them may be wanted)",
+            damage.applied
+        );
+        force || (can_ask && asked("Drop them?").unwrap_or(false))
+    };
+    let done = node.run("recover", async move |env| {
+        hadal_namenode::recover(env, settings, confirm).await
+    })??;
+    match done {
+        Recovered::Undamaged { end, .. } => {
+            println!("the journal can be read to its end, txid {end}: nothing was changed");
+            Ok(0)
+        }
+        Recovered::Declined(_) => {
+            eprintln!("namenode -recover: nothing was dropped; -force drops without asking");
+            Ok(1)
+        }
+        Recovered::Begun { damage, .. } => {
+            let (first, last) = damage.dropped;
+            println!(
+                "edits {first} to {last} were dropped: the namespace is as of txid {}, and the journal begins behind it; the other NameNodes join with -bootstrapStandby -force",
+                damage.applied
+            );
+            Ok(0)
+        }
+    }
+}
+
+/// `hadal namenode -rollingUpgrade rollback`.
+pub fn roll_back(args: &NodeArgs) -> Result<i32> {
+    let (node, settings) = Node::load(args)?;
+    let done = node.run("rollback", async move |env| {
+        hadal_namenode::roll_back(env, settings).await
+    })??;
+    println!(
+        "the rolling upgrade is taken back: the namespace of cluster {}, block pool {}, is as of txid {}; start {}, then the other NameNodes join with -bootstrapStandby -force",
+        done.info.cluster_id, done.info.block_pool_id, done.behind, node.member.id
+    );
+    Ok(0)
+}
+
+/// Asks on the terminal.
+fn asked(question: &str) -> Result<bool> {
+    use std::io::Write;
+    print!("{question} (Y or N) ");
+    std::io::stdout().flush()?;
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    Ok(answer.trim().eq_ignore_ascii_case("y"))
+}
+
+/// On a terminal, asks before an existing namespace is replaced, as HDFS does.
+fn asked_to_reformat(dir: &Path) -> Result<bool> {
+    use std::io::IsTerminal;
+    if !dir.join("VERSION").exists() || !std::io::stdin().is_terminal() {
+        return Ok(false);
+    }
+    asked(&format!("Re-format filesystem in {}?", dir.display()))
+}

@@ -1,0 +1,18 @@
+# An image with `hadal` as its entry point: docker build --file nodes/packaging/Dockerfile --tag hadal .
+#
+# Hadal needs io_uring, which the default seccomp profiles of Docker, containerd and podman forbid. Allow io_uring_setup,
+# io_uring_enter and io_uring_register, or use seccomp=unconfined for a try. The handbook's page on containers has the commands.
+FROM docker.io/library/rust:1.95-slim-trixie AS build
+WORKDIR /source
+COPY . .
+RUN cargo build --release --locked --package hadal && strip --strip-debug target/release/hadal
+
+FROM docker.io/library/debian:trixie-slim
+COPY --from=build /source/target/release/hadal /usr/bin/hadal
+RUN useradd --uid 10001 --no-create-home --home-dir /var/lib/hadal hadal \
+ && install -d -o hadal -g hadal -m 750 /var/lib/hadal /var/log/hadal
+# By number, so that Kubernetes can see that it is not root.
+USER 10001
+VOLUME /var/lib/hadal
+ENTRYPOINT ["hadal"]
+CMD ["--help"]
