@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_env::{Clock, Expect, Net, Random};
 use hadal_proto::frame::FrameKind;
 use hadal_proto::qjournal::{

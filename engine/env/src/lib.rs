@@ -11,6 +11,7 @@ mod compute;
 mod disk;
 mod formats;
 mod net;
+mod notify;
 mod sockets;
 mod uptime;
 mod waiting;
@@ -21,6 +22,7 @@ pub use disk::{
 };
 pub use formats::formats;
 pub use net::{Conn, Expect, Net, NetError, NetErrorKind, RecvStream, SendStream};
+pub use notify::Notify;
 pub use sockets::{ACCEPT_PAUSE_MS, Sockets, TcpStream, linger, next_connection, write_all};
 pub use uptime::uptime;
 pub use waiting::{pause, until, within};

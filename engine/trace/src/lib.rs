@@ -2,14 +2,25 @@
 //!
 //! A message carries the [`TraceContext`] of its sender's span, and the receiver opens a [`span!`]
 //! below it. Without an exporter those spans are disabled, which costs one comparison each.
+//!
+//! The `subscriber` feature adds what Hadal's own processes install: log output, the recent log
+//! lines that the web UI shows, and the exporter.
 #![forbid(unsafe_code)]
 
-#[cfg(feature = "export")]
+#[cfg(feature = "subscriber")]
 mod export;
+#[cfg(feature = "subscriber")]
+mod logging;
+#[cfg(feature = "subscriber")]
+mod recent_log;
 
-#[cfg(feature = "export")]
-pub use export::Exporter;
 pub use hadal_types::TraceContext;
+#[cfg(feature = "subscriber")]
+pub use {
+    export::Exporter,
+    logging::init_logging,
+    recent_log::{LogLine, recent_log},
+};
 
 use opentelemetry::Context;
 use opentelemetry::trace::{SpanContext, TraceContextExt, TraceFlags, TraceState};

@@ -360,7 +360,7 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         // Commands print their own messages. `HADAL_LOG` shows more.
         _ => ("error", "hadal"),
     };
-    let _exporter = hadal_config::init_logging(level, service);
+    let _exporter = hadal_trace::init_logging(level, service);
     match command {
         Command::Dfs(args) => {
             hadal_trace::span!(None, "hadal dfs").in_scope(|| files::run(&global, console, args))

@@ -54,7 +54,7 @@ fn bind(name: &str) -> Result<tokio::net::UnixListener> {
 
 async fn serve<E: Env>(env: E, reads: LocalReads, listener: tokio::net::UnixListener) {
     let readers = Rc::new(Cell::new(0));
-    let left = Rc::new(hadal_config::Notify::new());
+    let left = Rc::new(hadal_env::Notify::new());
     let refusal_limit = Rc::new(LogLimit::default());
     loop {
         let mark = left.mark();

@@ -3,7 +3,7 @@
 
 use hadal_blockpool::background::TaskId;
 use hadal_blockpool::{DiskTime, WorkClass};
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_env::{Clock, until};
 use hadal_types::Tick;
 use std::collections::BTreeMap;

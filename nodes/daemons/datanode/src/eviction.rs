@@ -1,7 +1,7 @@
 //! Evicts writers from a DataNode that stays, or is about to end.
 
 use crate::common::{Common, Shutdown};
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_proto::{Fault, FaultClass};
 use std::sync::Arc;
 

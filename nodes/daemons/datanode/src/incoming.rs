@@ -3,8 +3,8 @@
 use crate::error::fault_of;
 use crate::shard::Shard;
 use hadal_blockpool::PipelineError;
-use hadal_config::Notify;
 use hadal_env::Env;
+use hadal_env::Notify;
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::transfer::{WriteBlock, WriteStage};
 use hadal_proto::{Fault, FaultClass};

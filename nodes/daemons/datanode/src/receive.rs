@@ -20,7 +20,7 @@ use futures_util::future::{Either, select};
 use futures_util::{FutureExt, select_biased};
 use hadal_blockpool::receiver::{Downstream, Durability, Work};
 use hadal_blockpool::{BlockReceiver, PipelineError};
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_env::{Conn, Disk, Env, until};
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::frame::Ack;

@@ -8,7 +8,7 @@ use crate::eviction::Eviction;
 use crate::local::LocalReads;
 use crate::notice::{Notice, NoticeSender};
 use hadal_blockpool::{BlockScanner, RecentMean, WorkClass};
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_env::{Env, Net, Runtime};
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::ChangeKind;

@@ -4,8 +4,8 @@
 use crate::load::{edits_dir, options};
 use crate::records::edits;
 use bytes::Bytes;
-use hadal_config::Notify;
 use hadal_env::Disk;
+use hadal_env::Notify;
 use hadal_proto::codec::kept_version;
 use hadal_proto::encode_kept;
 use hadal_proto::qjournal::{CommitMark, Edits, Records};

@@ -6,7 +6,7 @@ use crate::load::Opened;
 use crate::records::log_digest;
 use crate::{EXIT_DISK_FAILED, fetch, peers, read};
 use futures_util::future::{Either, select};
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_env::{Env, Net, Runtime};
 use hadal_failover::{Grantor, GrantorConfig};
 use hadal_proto::frame::Ack;

@@ -1,7 +1,7 @@
 //! Calls to the other JournalNodes.
 
 use crate::node::Node;
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_env::{Env, Expect, within};
 use hadal_proto::qjournal::{QjournalProtocol, Request, Response};
 use hadal_proto::{Fault, FaultClass};

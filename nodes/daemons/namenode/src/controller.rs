@@ -3,7 +3,7 @@
 //! The controller does no I/O and takes the time as an argument, so a mutex is enough to share it. The lease is renewed however
 //! long the serving shard is busy, and that shard checks the lease before each answer.
 
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_failover::{Controller, Output};
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};

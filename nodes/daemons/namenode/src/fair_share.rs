@@ -1,6 +1,6 @@
 //! Keeps one user from slowing down all others, like HDFS's fair call queue: each user has a share of the shard's time.
 
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_env::{Clock, Compute, Env};
 use hadal_types::Tick;
 use std::cell::{Cell, RefCell};

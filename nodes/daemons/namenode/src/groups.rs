@@ -3,7 +3,7 @@
 
 use crate::config::{GroupLookup, NamenodeConfig};
 use crate::node::Node;
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_env::{Env, until};
 use hadal_namesystem::Caller;
 use hadal_types::Tick;

@@ -2,8 +2,8 @@
 
 use crate::config::NamenodeConfig;
 use crate::transfer::gentle_rate;
-use hadal_config::Notify;
 use hadal_env::Env;
+use hadal_env::Notify;
 use hadal_namesystem::Checkpointer;
 use hadal_proto::image::ImageOffer;
 use hadal_types::{NamespaceInfo, TxId};

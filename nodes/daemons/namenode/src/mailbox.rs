@@ -5,7 +5,7 @@
 
 use async_channel::{Receiver, Sender};
 use event_listener::Event;
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_types::Planted;
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;

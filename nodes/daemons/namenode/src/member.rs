@@ -5,7 +5,7 @@ use crate::connection::{self, Change, NetConn};
 use crate::shared::SharedDirectory;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_env::{Conn, Env};
 use hadal_proto::frame::{Ack, FrameKind};
 use hadal_proto::qjournal::{JournalStream, QjournalProtocol, Request, Response, TracedHead};

@@ -3,7 +3,7 @@
 //! Each waits until all edits that it could have seen are committed. The thread that writes the journal tells of commits, so the
 //! namespace is not woken for them.
 
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_types::TxId;
 use std::collections::VecDeque;
 use std::mem;

@@ -6,7 +6,7 @@
 use crate::answers::Answered;
 use crate::outbox::Outboxes;
 use bytes::Bytes;
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_proto::qjournal::{BatchHead, LogDigest};
 use hadal_qjournal::writer::{AppendError, EditBatch, Event, Output, Writer};
 use hadal_types::{Epoch, Tick, TraceContext, TxId};

@@ -9,7 +9,7 @@ use crate::identity;
 use crate::images::images_dir;
 use crate::node::Node;
 use futures_util::future::{join_all, select};
-use hadal_config::Notify;
+use hadal_env::Notify;
 use hadal_env::{Disk, Env, Net, within};
 use hadal_namesystem::{Namesystem, View};
 use hadal_proto::admin::{AdminProtocol, Request, Response};

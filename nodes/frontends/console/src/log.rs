@@ -2,7 +2,7 @@
 
 use crate::json::Json;
 use axum::extract::Query;
-use hadal_config::recent_log;
+use hadal_trace::recent_log;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tracing::Level;

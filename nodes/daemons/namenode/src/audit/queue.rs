@@ -1,8 +1,8 @@
 //! The queue between the thread of the namespace and the one that writes the audit log.
 
 use super::event::AuditEvent;
-use hadal_config::Notify;
 use hadal_config::config::OnFull;
+use hadal_env::Notify;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

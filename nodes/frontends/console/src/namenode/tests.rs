@@ -8,7 +8,6 @@ use crate::snapshot::{Absent, Own, Report, Seen, Snapshot};
 use axum::body::{Body, to_bytes};
 use expect_test::expect_file;
 use hadal_client::{Fault, FaultClass, ProxiedUser};
-use hadal_config::{init_logging, recent_log};
 use hadal_hadoop::access::{Access, Origin};
 use hadal_proto::admin::{
     CALL_TIME_BUCKETS, CallTimes, DatanodeState, DatanodeStatus, JournalLag, JournalStats,
@@ -17,6 +16,7 @@ use hadal_proto::admin::{
 use hadal_proto::client::{FsStats, OpenFile};
 use hadal_proto::datanode::{HttpAddress, StorageReport};
 use hadal_proto::transfer::DatanodeInfo;
+use hadal_trace::{init_logging, recent_log};
 use hadal_types::{ClientId, DatanodeUuid, Epoch, HaState, NamespaceInfo, TxId};
 use hadal_webhdfs::{Hosts, Peer};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Log lines on standard error, the last of them in memory, and the export of traces.
 
+use crate::export::Exporter;
 use crate::recent_log::RecentLog;
-use hadal_trace::Exporter;
 use tracing::Subscriber;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
