@@ -2,12 +2,11 @@
 //! somebody waits for.
 
 use crate::controller::SharedController;
-use crate::election::Order;
-use hadal_failover::CommandId;
+use hadal_failover::{CommandId, StepDownReason};
 use hadal_proto::admin::{AdminProtocol, Promotion};
 use hadal_proto::ha::HaProtocol;
 use hadal_quic::Responder;
-use hadal_types::{Epoch, Tick};
+use hadal_types::{Epoch, HaState, Tick};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -120,4 +119,17 @@ impl ActiveRole {
     pub(crate) fn promotions(&self) -> Vec<Promotion> {
         self.promotions.borrow().iter().cloned().collect()
     }
+}
+
+/// An order to the role loop.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Order {
+    /// Claim the journal and serve.
+    Claim,
+    /// Leave the active role at once.
+    StepDown(StepDownReason),
+    /// Finish what was accepted, then leave the role to this NameNode.
+    HandOver { to: String, reason: String },
+    /// Become standby or observer.
+    Follow(HaState),
 }

@@ -1,24 +1,17 @@
 //! Client calls that arrive while this NameNode takes over the active role or hands it over. They wait until that is decided.
 //! Refusing them would cost clients more time, since they pause before they try again.
 
-use crate::node::Node;
 use crate::open_call::OpenCall;
-use hadal_env::Env;
 use hadal_proto::client::ClientCall;
 use hadal_proto::encode;
-use hadal_types::{FormatVersion, HaState};
+use hadal_types::FormatVersion;
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::rc::Rc;
-use std::time::Duration;
 
 /// Most calls that wait. Any more are answered at once, as a standby would.
 const CALLS_MAX: usize = 4096;
 /// Most bytes of all waiting calls, encoded: a single call can be as large as a frame.
 const BYTES_MAX: usize = 64 << 20;
-
-/// How long waiting calls are answered before other tasks run.
-const TURN: Duration = Duration::from_millis(2);
 
 /// A call and its responder.
 type Answerable<R> = (ClientCall, R);
@@ -31,10 +24,10 @@ struct Queue<R> {
     bytes: usize,
 }
 
-struct Call<R> {
-    shard: u16,
-    call: ClientCall,
-    responder: R,
+pub(crate) struct Call<R> {
+    pub(crate) shard: u16,
+    pub(crate) call: ClientCall,
+    pub(crate) responder: R,
     bytes: usize,
 }
 
@@ -77,36 +70,15 @@ impl<R> AwaitingRole<R> {
         Ok(())
     }
 
-    fn pop(&self) -> Option<Call<R>> {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.borrow().calls.is_empty()
+    }
+
+    pub(crate) fn pop(&self) -> Option<Call<R>> {
         let mut queue = self.0.borrow_mut();
         let first = queue.calls.pop_front()?;
         queue.bytes -= first.bytes;
         Some(first)
-    }
-}
-
-/// Answers the waiting calls once the role change is over, whether this NameNode became active or not.
-pub(crate) fn release<E: Env>(node: &Rc<Node<E>>) {
-    if node.calls.awaiting_role.0.borrow().calls.is_empty() || node.is_changing_role() {
-        return;
-    }
-    let until = node.env.now() + TURN;
-    while let Some(first) = node.calls.awaiting_role.pop() {
-        node.client_call(first.shard, first.call, first.responder);
-        if node.env.now() >= until {
-            return node.kick();
-        }
-    }
-}
-
-impl<E: Env> Node<E> {
-    /// Whether this NameNode is taking over the active role or handing it over.
-    pub(crate) fn is_changing_role(&self) -> bool {
-        let slot = self.namesystem.borrow();
-        let standby = slot
-            .as_ref()
-            .is_some_and(|namesystem| namesystem.state() == HaState::Standby);
-        self.role.is_handing_over() || standby && self.role.controller.read().is_candidate()
     }
 }
 

@@ -2,11 +2,10 @@
 
 use crate::audit::{Asker, AuditEvent, AuditLog, Origin};
 use crate::call_times::CallTimes;
-use crate::node::Node;
-use hadal_env::{Clock, Env};
+use hadal_env::Clock;
 use hadal_namesystem::Namesystem;
 use hadal_proto::client::{ClientCall, ProxiedUser, Reply, Request};
-use hadal_proto::{Fault, FaultClass, admin};
+use hadal_proto::{Fault, FaultClass};
 use hadal_types::{CallId, ClientId, InodeId, LogLimit, Principal, Role, Tick};
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -219,20 +218,6 @@ impl CallLog {
             && is_audited
         {
             audit.push(event);
-        }
-    }
-}
-
-impl<E: Env> Node<E> {
-    /// Writes what an operator asks to the audit log. Requests of nodes are not shown: they ask the namespace first whether their
-    /// user may do it.
-    pub(crate) fn log_operator(&self, peer: &Principal, address: IpAddr, request: &admin::Request) {
-        if let Some(audit) = &self.config.audit
-            && peer.role == Role::Admin
-            && let Some(event) =
-                AuditEvent::of_operator(self.env.wall_ms(), &peer.name, address, request)
-        {
-            audit.push(&event);
         }
     }
 }

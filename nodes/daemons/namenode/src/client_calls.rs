@@ -106,7 +106,13 @@ async fn wait_for_turn<E: Env>(node: &Rc<Node<E>>, open: &OpenCall) {
     if let Some(audit) = &node.config.audit {
         audit.room().await;
     }
-    groups::ensure_known(node, open.user(), open.notes.arrived).await;
+    groups::ensure_known(
+        &node.env,
+        &node.calls.groups,
+        open.user(),
+        open.notes.arrived,
+    )
+    .await;
     node.calls.share.wait(&node.env, open.user()).await;
 }
 

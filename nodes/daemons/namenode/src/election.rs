@@ -1,33 +1,19 @@
 //! Connects the failover controller with the serving shard: passes its orders to the role loop, and passes role changes that
 //! operators and peers ask for to the controller.
 
-use crate::active_role::Requester;
+use crate::active_role::{Order, Requester};
 use crate::controller::ORDERS_MAX;
 use crate::node::Node;
 use hadal_env::Env;
-use hadal_failover::{Command, CommandError, CommandId, Output, StepDownReason};
+use hadal_failover::{Command, CommandError, CommandId, Output};
 use hadal_proto::{Fault, FaultClass, admin, ha};
 use hadal_quic::Responder;
-use hadal_types::HaState;
 use std::rc::Rc;
 
 /// For this long after a claim began no checkpoint is started (HDFS's `preventCheckpointsUntil`). Longer than a claim may take.
 const PREVENT_MS: u64 = 30_000;
 /// Interval between reports of this NameNode's health to the controller.
 const PROBE_INTERVAL_MS: u64 = 1_000;
-
-/// An order to the role loop.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Order {
-    /// Claim the journal and serve.
-    Claim,
-    /// Leave the active role at once.
-    StepDown(StepDownReason),
-    /// Finish what was accepted, then leave the role to this NameNode.
-    HandOver { to: String, reason: String },
-    /// Become standby or observer.
-    Follow(HaState),
-}
 
 /// Takes the controller's orders; `true` when there were any.
 pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {

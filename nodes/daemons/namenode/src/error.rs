@@ -301,3 +301,6 @@ pub enum BootstrapError {
         asked: String,
     },
 }
+
+/// Exit code when a majority of JournalNodes holds another namespace than this NameNode's directory.
+pub const EXIT_REFUSED: i32 = 76;

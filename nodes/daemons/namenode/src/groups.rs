@@ -2,7 +2,6 @@
 //! calls of the users it is asked about.
 
 use crate::config::{GroupLookup, NamenodeConfig};
-use crate::node::Node;
 use hadal_env::Notify;
 use hadal_env::{Env, until};
 use hadal_namesystem::Caller;
@@ -202,19 +201,18 @@ impl Drop for Place<'_> {
 
 /// Resolves once the groups of a user are known that were recent when the call `arrived`. That is usually at once. It also resolves
 /// when too many calls wait already.
-pub(crate) async fn ensure_known<E: Env>(node: &Rc<Node<E>>, user: &str, arrived: Tick) {
-    let groups = &node.calls.groups;
+pub(crate) async fn ensure_known<E: Env>(env: &E, groups: &Rc<Groups>, user: &str, arrived: Tick) {
     let mut place = None;
     loop {
         match groups.next(user, arrived) {
             Next::Use => return,
             Next::LookUp => {
-                look_up(node, user);
+                look_up(env, groups, user);
                 continue;
             }
             Next::WaitUntil(deadline) => {
                 let ended = groups.ended.changed(groups.ended.mark());
-                match until(&node.env, deadline, ended).await {
+                match until(env, deadline, ended).await {
                     Some(()) => continue,
                     None => return,
                 }
@@ -230,25 +228,24 @@ pub(crate) async fn ensure_known<E: Env>(node: &Rc<Node<E>>, user: &str, arrived
         let is_new = !groups.new.borrow().iter().any(|new| new == user);
         if is_new && groups.under_way.get() < LOOKUPS_MAX {
             groups.new.borrow_mut().push(user.to_owned());
-            look_up(node, user);
+            look_up(env, groups, user);
         }
         // Look-ups end on this thread, so none did since the check above.
         groups.ended.changed(groups.ended.mark()).await;
     }
 }
 
-fn look_up<E: Env>(node: &Rc<Node<E>>, user: &str) {
-    let groups = &node.calls.groups;
+fn look_up<E: Env>(env: &E, groups: &Rc<Groups>, user: &str) {
     groups.under_way.set(groups.under_way.get() + 1);
     let (lookup, name) = (Arc::clone(&groups.lookup), user.to_owned());
-    let found = node.env.compute(move || {
+    let found = env.compute(move || {
         let groups = lookup(&name);
         (name, groups)
     });
-    let node = Rc::clone(node);
-    node.env.clone().spawn("namenode groups", async move {
-        let (name, groups) = found.await;
-        node.calls.groups.learned(name, groups, node.env.now());
+    let (clock, groups) = (env.clone(), Rc::clone(groups));
+    env.spawn("namenode groups", async move {
+        let (name, memberships) = found.await;
+        groups.learned(name, memberships, clock.now());
     });
 }
 

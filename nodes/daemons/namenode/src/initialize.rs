@@ -6,7 +6,7 @@ use crate::error::InitializeError;
 use crate::format::format_journal;
 use crate::identity::{self, Identity};
 use crate::role::{claim, drive, finish, load};
-use crate::rollback::require_finished;
+use crate::rollback_image::require_finished;
 use crate::start::assemble;
 use hadal_env::{Env, until};
 use hadal_namesystem::Namesystem;

@@ -33,15 +33,15 @@ pub struct LeaseKeeper {
 }
 
 /// State shared by the tasks of a running lease keeper.
-pub(crate) struct Keeper<E> {
-    pub(crate) env: E,
+struct Keeper<E> {
+    env: E,
     controller: SharedController,
     journalnodes: Vec<(
         JournalnodePeer,
         RefCell<Option<CallClient<ElectionProtocol>>>,
     )>,
-    pub(crate) peers: Vec<Peer>,
-    pub(crate) info: NamespaceInfo,
+    peers: Vec<Peer>,
+    info: NamespaceInfo,
     ttl_ms: u64,
 }
 
@@ -81,7 +81,9 @@ impl LeaseKeeper {
             env.spawn("namenode election link", link);
         }
         for peer in 0..keeper.peers.len() {
-            let link = peers::run(Rc::clone(&keeper), peer);
+            let keeper = Rc::clone(&keeper);
+            let link =
+                async move { peers::run(&keeper.env, &keeper.info, &keeper.peers[peer]).await };
             env.spawn("namenode peer link", link);
         }
         let controller = &keeper.controller;
@@ -110,7 +112,7 @@ async fn make_call<E: Env>(keeper: Rc<Keeper<E>>, call: Output) {
     match call {
         Output::Call { jn, id, request } => ask_journalnode(&keeper, jn, id, &request).await,
         Output::CallPeer { peer, id, request } => {
-            let outcome = peers::ask(&keeper, &peer, &request).await;
+            let outcome = peers::ask(&keeper.peers, &peer, &request).await;
             let now = keeper.env.now();
             let mut controller = keeper.controller.tell();
             match outcome {

@@ -20,6 +20,7 @@ mod client_calls;
 mod config;
 mod connection;
 mod controller;
+mod dispatch;
 mod edit_log;
 mod election;
 mod error;
@@ -49,6 +50,7 @@ mod peers;
 mod recover;
 mod role;
 mod rollback;
+mod rollback_image;
 mod saving;
 mod segments;
 mod serve;
@@ -58,6 +60,7 @@ mod start;
 mod tail;
 mod tokens;
 mod transfer;
+mod turn;
 mod upgrade;
 mod upload;
 
@@ -70,7 +73,8 @@ pub use config::{
     GroupLookup, HaSettings, HostLookup, JournalnodePeer, NamenodeConfig, NamenodePeer, Refreshes,
 };
 pub use error::{
-    BootstrapError, FetchError, FormatError, InitializeError, RecoverError, RollbackError, RunError,
+    BootstrapError, EXIT_REFUSED, FetchError, FormatError, InitializeError, RecoverError,
+    RollbackError, RunError,
 };
 pub use fetch::{Description, Fetched, describe, fetch_image};
 pub use format::{FormatOptions, format};
@@ -85,6 +89,3 @@ pub use saving::ImageSaving;
 pub use serve::{Arrival, receive};
 pub use start::{Start, Threads, run, run_with};
 pub use store_fsimage::image_name;
-
-/// Exit code when a majority of JournalNodes holds another namespace than this NameNode's directory.
-pub const EXIT_REFUSED: i32 = 76;

@@ -92,6 +92,6 @@ async fn check_namespace<E: Env>(node: Rc<Node<E>>, jn: Jn) {
                 "{dir} holds namespace {id} of cluster {cluster}, but {foreign}: configure the JournalNodes of its cluster, or give this NameNode the directory of theirs (`hadal namenode -bootstrapStandby -force` fetches it from another NameNode)"
             )
         };
-        node.env.stop(crate::EXIT_REFUSED, &text);
+        node.env.stop(crate::error::EXIT_REFUSED, &text);
     }
 }

@@ -5,14 +5,12 @@
 
 use crate::config::NamenodePeer;
 use crate::fetch::describe;
-use crate::lease_keeper::Keeper;
 use hadal_env::{Env, Expect, pause};
 use hadal_proto::Fault;
 use hadal_proto::ha::{HaProtocol, Request, Response};
 use hadal_quic::{CallClient, CallError};
-use hadal_types::Role;
+use hadal_types::{NamespaceInfo, Role};
 use std::cell::RefCell;
-use std::rc::Rc;
 
 /// Average pause between two attempts to connect to a NameNode.
 const REDIAL_MS: u64 = 300;
@@ -35,13 +33,12 @@ impl Peer {
     }
 }
 
-/// Keeps a connection to the other NameNode with index `peer`, for ever.
-pub(crate) async fn run<E: Env>(keeper: Rc<Keeper<E>>, peer: usize) {
-    let (env, peer) = (&keeper.env, &keeper.peers[peer]);
+/// Keeps a connection to another NameNode. Never returns.
+pub(crate) async fn run<E: Env>(env: &E, own: &NamespaceInfo, peer: &Peer) {
     let member = &peer.member;
     let expect = Expect::node(Role::Namenode, member.name.clone());
     loop {
-        check_identity(&keeper, peer).await;
+        check_identity(env, own, peer).await;
         match CallClient::dial(env.net(), member.address, &expect).await {
             Ok(_) if peer.foreign.borrow().is_some() => {}
             Ok((_conn, client, driver)) => {
@@ -58,12 +55,12 @@ pub(crate) async fn run<E: Env>(keeper: Rc<Keeper<E>>, peer: usize) {
 }
 
 /// Checks that it serves the same namespace. One that does not answer, because it is starting or down, keeps its last result.
-async fn check_identity<E: Env>(keeper: &Keeper<E>, peer: &Peer) {
+async fn check_identity<E: Env>(env: &E, own: &NamespaceInfo, peer: &Peer) {
     let member = &peer.member;
-    let Ok(description) = describe(&keeper.env, member).await else {
+    let Ok(description) = describe(env, member).await else {
         return;
     };
-    let (own, its) = (&keeper.info, &description.info);
+    let its = &description.info;
     let same = (own.namespace_id, &own.cluster_id) == (its.namespace_id, &its.cluster_id);
     let reason = (!same).then(|| {
         format!(
@@ -83,13 +80,13 @@ async fn check_identity<E: Env>(keeper: &Keeper<E>, peer: &Peer) {
 }
 
 /// Makes one call to another NameNode. Returns its answer, or why there is none.
-pub(crate) async fn ask<E: Env>(
-    keeper: &Keeper<E>,
+pub(crate) async fn ask(
+    peers: &[Peer],
     name: &str,
     request: &Request,
 ) -> Result<Result<Response, Fault>, String> {
-    let mut peers = keeper.peers.iter();
     let peer = peers
+        .iter()
         .find(|peer| peer.member.name == name)
         .expect("the controller knows the peers of the configuration");
     let client = peer.client.borrow().clone();

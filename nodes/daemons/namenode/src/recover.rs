@@ -10,7 +10,7 @@ use crate::error::{RecoverError, RunError};
 use crate::identity;
 use crate::initialize::initialize_shared_edits;
 use crate::role::{claim, drive, load};
-use crate::rollback::require_finished;
+use crate::rollback_image::require_finished;
 use crate::start::assemble;
 use hadal_env::Env;
 use hadal_types::{NamespaceInfo, TxId};

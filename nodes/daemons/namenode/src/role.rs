@@ -1,12 +1,11 @@
 //! The role loop of a NameNode: load, follow as a standby, claim the journal, catch up, serve, and start over when the role is
 //! lost.
 
+use crate::active_role::Order;
 use crate::catch_up::catch_up;
-use crate::checkpoint;
-use crate::election::Order;
 use crate::error::RunError;
 use crate::node::Node;
-use crate::tail;
+use crate::{checkpoint, tail};
 use futures_util::future::{Either, select};
 use hadal_env::Env;
 use hadal_namesystem::Namesystem;

@@ -9,6 +9,7 @@ use crate::history;
 use crate::identity::{self, Identity};
 use crate::images::images_dir;
 use crate::initialize::{Initialized, begin_journal};
+use crate::rollback_image::unfinished;
 use futures_util::future::join_all;
 use hadal_env::{Disk, Env, OpenOptions, within};
 use hadal_namesystem::Namesystem;
@@ -23,21 +24,6 @@ const ANSWER_MS: u64 = 2_000;
 /// How far above the image's epoch the new journal is claimed. An operator may have begun new journals since, and each of these went on far
 /// above the one before.
 const CLAIMS_SINCE: u64 = 1 << 32;
-
-/// A file that is there from before the old journal goes until the new one has begun. It is among the images, because whatever replaces
-/// these ends the rollback, too.
-fn unfinished(dir: &Path) -> PathBuf {
-    images_dir(dir).join("rollback_unfinished")
-}
-
-/// Refuses a directory in which a rollback was interrupted. To go on from there would leave what DataNodes set aside where it is.
-pub(crate) async fn require_finished<D: Disk>(disk: &D, dir: &Path) -> Result<(), RunError> {
-    if disk.exists(&unfinished(dir)).await? {
-        let dir = dir.display().to_string();
-        return Err(RunError::RollbackUnfinished { dir });
-    }
-    Ok(())
-}
 
 /// Returns to the namespace of the rollback image. All edits since are given up, and all newer images here. All NameNodes must be stopped,
 /// and a majority of the JournalNodes up. If it fails or is interrupted, it can be repeated.

@@ -12,31 +12,31 @@
 //! | `committed` | a [`store_record::Record`] with the encoded [`CommitMark`] up to which others may read |
 //! | `edits/` | the segments, see [`store_journal`] |
 
+mod files;
 #[cfg(test)]
 mod tests;
 mod writing;
 
+pub(crate) use files::NAME;
+
 use crate::config::NamenodeConfig;
+use files::{disk_fault, fault, lock_path, mark, record};
 use futures_util::lock::Mutex;
 use hadal_env::{Disk, Env};
-use hadal_journalnode::{edits, edits_dir, journal_fault, promises, promises_path};
+use hadal_journalnode::{edits, edits_dir};
 use hadal_proto::frame::Ack;
 use hadal_proto::qjournal::{
     AWAIT_CAP_MS, BatchHead, Call, CommitMark, Edits, JournalState, LogDigest, Request, Response,
     Standing,
 };
-use hadal_proto::{Fault, FaultClass, decode_kept};
-use hadal_qjournal::acceptor::AcceptorRecord;
-use hadal_types::{FormatRange, NamespaceInfo, Principal, Role, TxId};
+use hadal_proto::{Fault, FaultClass};
+use hadal_types::{NamespaceInfo, Principal, Role, TxId};
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use store_journal::{Follower, JournalError};
-use store_record::{Contents, peek};
+use store_journal::Follower;
 use writing::Writing;
 
-/// The name of the directory where a JournalNode's id is expected.
-pub(crate) const NAME: &str = "shared-edits";
 /// How often a standby looks for new edits.
 const LOOK_MS: u64 = 20;
 
@@ -268,46 +268,4 @@ pub(crate) async fn held<D: Disk>(
     let info = record(disk, dir).await?.and_then(|record| record.info);
     let committed = mark(disk, dir).await?.txid;
     Ok(info.map(|info| (info, committed)))
-}
-
-/// Reads the promises without the lock: another NameNode may be writing them.
-async fn record<D: Disk>(disk: &D, dir: &Path) -> Result<Option<AcceptorRecord>, Fault> {
-    let contents = peek(disk, &promises_path(dir)).await;
-    let contents = contents.map_err(|error| disk_fault(&error))?;
-    let promises = promises(dir, contents, FormatRange::KNOWN)
-        .map_err(|error| Fault::new(FaultClass::Corrupt, error.to_string()))?;
-    Ok(promises.map(|promises| promises.record))
-}
-
-fn lock_path(dir: &Path, boot_id: &str) -> PathBuf {
-    dir.join(format!("in_use.{boot_id}.lock"))
-}
-
-fn mark_path(dir: &Path) -> PathBuf {
-    dir.join("committed")
-}
-
-/// The last commit mark written.
-async fn mark<D: Disk>(disk: &D, dir: &Path) -> Result<CommitMark, Fault> {
-    let contents = peek(disk, &mark_path(dir)).await;
-    Ok(match contents.map_err(|error| disk_fault(&error))? {
-        Contents::Present { payload, .. } => {
-            decode_kept(bytes::Bytes::from(payload), FormatRange::KNOWN)
-                .map_err(|error| Fault::new(FaultClass::Corrupt, error.to_string()))?
-        }
-        // A mark that is too low only delays readers.
-        Contents::Empty | Contents::Unreadable => CommitMark::default(),
-    })
-}
-
-/// Errors of the file system are retriable: a network file system can come back.
-fn disk_fault(error: &dyn std::fmt::Display) -> Fault {
-    Fault::new(FaultClass::Retry, error.to_string())
-}
-
-fn fault(error: &JournalError) -> Fault {
-    match error {
-        JournalError::Disk(error) => disk_fault(error),
-        other => journal_fault(other),
-    }
 }

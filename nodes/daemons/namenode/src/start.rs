@@ -1,20 +1,17 @@
 //! Starts a NameNode: its parts, and the threads on which they run.
 
-use crate::checkpointer;
 use crate::config::NamenodeConfig;
 use crate::connection::NetConn;
-use crate::election;
 use crate::error::RunError;
 use crate::identity::{self, Identity};
 use crate::journal_keeper::JournalKeeper;
 use crate::lease_keeper::LeaseKeeper;
-use crate::links;
 use crate::local_calls::StartFrontEnd;
 use crate::node::Node;
 use crate::role::run_roles;
-use crate::rollback::require_finished;
+use crate::rollback_image::require_finished;
 use crate::serve::{self, Arrival};
-use crate::upgrade;
+use crate::{checkpointer, election, links, upgrade};
 use futures_util::future::{Either, select};
 use hadal_env::{Conn, Env, Net};
 use hadal_failover::{Controller, ControllerConfig};

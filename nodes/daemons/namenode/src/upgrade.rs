@@ -8,18 +8,16 @@ use crate::fetch::{Description, describe};
 use crate::identity;
 use crate::images::images_dir;
 use crate::node::Node;
+use crate::rollback_image::Snapshot;
 use futures_util::future::{join_all, select};
-use hadal_env::Notify;
 use hadal_env::{Disk, Env, Net, within};
-use hadal_namesystem::{Namesystem, View};
+use hadal_namesystem::Namesystem;
 use hadal_proto::admin::{AdminProtocol, Request, Response};
-use hadal_proto::qjournal::LogDigest;
-use hadal_proto::upgrade::{OpenUpgrade, UpgradeAction};
+use hadal_proto::upgrade::UpgradeAction;
 use hadal_proto::{Fault, FaultClass};
 use hadal_qjournal::writer::Writer;
 use hadal_quic::Responder;
 use hadal_types::{FormatVersion, HaState, TxId};
-use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
 use store_fsimage::{ImageWriter, list_rollback, retain_rollback, rollback_ckpt_name};
@@ -30,53 +28,6 @@ const LOOK_MS: u64 = 1_000;
 const RETRY_MS: u64 = 30_000;
 /// Time limit for the answers of the other NameNodes.
 const ANSWER_MS: u64 = 2_000;
-
-/// What this NameNode has on its disk because of a rolling upgrade.
-#[derive(Default)]
-pub(crate) struct Upgrade {
-    /// The namespace to which a rollback returns, until its image is written.
-    snapshot: RefCell<Option<Snapshot>>,
-    /// The upgrade for whose rollback there is an image.
-    image: Cell<Option<TxId>>,
-    /// What the disk was last brought in line with. `None`: look again.
-    known: Cell<Option<(FormatVersion, Option<OpenUpgrade>)>>,
-    /// The version in the directory's identity, if it changed since the start.
-    stored: Cell<Option<FormatVersion>>,
-    /// The snapshot (txid and losses) that is known to be committed. What happens to the tree later does not matter to it.
-    committed: Cell<Option<(TxId, u64)>>,
-    wake: Notify,
-}
-
-#[derive(Clone)]
-struct Snapshot {
-    view: View,
-    /// The journal's running digest at its txid.
-    digest: LogDigest,
-    /// [`crate::edit_log::EditLog::losses`] when it was taken.
-    losses: u64,
-}
-
-impl Upgrade {
-    /// The upgrade for whose rollback there is an image.
-    pub(crate) fn image(&self) -> Option<TxId> {
-        self.image.get()
-    }
-
-    /// Whether there is an image for the rollback of this upgrade.
-    pub(crate) fn has(&self, upgrade: Option<OpenUpgrade>) -> bool {
-        upgrade.is_some_and(|upgrade| self.image.get() == Some(upgrade.txid))
-    }
-
-    /// Writes this namespace as an image for a rollback, soon.
-    pub(crate) fn save(&self, view: View, digest: LogDigest, losses: u64) {
-        *self.snapshot.borrow_mut() = Some(Snapshot {
-            view,
-            digest,
-            losses,
-        });
-        self.wake.notify();
-    }
-}
 
 /// Writes the image for a rollback, and removes it when the upgrade is finalized, for ever.
 pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {

@@ -1,6 +1,6 @@
 //! The writer's side of the shared directory: a JournalNode's [`Acceptor`] inside the active NameNode.
 
-use super::{NAME, disk_fault, fault, mark_path, record};
+use super::files::{NAME, disk_fault, fault, mark, mark_path, record};
 use bytes::Bytes;
 use hadal_env::{Disk, Env, Net};
 use hadal_journalnode::{Directory, loaded, log_digest, open_directory, store_record};
@@ -93,7 +93,7 @@ impl<E: Env> Writing<E> {
         let mut opened = open_directory(disk, dir, SEGMENT_BYTES, env.net().formats())
             .await
             .map_err(refused)?;
-        let known = super::mark(disk, dir).await?;
+        let known = mark(disk, dir).await?;
         if let Some(journal) = opened.directory.journal() {
             journal.note_committed(known.txid);
             decide_tails(&journal, &mut opened.loaded).await?;
