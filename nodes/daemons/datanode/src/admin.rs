@@ -22,6 +22,16 @@ pub(crate) async fn serve<E: Env, C: Conn>(
     }
 }
 
+/// Serves the admin requests that the Hadoop front end forwards from any shard.
+pub(crate) async fn serve_forwarded<E: Env>(service: Rc<BlockPoolService<E>>) {
+    while let Ok((request, tx)) = service.forwarded_admin.1.recv().await {
+        let owner = Rc::clone(&service);
+        service.env.spawn("datanode admin", async move {
+            drop(tx.try_send(answer(&owner, *request).await));
+        });
+    }
+}
+
 /// The first replicas of a shard with a key above `after`, sorted by key. Returns up to one more than `limit`, which tells the
 /// caller that there are more.
 fn replicas<E: Env>(
@@ -82,7 +92,7 @@ fn all_slots<E: Env>(service: &BlockPoolService<E>) -> Vec<Rc<ActorSlot>> {
         .collect()
 }
 
-pub(crate) async fn answer<E: Env>(
+async fn answer<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     request: admin::Request,
 ) -> Result<admin::Response, Fault> {

@@ -1,9 +1,8 @@
 //! Handles the answers of NameNodes to what [`crate::actors`] sent them.
 
 use crate::block_pool_service::{ActorSlot, BlockPoolService};
-use crate::commands;
-use crate::error::RunError;
-use crate::trash;
+use crate::error::{EXIT_EPOCH_RECORD, EXIT_REFUSED, EXIT_VOLUMES_FAILED, RunError};
+use crate::{commands, trash};
 use hadal_blockpool::{Actor, ClaimOutcome, Failure};
 use hadal_env::Env;
 use hadal_proto::datanode::{BlockKey, Claim, DigestAsk, Response, RolledBack};
@@ -239,9 +238,9 @@ async fn handle_version<E: Env>(
             let code = match &error {
                 RunError::VolumesFailed { .. }
                 | RunError::Store(StoreError::Disk(_) | StoreError::NoVolume) => {
-                    crate::EXIT_VOLUMES_FAILED
+                    EXIT_VOLUMES_FAILED
                 }
-                _ => crate::EXIT_REFUSED,
+                _ => EXIT_REFUSED,
             };
             service.env.stop(code, &error.to_string());
         }
@@ -374,7 +373,7 @@ async fn apply_claim<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot
             service.offer_service.borrow_mut().handle_persisted(epoch);
         }
         Err(error) => {
-            service.env.stop(crate::EXIT_EPOCH_RECORD, &error);
+            service.env.stop(EXIT_EPOCH_RECORD, &error);
             return;
         }
     }

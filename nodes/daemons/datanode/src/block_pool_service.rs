@@ -8,14 +8,14 @@ use crate::config::{DatanodeConfig, NamenodeList, NamenodePeer, volume_dir};
 use crate::jobs::JobSender;
 use crate::known_volumes::KnownVolumes;
 use crate::local::LocalReads;
-use crate::notice::NoticeReceiver;
+use crate::notice::{AdminCall, NoticeReceiver};
 use crate::shard::Shard;
 use crate::volumes::{EpochRecord, Found};
+use async_channel::{Receiver, Sender};
 use futures_util::future::join_all;
 use futures_util::lock::Mutex;
 use hadal_blockpool::{Actor, OfferService};
-use hadal_env::Env;
-use hadal_env::Notify;
+use hadal_env::{Env, Notify};
 use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::{ChangeKind, DatanodeProtocol, Newest, ReplicaChange};
 use hadal_proto::{Fault, FaultClass};
@@ -59,6 +59,9 @@ pub(crate) struct BlockPoolService<E: Env> {
     others: Vec<JobSender<Shard<E>>>,
     /// What the shards tell.
     pub(crate) notices: NoticeReceiver,
+    /// Admin requests that arrived as notices. The front end waits for each response, so its limit on
+    /// concurrent calls bounds this queue.
+    pub(crate) forwarded_admin: (Sender<AdminCall>, Receiver<AdminCall>),
     /// Decides which NameNode is obeyed.
     pub(crate) offer_service: RefCell<OfferService>,
     actors: RefCell<BTreeMap<usize, Rc<ActorSlot>>>,
@@ -124,6 +127,7 @@ impl<E: Env> BlockPoolService<E> {
             first,
             others,
             notices,
+            forwarded_admin: async_channel::unbounded(),
             offer_service: RefCell::new(OfferService::new(found.namespace, found.epoch)),
             actors: RefCell::new(BTreeMap::new()),
             next_actor: Cell::new(0),

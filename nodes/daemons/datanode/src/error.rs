@@ -69,3 +69,13 @@ pub(crate) fn fault_of(error: &StoreError) -> Fault {
     };
     Fault::new(class, error.to_string())
 }
+
+/// Exit code when the record of the acknowledged epoch cannot be made durable.
+pub const EXIT_EPOCH_RECORD: i32 = 74;
+
+/// Exit code when more volumes failed than `datanode.failed_volumes_tolerated` allows.
+pub const EXIT_VOLUMES_FAILED: i32 = 75;
+
+/// Exit code when this DataNode can serve nobody as it is configured: a data directory is of another DataNode or cluster than the
+/// others, or of a newer version. If NameNodes refuse it, it keeps asking.
+pub const EXIT_REFUSED: i32 = 76;

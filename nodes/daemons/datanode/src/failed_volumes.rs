@@ -2,6 +2,7 @@
 
 use crate::block_pool_service::{BlockPoolService, alive_storages};
 use crate::config::volume_dir;
+use crate::error::EXIT_VOLUMES_FAILED;
 use crate::volumes::check_tolerated;
 use futures_util::future::{join_all, select};
 use hadal_env::{Env, until};
@@ -91,7 +92,7 @@ fn fail_for_others<E: Env>(service: &Rc<BlockPoolService<E>>, new: &[(PathBuf, S
 async fn stop_process<E: Env>(service: &Rc<BlockPoolService<E>>, reason: &str) {
     let all = service.all();
     join_all(all.iter().map(|service| report_end(service, reason))).await;
-    service.env.stop(crate::EXIT_VOLUMES_FAILED, reason);
+    service.env.stop(EXIT_VOLUMES_FAILED, reason);
 }
 
 /// Tells the NameNodes of a nameservice why the process ends, and waits for their answers for a while.

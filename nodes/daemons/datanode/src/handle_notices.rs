@@ -1,6 +1,5 @@
 //! Handles what the shards tell the [`BlockPoolService`].
 
-use crate::admin;
 use crate::block_pool_service::BlockPoolService;
 use crate::info::datanode_info;
 use crate::notice::Notice;
@@ -50,10 +49,7 @@ fn handle<E: Env>(service: &Rc<BlockPoolService<E>>, notice: Notice) {
         }
         Notice::Describe { answer } => drop(answer.try_send(datanode_info(service))),
         Notice::Operate { request, answer } => {
-            let owner = Rc::clone(service);
-            service.env.spawn("datanode admin", async move {
-                drop(answer.try_send(admin::answer(&owner, *request).await));
-            });
+            drop(service.forwarded_admin.0.try_send((request, answer)));
         }
     }
 }

@@ -59,7 +59,7 @@ mod upstream;
 mod volumes;
 
 pub use config::{DatanodeConfig, NamenodeList, NamenodePeer};
-pub use error::RunError;
+pub use error::{EXIT_EPOCH_RECORD, EXIT_REFUSED, EXIT_VOLUMES_FAILED, RunError};
 pub use hadal_blockpool::PipelineError;
 pub use known_volumes::accept_volume;
 pub use local::LocalReads;
@@ -67,11 +67,3 @@ pub use local_shard::LocalShard;
 pub use read::BlockRead;
 pub use start::{FirstShard, OtherShard, federated_shards, run, shards};
 pub use upstream::{AckSink, FrameSource};
-
-/// Exit code when the record of the acknowledged epoch cannot be made durable.
-pub const EXIT_EPOCH_RECORD: i32 = 74;
-/// Exit code when more volumes failed than `datanode.failed_volumes_tolerated` allows.
-pub const EXIT_VOLUMES_FAILED: i32 = 75;
-/// Exit code when this DataNode can serve nobody as it is configured: a data directory is of another DataNode or cluster than the
-/// others, or of a newer version. If NameNodes refuse it, it keeps asking.
-pub const EXIT_REFUSED: i32 = 76;

@@ -44,6 +44,9 @@ pub(crate) enum Notice {
     },
 }
 
+/// An admin request, and the channel for its response.
+pub(crate) type AdminCall = (Box<admin::Request>, Sender<Result<admin::Response, Fault>>);
+
 /// Sends notices. Clones share the queue.
 #[derive(Clone)]
 pub(crate) struct NoticeSender(Sender<Notice>);

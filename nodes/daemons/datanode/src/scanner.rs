@@ -3,7 +3,6 @@
 //!
 //! Both run on the event loop of the shard that owns the replicas, and leave most of the volume's time to clients (`background`).
 
-use crate::block_pool_service::BlockPoolService;
 use crate::shard::Shard;
 use futures_util::future::select;
 use hadal_blockpool::scanner::{Cursor, Reading, ScanStep, Verdict};
@@ -24,24 +23,7 @@ const NAMES_PAUSE_MS: u64 = 1;
 /// How many unknown files are named in the log. Of the rest it gives the number.
 const NAMED_MAX: usize = 10;
 
-/// Waits until a NameNode has a report of every storage, which is what a starting cluster needs first. Then starts the scanners
-/// of every shard.
-pub(crate) async fn start_when_reported<E: Env>(service: Rc<BlockPoolService<E>>) {
-    loop {
-        let mark = service.answered.mark();
-        let reported = service
-            .slots()
-            .iter()
-            .any(|slot| slot.actor.borrow().has_reported());
-        if reported && service.first.is_open() {
-            break;
-        }
-        service.answered.changed(mark).await;
-    }
-    service.on_each(scan_all);
-}
-
-fn scan_all<E: Env>(shard: &Rc<Shard<E>>) {
+pub(crate) fn scan_all<E: Env>(shard: &Rc<Shard<E>>) {
     let Ok(store) = shard.store() else { return };
     for volume in store.volumes() {
         // The cursor is kept beside the replica store's own directory.

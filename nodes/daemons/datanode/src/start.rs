@@ -1,21 +1,16 @@
 //! Starts a DataNode, which has one thread for each shard.
 
-use crate::actors;
 use crate::block_pool_service::BlockPoolService;
 use crate::common::Common;
 use crate::config::{DatanodeConfig, NamenodeList};
 use crate::error::RunError;
-use crate::failed_volumes;
-use crate::handle_notices;
 use crate::jobs::{JobReceiver, JobSender, jobs};
 use crate::local::LocalReads;
 use crate::local_shard::LocalShard;
 use crate::notice::{NoticeReceiver, NoticeSender, notices};
 use crate::pools::Pools;
-use crate::scanner;
-use crate::serve;
 use crate::shard::Shard;
-use crate::volumes;
+use crate::{actors, admin, failed_volumes, handle_notices, scanner, serve, volumes};
 use hadal_env::Env;
 use hadal_types::DatanodeUuid;
 use std::rc::Rc;
@@ -196,10 +191,10 @@ impl<E: Env> FirstShard<E> {
                 "datanode volumes",
                 failed_volumes::watch(Rc::clone(service)),
             );
-            env.spawn(
-                "datanode scanners",
-                scanner::start_when_reported(Rc::clone(service)),
-            );
+            env.spawn("datanode scanners", start_scanners(Rc::clone(service)));
+        }
+        if let Some(first) = services.first() {
+            env.spawn("datanode admin", admin::serve_forwarded(Rc::clone(first)));
         }
         let pools = Pools::new(shards);
         front_end(LocalShard::new(pools.clone()));
@@ -239,4 +234,21 @@ impl<E: Env> OtherShard<E> {
         front_end(LocalShard::new(pools.clone()));
         serve::accept_connections(pools, None).await;
     }
+}
+
+/// Waits until a NameNode has a report of every storage, which is what a starting cluster needs first. Then starts the scanners
+/// of every shard.
+async fn start_scanners<E: Env>(service: Rc<BlockPoolService<E>>) {
+    loop {
+        let mark = service.answered.mark();
+        let reported = service
+            .slots()
+            .iter()
+            .any(|slot| slot.actor.borrow().has_reported());
+        if reported && service.first.is_open() {
+            break;
+        }
+        service.answered.changed(mark).await;
+    }
+    service.on_each(scanner::scan_all);
 }
