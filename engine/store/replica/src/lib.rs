@@ -7,16 +7,20 @@
 #![forbid(unsafe_code)]
 
 mod body;
+mod candidate;
 mod counters;
+mod create;
 mod directory;
 mod error;
 mod extent;
 mod format;
+mod gather;
 mod geometry;
 mod group_sync;
 mod identity;
 mod info;
 mod inspect;
+mod lend;
 mod load;
 mod loans;
 mod map;
@@ -30,6 +34,8 @@ mod replica_file;
 mod replica_names;
 mod scanner;
 mod shared;
+mod slot_lease;
+mod slots;
 mod space;
 mod split;
 mod startup;
@@ -39,6 +45,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod trash;
+mod trashed;
 mod unreadable;
 mod volume;
 mod writer;

@@ -2,11 +2,11 @@
 
 use crate::StoreError;
 use crate::body::Body;
-use crate::extent::SlotLease;
 use crate::format::{Found, SlotHeader, TailRecord, verified};
 use crate::geometry::PAGE;
 use crate::map::{Location, Replica};
 use crate::replica_file::{Access, ReplicaFile, TailRef};
+use crate::slot_lease::SlotLease;
 use hadal_env::Disk;
 use std::rc::Rc;
 

@@ -1,10 +1,10 @@
 //! The replicas in memory, sorted by `mix(id)`: the order of block reports.
 
 use crate::body::Body;
-use crate::extent::SlotLease;
 use crate::geometry::Geometry;
 use crate::loans::Recall;
 use crate::replica_file::ReplicaFile;
+use crate::slot_lease::SlotLease;
 use crate::volume::Volume;
 use crate::{ReplicaInfo, StoreError};
 use futures_util::lock::Mutex;

@@ -10,13 +10,11 @@
 
 use crate::body::Body;
 use crate::map::Replica;
+use crate::writer::{Held, abandon_writer};
 use crate::{RecoveryInfo, ReplicaStore, ReplicaWriter, StoreError};
-use futures_util::lock::MutexGuard;
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, Planted, ReplicaState};
 use std::rc::Rc;
-
-type Held<'a, D> = MutexGuard<'a, Option<Box<Body<D>>>>;
 
 /// Refuses a replica whose stamp is not within `least..=most`. Below, the replica is outdated: it missed an append or a
 /// pipeline recovery. Above, the request is.
@@ -53,19 +51,6 @@ fn check_length<D: Disk>(replica: &Replica<D>, wanted: u64) -> Result<(), StoreE
         });
     }
     Ok(())
-}
-
-/// Ends a writer after a failed write, mostly on a full disk, and frees its buffers. The replica keeps what is on disk. The
-/// rest is lost, but was never acknowledged as flushed.
-pub(crate) async fn abandon_writer<D: Disk>(replica: &Replica<D>, held: &mut Held<'_, D>) {
-    if let Some(body) = held.as_mut() {
-        // The running writes own buffers, so they must end first. Their outcome changes nothing.
-        let _ = body.drain(replica).await;
-    }
-    **held = None;
-    let mut meta = replica.meta.borrow_mut();
-    meta.received = meta.on_disk;
-    meta.acked = meta.acked.min(meta.on_disk);
 }
 
 impl<D: Disk> ReplicaStore<D> {

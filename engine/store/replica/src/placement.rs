@@ -2,11 +2,11 @@
 
 use crate::StoreError;
 use crate::body::{Body, WriteKind};
-use crate::extent::take_slot;
 use crate::format::{FileHeader, SlotHeader, StoredState, TailRecord, encode_checksums};
 use crate::geometry::{PAGE, SlotClass};
 use crate::map::{Location, Replica};
 use crate::replica_file::{Access, ReplicaFile, TailRef};
+use crate::slot_lease::take_slot;
 use futures_util::stream::StreamExt;
 use hadal_env::{Disk, File};
 use hadal_types::{GenerationStamp, ReplicaState};

@@ -3,10 +3,11 @@
 
 use crate::geometry::SlotClass;
 use crate::space::{DiskSpace, subtract};
-use crate::trash::Trashed;
+use crate::trashed::Trashed;
 use hadal_types::{BlockId, TxId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// The shared state of one volume. The mutex is taken only when a small replica gets or leaves a slot, never for a packet.

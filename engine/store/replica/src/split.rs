@@ -2,10 +2,10 @@
 //! found of their replicas. So the number of shards may change at every start, and no data move.
 
 use crate::counters::Counters;
-use crate::extent::SlotLease;
 use crate::geometry::{Geometry, SlotClass};
 use crate::map::{Location, Meta, Replica};
 use crate::replica_file::{FileFacts, ReplicaFile};
+use crate::slot_lease::SlotLease;
 use crate::volume::{Volume, VolumeParts};
 use crate::{ReplicaStore, StoreError, StoreOptions};
 use hadal_env::Disk;

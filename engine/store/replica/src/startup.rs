@@ -3,19 +3,17 @@
 //! The previous process may have been killed, and its last writes may still be in the page cache only. Whatever this start
 //! builds on is therefore synced first; else a power failure later could take it away.
 
-mod slots;
-
-pub(crate) use slots::{SlotFound, SlotVerdict, classify_slot, read_headers};
-
+use crate::candidate::{Candidate, Place, classify_file};
 use crate::counters::Counters;
-use crate::extent::{Extent, SlotLease};
+use crate::extent::Extent;
 use crate::format::Found;
-use crate::geometry::Geometry;
 use crate::inspect::{self, FileFound};
 use crate::map::{Location, Meta, Replica};
-use crate::recovery::{Data, Decision, Header, Version, choose, decide};
+use crate::recovery::{Decision, Header, Version, choose};
 use crate::replica_names::{self, META_SUFFIX, length_in, meta_path};
-use crate::trash::Trashed;
+use crate::slot_lease::SlotLease;
+use crate::slots::{SlotVerdict, classify_slot, scan_extents};
+use crate::trashed::Trashed;
 use crate::unreadable::Unreadable;
 use crate::volume::Volume;
 use crate::{
@@ -24,34 +22,13 @@ use crate::{
 };
 use futures_util::stream::{self, StreamExt};
 use hadal_env::{Disk, File, OpenOptions};
-use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
-use slots::scan_extents;
+use hadal_types::{BlockId, ReplicaState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 
 /// Replica files looked at side by side.
 const FILES_AT_ONCE: usize = 8;
-
-/// One version of a block on a volume.
-pub(crate) struct Candidate<D: Disk> {
-    pub(crate) block: Block,
-    geometry: Option<Geometry>,
-    pub(crate) decision: Decision,
-    row: &'static str,
-    sequence: u64,
-    settled: bool,
-    intact: bool,
-    /// A slot whose header says FINALIZED, but whose bytes do not all verify.
-    overstated: bool,
-    durable: u64,
-    pub(crate) home: Place<D>,
-}
-
-pub(crate) enum Place<D: Disk> {
-    Slot(Rc<Extent<D>>, u32),
-    File(Box<FileFound>),
-}
 
 impl<D: Disk> ReplicaStore<D> {
     /// Opens the volumes, formatting empty ones, and recovers their replicas by the table of `recovery`:
@@ -389,27 +366,4 @@ async fn list_files<D: Disk>(
         found.push(file?);
     }
     Ok(found)
-}
-
-pub(crate) fn classify_file<D: Disk>(found: FileFound) -> Candidate<D> {
-    let (decision, row) = decide(&found.evidence);
-    let header = found.header;
-    let block = Block {
-        id: found.id,
-        generation_stamp: header.map_or(GenerationStamp(0), |header| header.stamp),
-        length: found.length,
-    };
-    Candidate {
-        block,
-        geometry: found.geometry,
-        decision,
-        row,
-        sequence: header.map_or(u64::MAX, |header| header.sequence),
-        // A file header is one sector and cannot be torn, so a damaged one is rot.
-        settled: found.evidence.settled || found.evidence.header == Header::Unknown,
-        intact: found.evidence.data == Data::All,
-        overstated: false,
-        durable: found.durable,
-        home: Place::File(Box::new(found)),
-    }
 }

@@ -2,14 +2,13 @@
 
 use crate::body::Body;
 use crate::counters::Counters;
-use crate::extent::extent_path;
 use crate::geometry::{Geometry, PAGE};
 use crate::map::{Location, Meta, MetaCell, Replica, ReplicaMap};
 use crate::replica_names::{self, meta_path};
+use crate::slot_lease::extent_path;
 use crate::volume::Volume;
 use crate::{
-    CreateSpec, Deleted, LocalReplicaFile, ReplicaInfo, ReplicaWriter, StoreCounters, StoreError,
-    StoreOptions, VolumeStatus,
+    Deleted, LocalReplicaFile, ReplicaInfo, StoreCounters, StoreError, StoreOptions, VolumeStatus,
 };
 use futures_util::lock::Mutex;
 use hadal_env::Disk;
@@ -45,7 +44,7 @@ pub(crate) struct Inner<D: Disk> {
     pub(crate) options: StoreOptions,
     pub(crate) counters: Rc<Counters>,
     next_instance: Cell<u64>,
-    next_volume: Cell<usize>,
+    pub(crate) next_volume: Cell<usize>,
     /// Number of failed volumes whose replicas have left the map.
     forgotten: Cell<usize>,
     /// The replicas of which this process set a copy aside for an upgrade.
@@ -275,34 +274,6 @@ impl<D: Disk> ReplicaStore<D> {
         self.inner.counters.get()
     }
 
-    /// The volume for a new replica: the one asked for, or the next in turn that has room.
-    fn choose_volume(&self, spec: &CreateSpec) -> Result<Rc<Volume<D>>, StoreError> {
-        let volumes = &self.inner.volumes;
-        let wanted = spec.expected_length.max(1);
-        if let Some(storage) = spec.storage {
-            let volume = volumes
-                .iter()
-                .find(|volume| volume.storage == storage)
-                .ok_or(StoreError::NoStorage(storage))?;
-            volume.alive()?;
-            if volume.remaining() < wanted {
-                return Err(StoreError::OutOfSpace { wanted });
-            }
-            return Ok(volume.clone());
-        }
-        if volumes.iter().all(|volume| volume.is_failed()) {
-            return Err(StoreError::NoVolume);
-        }
-        for step in 0..volumes.len() {
-            let index = (self.inner.next_volume.get() + step) % volumes.len();
-            if !volumes[index].is_failed() && volumes[index].remaining() >= wanted {
-                self.inner.next_volume.set(index + 1);
-                return Ok(volumes[index].clone());
-            }
-        }
-        Err(StoreError::OutOfSpace { wanted })
-    }
-
     /// Puts a replica into the map.
     pub(crate) fn admit(
         &self,
@@ -328,92 +299,6 @@ impl<D: Disk> ReplicaStore<D> {
             self.inner.forgotten.set(0);
         }
         replica
-    }
-
-    fn create(
-        &self,
-        id: BlockId,
-        stamp: GenerationStamp,
-        spec: &CreateSpec,
-        state: ReplicaState,
-    ) -> Result<ReplicaWriter<D>, StoreError> {
-        let max = self.inner.options.block_bytes_max;
-        if spec.expected_length > max {
-            return Err(StoreError::TooLong {
-                id,
-                length: spec.expected_length,
-                max,
-            });
-        }
-        let geometry = Geometry::new(spec.bytes_per_checksum, self.inner.options.group_bytes)?
-            .with_writer_crc(spec.writer_crc);
-        let volume = self.choose_volume(spec)?;
-        volume.shared.reserve(spec.expected_length);
-        let meta = Meta {
-            stamp,
-            state,
-            recovery: None,
-            received: 0,
-            on_disk: 0,
-            acked: 0,
-            durable: 0,
-            location: Location::Memory,
-            stale: Vec::new(),
-            writer: 1,
-            gone: false,
-            reservation: spec.expected_length,
-        };
-        let body = Body::new(
-            geometry,
-            self.inner.options.small_bytes as usize,
-            spec.expected_length,
-        );
-        let replica = self.admit(&volume, id, geometry, meta, Some(Box::new(body)));
-        Ok(ReplicaWriter::new(self.clone(), replica, 1))
-    }
-
-    /// A new RBW replica. This costs no disk operation: the first flush, sync, finish or full group writes it. Until then
-    /// nothing of it survives a crash.
-    pub async fn create_rbw(
-        &self,
-        id: BlockId,
-        stamp: GenerationStamp,
-        spec: CreateSpec,
-    ) -> Result<ReplicaWriter<D>, StoreError> {
-        if let Ok(here) = self.find(id) {
-            return Err(StoreError::AlreadyExists {
-                id,
-                state: here.state(),
-                stamp: here.stamp(),
-            });
-        }
-        self.create(id, stamp, &spec, ReplicaState::Rbw)
-    }
-
-    /// A new TEMPORARY replica: a copy in flight, which no reader sees and which a restart deletes. It replaces a TEMPORARY
-    /// or RBW replica with an older stamp; any other is [`StoreError::AlreadyExists`].
-    pub async fn create_temporary(
-        &self,
-        id: BlockId,
-        stamp: GenerationStamp,
-        spec: CreateSpec,
-    ) -> Result<ReplicaWriter<D>, StoreError> {
-        while let Ok(here) = self.find(id) {
-            let open = matches!(here.state(), ReplicaState::Temporary | ReplicaState::Rbw);
-            if !open || here.stamp() >= stamp {
-                return Err(StoreError::AlreadyExists {
-                    id,
-                    state: here.state(),
-                    stamp: here.stamp(),
-                });
-            }
-            match self.delete_replica(&here).await {
-                Ok(deleted) => self.collect(deleted).await?,
-                Err(StoreError::NotFound { .. }) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        self.create(id, stamp, &spec, ReplicaState::Temporary)
     }
 
     /// Accepts a deletion: when this returns, the replica is out of the map and stays gone after a crash. The bytes of a

@@ -5,20 +5,19 @@
 //! is named by the txid of the edit that began it.
 
 use crate::body::Body;
-use crate::extent::{Extent, SlotLease};
+use crate::candidate::{Candidate, Place, classify_file};
 use crate::format::StoredState;
-use crate::geometry::{PAGE, SlotClass};
-use crate::inspect;
+use crate::geometry::PAGE;
 use crate::map::{Location, Replica};
 use crate::recovery::Decision;
 use crate::replica_file::{Access, ReplicaFile};
 use crate::replica_names::{self, meta_path};
-use crate::startup::{
-    Candidate, Place, SlotFound, SlotVerdict, classify_file, classify_slot, read_headers,
-};
+use crate::slot_lease::SlotLease;
+use crate::slots::{SlotFound, SlotVerdict, classify_slot, read_headers};
+use crate::trashed::{TrashPlace, Trashed, file_name};
 use crate::unreadable::Unreadable;
 use crate::volume::Volume;
-use crate::{Deleted, ReplicaStore, StartupReport, StoreError};
+use crate::{Deleted, ReplicaStore, StartupReport, StoreError, inspect};
 use futures_util::stream::{self, StreamExt};
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, TxId};
@@ -33,78 +32,6 @@ const SLOTS_AT_ONCE: usize = 32;
 /// Replicas that are looked at side by side, and how many are in memory between that and their return.
 const LOOKS_AT_ONCE: usize = 8;
 const LOOKED_AT_MAX: usize = 4_096;
-
-/// One replica that was set aside.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Trashed {
-    /// For which upgrade.
-    pub(crate) upgrade: TxId,
-    pub(crate) id: BlockId,
-    /// Bytes it takes on the disk.
-    pub(crate) bytes: u64,
-    place: TrashPlace,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum TrashPlace {
-    File {
-        sequence: u64,
-        data_length: u64,
-    },
-    Slot {
-        /// Class and number of the extent, by which [`Volume::extent`] finds it.
-        extent: (SlotClass, u32),
-        slot: u32,
-    },
-}
-
-impl Trashed {
-    /// What the header of a slot says of it, if it was set aside.
-    pub(crate) fn in_slot<D: Disk>(found: &SlotFound<D>) -> Option<Self> {
-        let (upgrade, id) = found.set_aside()?;
-        Some(Self::slot(upgrade, id, &found.extent, found.slot))
-    }
-
-    fn slot<D: Disk>(upgrade: TxId, id: BlockId, extent: &Extent<D>, slot: u32) -> Self {
-        Self {
-            upgrade,
-            id,
-            bytes: extent.class.slot(),
-            place: TrashPlace::Slot {
-                extent: (extent.class, extent.number),
-                slot,
-            },
-        }
-    }
-
-    /// What a data file of this name is, if it was set aside.
-    pub(crate) fn in_file(name: &str, data_length: u64, meta_length: u64) -> Option<Self> {
-        let mut numbers = name
-            .strip_prefix("trash_")?
-            .split('_')
-            .map(str::parse::<u64>);
-        let mut next = || numbers.next()?.ok();
-        let (upgrade, id, sequence) = (TxId(next()?), BlockId(next()?), next()?);
-        let trashed = Self::file(upgrade, id, sequence, data_length, meta_length);
-        (file_name(upgrade, id, sequence) == name).then_some(trashed)
-    }
-
-    fn file(upgrade: TxId, id: BlockId, sequence: u64, data_length: u64, meta_length: u64) -> Self {
-        Self {
-            upgrade,
-            id,
-            bytes: data_length + meta_length,
-            place: TrashPlace::File {
-                sequence,
-                data_length,
-            },
-        }
-    }
-}
-
-fn file_name(upgrade: TxId, id: BlockId, sequence: u64) -> String {
-    format!("trash_{}_{}_{sequence}", upgrade.0, id.0)
-}
 
 fn file_path<D: Disk>(volume: &Volume<D>, upgrade: TxId, id: BlockId, sequence: u64) -> PathBuf {
     let name = file_name(upgrade, id, sequence);
@@ -567,5 +494,13 @@ async fn remove<D: Disk>(volume: &Rc<Volume<D>>, trashed: Trashed) -> Result<(),
             volume.shared.free_bytes(trashed.bytes);
             Ok(())
         }
+    }
+}
+
+impl Trashed {
+    /// What the header of a slot says of it, if it was set aside.
+    pub(crate) fn in_slot<D: Disk>(found: &SlotFound<D>) -> Option<Self> {
+        let (upgrade, id) = found.set_aside()?;
+        Some(Self::slot(upgrade, id, &found.extent, found.slot))
     }
 }

@@ -50,7 +50,7 @@ pub(crate) struct Volume<D: Disk> {
     pub(crate) shard: u16,
     replicas_sync: GroupSync,
     extents_sync: GroupSync,
-    extents: RefCell<Extents<D>>,
+    pub(crate) extents: RefCell<Extents<D>>,
     /// Digest tree of this shard's FINALIZED replicas.
     pub(crate) digest: RefCell<DigestTree>,
     pub(crate) loans: Loans,
@@ -150,19 +150,6 @@ impl<D: Disk> Volume<D> {
     }
 
     // ---- extents
-
-    /// An extent of this volume, opened if it is not open here yet.
-    pub(crate) async fn extent(
-        &self,
-        class: SlotClass,
-        number: u32,
-    ) -> Result<Rc<Extent<D>>, StoreError> {
-        let open = self.extents.borrow().get(&(class, number)).cloned();
-        match open {
-            Some(open) => Ok(open),
-            None => Ok(self.add_extent(Extent::open(self, class, number).await?)),
-        }
-    }
 
     /// Adds an open extent. If another task has opened the same one meanwhile, that one is kept and returned: all writers of
     /// an extent must share one [`GroupSync`].

@@ -2,7 +2,6 @@
 
 use crate::body::Body;
 use crate::map::Replica;
-use crate::operations::abandon_writer;
 use crate::{ReplicaInfo, ReplicaStore, StoreError};
 use bytes::Bytes;
 use futures_util::lock::MutexGuard;
@@ -21,8 +20,6 @@ pub struct ReplicaWriter<D: Disk> {
     replica: Rc<Replica<D>>,
     token: u64,
 }
-
-type Held<'a, D> = MutexGuard<'a, Option<Box<Body<D>>>>;
 
 impl<D: Disk> ReplicaWriter<D> {
     pub(crate) fn new(store: ReplicaStore<D>, replica: Rc<Replica<D>>, token: u64) -> Self {
@@ -144,4 +141,19 @@ impl<D: Disk> ReplicaWriter<D> {
         self.replica.take_over();
         flushed
     }
+}
+
+pub(crate) type Held<'a, D> = MutexGuard<'a, Option<Box<Body<D>>>>;
+
+/// Ends a writer after a failed write, mostly on a full disk, and frees its buffers. The replica keeps what is on disk. The
+/// rest is lost, but was never acknowledged as flushed.
+pub(crate) async fn abandon_writer<D: Disk>(replica: &Replica<D>, held: &mut Held<'_, D>) {
+    if let Some(body) = held.as_mut() {
+        // The running writes own buffers, so they must end first. Their outcome changes nothing.
+        let _ = body.drain(replica).await;
+    }
+    **held = None;
+    let mut meta = replica.meta.borrow_mut();
+    meta.received = meta.on_disk;
+    meta.acked = meta.acked.min(meta.on_disk);
 }

@@ -1,10 +1,11 @@
 //! What a start finds in the slots of extents.
 
-use super::{Candidate, Place};
-use crate::extent::{Extent, extent_path, parse_extent_name};
+use crate::candidate::{Candidate, Place};
+use crate::extent::{Extent, parse_extent_name};
 use crate::format::{Found, SlotHeader, StoredState, verified};
 use crate::geometry::{Geometry, PAGE};
 use crate::recovery::{Data, Decision, Evidence, Header, Home, decide};
+use crate::slot_lease::extent_path;
 use crate::unreadable::Unreadable;
 use crate::volume::{EXTENTS, Volume};
 use crate::{StartupReport, StoreError};
@@ -38,7 +39,7 @@ impl<D: Disk> SlotFound<D> {
 }
 
 /// Reads the headers of all slots.
-pub(super) async fn scan_extents<D: Disk>(
+pub(crate) async fn scan_extents<D: Disk>(
     volume: &Rc<Volume<D>>,
     unreadable: &Unreadable,
     report: &mut StartupReport,

@@ -1,0 +1,52 @@
+//! One version of a block found on a volume at startup, and what recovery decides about it.
+
+use crate::extent::Extent;
+use crate::geometry::Geometry;
+use crate::inspect::FileFound;
+use crate::recovery::{Data, Decision, Header, decide};
+use hadal_env::Disk;
+use hadal_types::{Block, GenerationStamp};
+use std::rc::Rc;
+
+/// One version of a block on a volume.
+pub(crate) struct Candidate<D: Disk> {
+    pub(crate) block: Block,
+    pub(crate) geometry: Option<Geometry>,
+    pub(crate) decision: Decision,
+    pub(crate) row: &'static str,
+    pub(crate) sequence: u64,
+    pub(crate) settled: bool,
+    pub(crate) intact: bool,
+    /// A slot whose header says FINALIZED, but whose bytes do not all verify.
+    pub(crate) overstated: bool,
+    pub(crate) durable: u64,
+    pub(crate) home: Place<D>,
+}
+
+pub(crate) enum Place<D: Disk> {
+    Slot(Rc<Extent<D>>, u32),
+    File(Box<FileFound>),
+}
+
+pub(crate) fn classify_file<D: Disk>(found: FileFound) -> Candidate<D> {
+    let (decision, row) = decide(&found.evidence);
+    let header = found.header;
+    let block = Block {
+        id: found.id,
+        generation_stamp: header.map_or(GenerationStamp(0), |header| header.stamp),
+        length: found.length,
+    };
+    Candidate {
+        block,
+        geometry: found.geometry,
+        decision,
+        row,
+        sequence: header.map_or(u64::MAX, |header| header.sequence),
+        // A file header is one sector and cannot be torn, so a damaged one is rot.
+        settled: found.evidence.settled || found.evidence.header == Header::Unknown,
+        intact: found.evidence.data == Data::All,
+        overstated: false,
+        durable: found.durable,
+        home: Place::File(Box::new(found)),
+    }
+}

@@ -1,0 +1,126 @@
+//! Creates replicas.
+
+use crate::body::Body;
+use crate::geometry::Geometry;
+use crate::map::{Location, Meta};
+use crate::volume::Volume;
+use crate::{CreateSpec, ReplicaStore, ReplicaWriter, StoreError};
+use hadal_env::Disk;
+use hadal_types::{BlockId, GenerationStamp, ReplicaState};
+use std::rc::Rc;
+
+impl<D: Disk> ReplicaStore<D> {
+    /// The volume for a new replica: the one asked for, or the next in turn that has room.
+    fn choose_volume(&self, spec: &CreateSpec) -> Result<Rc<Volume<D>>, StoreError> {
+        let volumes = &self.inner.volumes;
+        let wanted = spec.expected_length.max(1);
+        if let Some(storage) = spec.storage {
+            let volume = volumes
+                .iter()
+                .find(|volume| volume.storage == storage)
+                .ok_or(StoreError::NoStorage(storage))?;
+            volume.alive()?;
+            if volume.remaining() < wanted {
+                return Err(StoreError::OutOfSpace { wanted });
+            }
+            return Ok(volume.clone());
+        }
+        if volumes.iter().all(|volume| volume.is_failed()) {
+            return Err(StoreError::NoVolume);
+        }
+        for step in 0..volumes.len() {
+            let index = (self.inner.next_volume.get() + step) % volumes.len();
+            if !volumes[index].is_failed() && volumes[index].remaining() >= wanted {
+                self.inner.next_volume.set(index + 1);
+                return Ok(volumes[index].clone());
+            }
+        }
+        Err(StoreError::OutOfSpace { wanted })
+    }
+
+    fn create(
+        &self,
+        id: BlockId,
+        stamp: GenerationStamp,
+        spec: &CreateSpec,
+        state: ReplicaState,
+    ) -> Result<ReplicaWriter<D>, StoreError> {
+        let max = self.inner.options.block_bytes_max;
+        if spec.expected_length > max {
+            return Err(StoreError::TooLong {
+                id,
+                length: spec.expected_length,
+                max,
+            });
+        }
+        let geometry = Geometry::new(spec.bytes_per_checksum, self.inner.options.group_bytes)?
+            .with_writer_crc(spec.writer_crc);
+        let volume = self.choose_volume(spec)?;
+        volume.shared.reserve(spec.expected_length);
+        let meta = Meta {
+            stamp,
+            state,
+            recovery: None,
+            received: 0,
+            on_disk: 0,
+            acked: 0,
+            durable: 0,
+            location: Location::Memory,
+            stale: Vec::new(),
+            writer: 1,
+            gone: false,
+            reservation: spec.expected_length,
+        };
+        let body = Body::new(
+            geometry,
+            self.inner.options.small_bytes as usize,
+            spec.expected_length,
+        );
+        let replica = self.admit(&volume, id, geometry, meta, Some(Box::new(body)));
+        Ok(ReplicaWriter::new(self.clone(), replica, 1))
+    }
+
+    /// A new RBW replica. This costs no disk operation: the first flush, sync, finish or full group writes it. Until then
+    /// nothing of it survives a crash.
+    pub async fn create_rbw(
+        &self,
+        id: BlockId,
+        stamp: GenerationStamp,
+        spec: CreateSpec,
+    ) -> Result<ReplicaWriter<D>, StoreError> {
+        if let Ok(here) = self.find(id) {
+            return Err(StoreError::AlreadyExists {
+                id,
+                state: here.state(),
+                stamp: here.stamp(),
+            });
+        }
+        self.create(id, stamp, &spec, ReplicaState::Rbw)
+    }
+
+    /// A new TEMPORARY replica: a copy in flight, which no reader sees and which a restart deletes. It replaces a TEMPORARY
+    /// or RBW replica with an older stamp; any other is [`StoreError::AlreadyExists`].
+    pub async fn create_temporary(
+        &self,
+        id: BlockId,
+        stamp: GenerationStamp,
+        spec: CreateSpec,
+    ) -> Result<ReplicaWriter<D>, StoreError> {
+        while let Ok(here) = self.find(id) {
+            let open = matches!(here.state(), ReplicaState::Temporary | ReplicaState::Rbw);
+            if !open || here.stamp() >= stamp {
+                return Err(StoreError::AlreadyExists {
+                    id,
+                    state: here.state(),
+                    stamp: here.stamp(),
+                });
+            }
+            match self.delete_replica(&here).await {
+                Ok(deleted) => self.collect(deleted).await?,
+                Err(StoreError::NotFound { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.create(id, stamp, &spec, ReplicaState::Temporary)
+    }
+}

@@ -1,0 +1,505 @@
+//! Verifies the packets of an open replica and gathers their bytes into buffers for writing.
+//!
+//! Disk writes belong to the body, not to the call that began them. So when a caller drops its call, the next call still
+//! waits for those writes.
+
+use crate::StoreError;
+use crate::body::{Body, CompletedWrite, WriteKind};
+use crate::format::extend;
+use crate::geometry::{Geometry, SlotClass};
+use crate::map::{Location, Replica};
+use crate::replica_file::{Access, ReplicaFile};
+use bytes::Bytes;
+use futures_util::future::{Either, select};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use hadal_env::{Disk, DiskError};
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::rc::Rc;
+use store_record::checksum::{crc32c, crc32c_append};
+
+/// A reading position in the slices of a packet.
+struct Pieces<'a> {
+    data: &'a [Bytes],
+    index: usize,
+    at: usize,
+}
+
+impl<'a> Pieces<'a> {
+    fn copy_to(&mut self, target: &mut [u8]) {
+        let mut at = 0;
+        self.each(target.len(), |slice| {
+            target[at..at + slice.len()].copy_from_slice(slice);
+            at += slice.len();
+        });
+    }
+
+    /// Calls `f` with the next `bytes` bytes, slice by slice.
+    fn each(&mut self, mut bytes: usize, mut f: impl FnMut(&'a [u8])) {
+        while bytes > 0 {
+            let slice = &self.data[self.index][self.at..];
+            let take = slice.len().min(bytes);
+            f(&slice[..take]);
+            bytes -= take;
+            self.at += take;
+            if self.at == self.data[self.index].len() {
+                self.index += 1;
+                self.at = 0;
+            }
+        }
+    }
+}
+
+impl<D: Disk> Body<D> {
+    pub(crate) fn new(geometry: Geometry, small_bytes: usize, expected_length: u64) -> Self {
+        let hint = if expected_length == 0 {
+            u64::MAX
+        } else {
+            expected_length
+        };
+        let class = SlotClass::for_length(hint, geometry.bytes_per_checksum, small_bytes);
+        Self {
+            geometry,
+            front: SlotClass::front(&geometry, small_bytes),
+            gather: None,
+            gather_bytes: class.map_or(geometry.group, |class| class.data().min(geometry.group)),
+            spare: None,
+            group: 0,
+            fill: 0,
+            checksums: Vec::new(),
+            submitted: 0,
+            file: None,
+            handles: None,
+            access: Access::Direct,
+            flushes: 0,
+            units_in_flight: BTreeSet::new(),
+            in_flight: FuturesUnordered::new(),
+            broken: false,
+            cut: false,
+        }
+    }
+
+    pub(crate) fn received(&self) -> u64 {
+        self.group_start() + self.fill as u64
+    }
+
+    pub(crate) fn group_start(&self) -> u64 {
+        self.group * self.geometry.group as u64
+    }
+
+    /// An error if the replica is gone, its volume has failed, or an earlier write found the disk full.
+    pub(crate) fn check_usable(&self, replica: &Replica<D>) -> Result<(), StoreError> {
+        replica.check_present()?;
+        if self.broken {
+            return Err(StoreError::OutOfSpace { wanted: 0 });
+        }
+        Ok(())
+    }
+
+    // ---- completed writes
+
+    /// Takes the buffer of a completed write back, and records where the replica's bytes are now.
+    pub(crate) fn completed(
+        &mut self,
+        replica: &Replica<D>,
+        done: CompletedWrite<D>,
+    ) -> Result<(), StoreError> {
+        let CompletedWrite { result, buf, kind } = done;
+        match &kind {
+            WriteKind::Units { keep: true, .. }
+            | WriteKind::Tail(_)
+            | WriteKind::TailCopy
+            | WriteKind::Slot { .. } => self.gather = Some(buf),
+            WriteKind::Units { keep: false, .. } => self.spare = Some(buf),
+            WriteKind::Page => drop(buf),
+        }
+        // A replica can be closed on a full disk. It gets the copy when a reader needs it.
+        if matches!((&kind, &result), (WriteKind::TailCopy, Err(error)) if error.is_full()) {
+            return Ok(());
+        }
+        if result.is_err() {
+            self.broken = true;
+        }
+        replica.volume.check(result)?;
+        match kind {
+            WriteKind::Units { from, .. } => {
+                self.units_in_flight.remove(&from);
+                let file = self.file.clone().expect("units are written to a file");
+                // Writes complete in any order. Only bytes before the first one still under way are surely there.
+                file.in_place.set(
+                    self.units_in_flight
+                        .first()
+                        .copied()
+                        .unwrap_or(self.submitted),
+                );
+                if file.in_place.get() >= replica.meta.borrow().on_disk {
+                    self.moved_to_file(replica, &file, file.in_place.get());
+                }
+            }
+            WriteKind::Tail(tail) => self
+                .file
+                .as_ref()
+                .expect("tails are written to a file")
+                .tail
+                .set(Some(tail)),
+            WriteKind::Page | WriteKind::TailCopy => {}
+            WriteKind::Slot {
+                lease,
+                sequence,
+                length,
+            } => {
+                lease.extent.wrote(sequence);
+                let mut meta = replica.meta.borrow_mut();
+                if let Location::Slot(old) =
+                    std::mem::replace(&mut meta.location, Location::Slot(lease))
+                {
+                    meta.stale.push(old);
+                }
+                meta.on_disk = length;
+            }
+        }
+        Ok(())
+    }
+
+    /// The replica's file now has `on_disk` bytes of it, at least as many as any slot.
+    pub(crate) fn moved_to_file(
+        &self,
+        replica: &Replica<D>,
+        file: &Rc<ReplicaFile<D>>,
+        on_disk: u64,
+    ) {
+        let mut meta = replica.meta.borrow_mut();
+        if let Location::Slot(old) =
+            std::mem::replace(&mut meta.location, Location::File(file.clone()))
+        {
+            meta.stale.push(old);
+        }
+        meta.on_disk = on_disk;
+    }
+
+    /// Waits for all writes in flight. Returns the first error, but only after the last write has ended.
+    pub(crate) async fn drain(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
+        let mut first = Ok(());
+        while let Some(done) = self.in_flight.next().await {
+            let result = self.completed(replica, done);
+            first = first.and(result);
+        }
+        first
+    }
+
+    /// Starts a write. Polled once here, so that it reaches the kernel now and not at the next wait.
+    pub(crate) async fn submit(
+        &mut self,
+        replica: &Replica<D>,
+        write: impl Future<Output = (Result<(), DiskError>, D::Buf)> + 'static,
+        kind: WriteKind<D>,
+    ) -> Result<(), StoreError> {
+        self.in_flight.push(Box::pin(async move {
+            let (result, buf) = write.await;
+            CompletedWrite { result, buf, kind }
+        }));
+        if let std::task::Poll::Ready(Some(done)) = futures_util::poll!(self.in_flight.next()) {
+            self.completed(replica, done)?;
+        }
+        Ok(())
+    }
+
+    // ---- buffers
+
+    /// A buffer from the pool, or the first one that comes back from a write in flight. Waiting for the pool alone could
+    /// deadlock: this body may itself hold the buffers that the pool lacks.
+    pub(crate) async fn acquire(
+        &mut self,
+        replica: &Replica<D>,
+        bytes: usize,
+    ) -> Result<D::Buf, StoreError> {
+        loop {
+            if let Some(spare) = self.spare.take_if(|spare| spare.as_ref().len() >= bytes) {
+                return Ok(spare);
+            }
+            if self.in_flight.is_empty() {
+                return Ok(replica.volume.disk.buf(bytes).await);
+            }
+            let done =
+                match select(pin!(replica.volume.disk.buf(bytes)), self.in_flight.next()).await {
+                    Either::Left((buf, _)) => return Ok(buf),
+                    Either::Right((done, _)) => done,
+                };
+            if let Some(done) = done {
+                self.completed(replica, done)?;
+            }
+        }
+    }
+
+    /// Makes sure the gather buffer is here and has room for `room` bytes of the current group.
+    pub(crate) async fn ensure_gather(
+        &mut self,
+        replica: &Replica<D>,
+        room: usize,
+    ) -> Result<(), StoreError> {
+        if self.gather.is_none() && self.fill > 0 {
+            self.drain(replica).await?;
+        }
+        if self.gather.is_none() && self.submitted < self.received() {
+            self.fetch(replica).await?;
+        }
+        if self.gather.is_none() {
+            // Without a buffer, all bytes must be in place already: that is so after a load at the end of a unit.
+            assert!(
+                self.submitted == self.received(),
+                "gathered bytes went missing"
+            );
+            let wide = room > self.gather_bytes || self.group > 0;
+            let bytes = if wide {
+                self.geometry.group
+            } else {
+                self.gather_bytes
+            };
+            self.gather = Some(self.acquire(replica, self.front + bytes).await?);
+        }
+        let have = self.gather.as_ref().expect("just put there").as_ref().len() - self.front;
+        if have < room {
+            let mut wide = self
+                .acquire(replica, self.front + self.geometry.group)
+                .await?;
+            let old = self.gather.take().expect("just put there");
+            let range = self.front..self.front + self.fill;
+            wide.as_mut()[range.clone()].copy_from_slice(&old.as_ref()[range]);
+            replica
+                .volume
+                .counters
+                .update(|c| c.bytes_copied += self.fill as u64);
+            self.gather = Some(wide);
+        }
+        Ok(())
+    }
+
+    /// Frees the buffers of an idle writer: flushes what they hold, which [`Self::fetch`] reads again when the writer goes on.
+    /// A small TEMPORARY replica is in memory only, and keeps its buffer.
+    pub(crate) async fn rest(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
+        if self.gather.is_some() || !self.in_flight.is_empty() {
+            self.flush(replica).await?;
+        }
+        self.spare = None;
+        if replica.meta.borrow().on_disk == self.received() {
+            self.gather = None;
+        }
+        Ok(())
+    }
+
+    /// Reads the gathered bytes again, after [`Self::rest`] has freed their buffer.
+    async fn fetch(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
+        let loaded = Self::load(replica, self.received()).await?;
+        if loaded.checksums != self.checksums {
+            return Err(StoreError::Corrupt {
+                id: replica.id,
+                what: "other bytes are read than were written",
+            });
+        }
+        self.gather = loaded.gather;
+        Ok(())
+    }
+
+    // ---- taking bytes
+
+    /// Refuses a packet that cannot follow what was received, or has too few or too many bytes of checksums. Returns where it
+    /// ends.
+    fn check_packet(
+        &self,
+        replica: &Replica<D>,
+        offset: u64,
+        length: u64,
+        checksum_bytes: usize,
+    ) -> Result<u64, StoreError> {
+        let (id, known) = (replica.id, self.received());
+        let chunk = self.geometry.bytes_per_checksum as u64;
+        if offset > known || (offset != known && !offset.is_multiple_of(chunk)) {
+            return Err(StoreError::Gap {
+                id,
+                offset,
+                length: known,
+            });
+        }
+        let end = offset.saturating_add(length);
+        let max = replica.volume.options.block_bytes_max;
+        if end > max {
+            return Err(StoreError::TooLong {
+                id,
+                length: end,
+                max,
+            });
+        }
+        let needed = match length {
+            0 => 0,
+            _ => (end.div_ceil(chunk) - offset / chunk) as usize * 4,
+        };
+        if checksum_bytes != needed {
+            return Err(StoreError::ChecksumCount {
+                id,
+                given: checksum_bytes,
+                needed,
+            });
+        }
+        Ok(end)
+    }
+
+    /// Takes a packet; see [`crate::ReplicaWriter::write`].
+    pub(crate) async fn write(
+        &mut self,
+        replica: &Replica<D>,
+        offset: u64,
+        data: &[Bytes],
+        checksums: &[u8],
+    ) -> Result<(), StoreError> {
+        self.check_usable(replica)?;
+        let total = data.iter().map(|slice| slice.len() as u64).sum();
+        let end = self.check_packet(replica, offset, total, checksums.len())?;
+        let id = replica.id;
+        let chunk = self.geometry.bytes_per_checksum as u64;
+        let first = offset / chunk;
+        let mut pieces = Pieces {
+            data,
+            index: 0,
+            at: 0,
+        };
+        let mut position = offset;
+        let (checksums, _) = checksums.as_chunks();
+        let mut index = 0;
+        while index < checksums.len() {
+            let whole = ((end - position) / chunk) as usize;
+            if whole > 0 && position == self.received() && position.is_multiple_of(chunk) {
+                let expected = &checksums[index..index + whole];
+                index += self.append_chunks(replica, &mut pieces, expected).await?;
+                position = self.received();
+                continue;
+            }
+            let expected = u32::from_le_bytes(checksums[index]);
+            let piece_end = ((first + index as u64 + 1) * chunk).min(end);
+            let known = self.received();
+            let computed = if piece_end <= known {
+                let mut crc = 0;
+                pieces.each((piece_end - position) as usize, |slice| {
+                    crc = crc32c_append(crc, slice)
+                });
+                crc
+            } else {
+                pieces.each((known - position) as usize, |_| {});
+                self.append_verified(
+                    replica,
+                    &mut pieces,
+                    (piece_end - known) as usize,
+                    position == known,
+                    expected,
+                )
+                .await?
+            };
+            if computed != expected {
+                return Err(StoreError::ChecksumMismatch {
+                    id,
+                    chunk: first + index as u64,
+                    expected,
+                    computed,
+                });
+            }
+            position = piece_end;
+            index += 1;
+            replica.meta.borrow_mut().received = self.received();
+        }
+        Ok(())
+    }
+
+    /// Appends whole chunks with these checksums, as far as they fit into the group. Returns how
+    /// many. Bulk data takes this path: one large copy is faster than one per chunk.
+    async fn append_chunks(
+        &mut self,
+        replica: &Replica<D>,
+        pieces: &mut Pieces<'_>,
+        expected: &[[u8; 4]],
+    ) -> Result<usize, StoreError> {
+        if self.fill == self.geometry.group {
+            self.close_group(replica).await?;
+        }
+        let chunk = self.geometry.bytes_per_checksum;
+        let bytes = (expected.len() * chunk).min(self.geometry.group - self.fill);
+        self.ensure_gather(replica, self.fill + bytes).await?;
+        let (start, before) = (self.front + self.fill, self.checksums.len());
+        let target = &mut self.gather.as_mut().expect("ensured").as_mut()[start..start + bytes];
+        pieces.copy_to(target);
+        let mut mismatch = None;
+        for (data, expected) in target.chunks(chunk).zip(expected) {
+            let (computed, expected) = (crc32c(data), u32::from_le_bytes(*expected));
+            if computed != expected {
+                mismatch = Some((computed, expected));
+                break;
+            }
+            self.checksums.push(computed);
+        }
+        let count = self.checksums.len() - before;
+        self.took(replica, count * chunk);
+        match mismatch {
+            None => Ok(count),
+            Some((computed, expected)) => Err(StoreError::ChecksumMismatch {
+                id: replica.id,
+                chunk: self.received() / chunk as u64,
+                expected,
+                computed,
+            }),
+        }
+    }
+
+    /// Counts bytes that were copied into the gather buffer and have passed verification.
+    fn took(&mut self, replica: &Replica<D>, bytes: usize) {
+        self.fill += bytes;
+        replica.meta.borrow_mut().received = self.received();
+        replica.volume.counters.update(|c| {
+            c.bytes_copied += bytes as u64;
+            c.bytes_stored += bytes as u64;
+        });
+    }
+
+    /// Appends `bytes` bytes, all within one chunk, if they match `expected`. With `alone` that checksum covers just these
+    /// bytes, otherwise the chunk from its start. Returns the checksum computed.
+    async fn append_verified(
+        &mut self,
+        replica: &Replica<D>,
+        pieces: &mut Pieces<'_>,
+        bytes: usize,
+        alone: bool,
+        expected: u32,
+    ) -> Result<u32, StoreError> {
+        if self.fill == self.geometry.group {
+            self.close_group(replica).await?;
+        }
+        self.ensure_gather(replica, self.fill + bytes).await?;
+        let chunk = self.geometry.bytes_per_checksum;
+        let inside = self.fill % chunk;
+        let before = if inside == 0 {
+            0
+        } else {
+            *self.checksums.last().expect("a begun chunk has a checksum")
+        };
+        let start = self.front + self.fill;
+        let target = &mut self.gather.as_mut().expect("ensured").as_mut()[start..start + bytes];
+        pieces.copy_to(target);
+        let crc = crc32c_append(if alone { 0 } else { before }, target);
+        if crc != expected {
+            // `fill` has not moved, so the bytes do not count.
+            return Ok(crc);
+        }
+        let whole = if alone && inside > 0 {
+            extend(before, inside, target)
+        } else {
+            crc
+        };
+        if inside == 0 {
+            self.checksums.push(whole);
+        } else {
+            *self
+                .checksums
+                .last_mut()
+                .expect("a begun chunk has a checksum") = whole;
+        }
+        self.took(replica, bytes);
+        Ok(crc)
+    }
+}

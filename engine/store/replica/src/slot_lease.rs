@@ -1,0 +1,268 @@
+//! Opens and syncs extents, and leases their slots to small replicas. Extents are always read and
+//! written through the page cache.
+
+use crate::StoreError;
+use crate::extent::Extent;
+use crate::format::{SlotHeader, SlotPlace};
+use crate::geometry::{PAGE, SLOT_FIXED, SlotClass};
+use crate::group_sync::GroupSync;
+use crate::volume::{EXTENTS, Volume};
+use hadal_env::{Disk, File, OpenOptions};
+use hadal_types::{BlockId, TxId};
+use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
+use std::rc::Rc;
+
+/// The writes that a running flush covers. If the flush is dropped half-way, they count as unflushed again.
+struct Covered<'a> {
+    sequences: Vec<u64>,
+    written: &'a RefCell<Vec<u64>>,
+}
+
+impl Drop for Covered<'_> {
+    fn drop(&mut self) {
+        self.written.borrow_mut().append(&mut self.sequences);
+    }
+}
+
+impl<D: Disk> Extent<D> {
+    /// Opens an extent file; creates or extends it when needed. The caller makes its name durable.
+    pub(crate) async fn open(
+        volume: &Volume<D>,
+        class: SlotClass,
+        number: u32,
+    ) -> Result<Self, StoreError> {
+        let path = extent_path(volume, class, number);
+        let file = volume.check(
+            volume
+                .disk
+                .open(&path, OpenOptions::create().random())
+                .await,
+        )?;
+        let slots =
+            (volume.options.extent_bytes / class.slot()).clamp(1, u64::from(u32::MAX)) as u32;
+        let length = volume.check(file.length().await)?;
+        let slots = slots.max(u32::try_from(length / class.slot()).unwrap_or(u32::MAX));
+        let bytes = u64::from(slots) * class.slot();
+        if length < bytes {
+            if let Err(error) = file.allocate(length, bytes - length).await {
+                // A new extent without space is removed: its slots would look like free room.
+                if error.is_full() && length == 0 {
+                    volume.check(volume.disk.remove_file(&path).await)?;
+                }
+                volume.check(Err(error))?;
+            }
+            volume.shared.took(bytes - length);
+        }
+        Ok(Self {
+            class,
+            number,
+            slots,
+            file,
+            sync: GroupSync::default(),
+            written: RefCell::default(),
+        })
+    }
+
+    /// The place that the header of one of its slots must name.
+    pub(crate) fn place(&self, volume: &Volume<D>, slot: u32) -> SlotPlace {
+        SlotPlace {
+            storage: volume.storage,
+            class: self.class.0,
+            extent: self.number,
+            slot,
+        }
+    }
+
+    /// Makes every completed write durable, in one flush for all who ask meanwhile.
+    pub(crate) async fn sync(&self, volume: &Volume<D>) -> Result<(), StoreError> {
+        self.sync
+            .run(|| async {
+                volume.alive()?;
+                let mut covered = Covered {
+                    sequences: self.written.take(),
+                    written: &self.written,
+                };
+                volume.counters.update(|c| c.syncs += 1);
+                volume.check(self.file.sync_data().await)?;
+                volume
+                    .shared
+                    .slots_durable(&std::mem::take(&mut covered.sequences));
+                Ok(())
+            })
+            .await
+    }
+}
+
+pub(crate) fn extent_path<D: Disk>(volume: &Volume<D>, class: SlotClass, number: u32) -> PathBuf {
+    volume
+        .dir
+        .join(EXTENTS)
+        .join(format!("x{}_{number}", class.0))
+}
+
+/// A slot in use by a replica and its readers. It goes back to the free list when the last of them is gone **and** it was
+/// detached. A cancelled write may still reach its slot later, so such a slot is not given out again before the next start.
+pub(crate) struct SlotLease<D: Disk> {
+    pub(crate) volume: Rc<Volume<D>>,
+    pub(crate) extent: Rc<Extent<D>>,
+    pub(crate) slot: u32,
+    detached: Cell<bool>,
+    /// Set for a slot found torn at start, whose header names more bytes than verify: the sequence of that header.
+    pub(crate) overstated: Option<u64>,
+}
+
+impl<D: Disk> Drop for SlotLease<D> {
+    fn drop(&mut self) {
+        if self.detached.get() {
+            let (class, number) = (self.extent.class, self.extent.number);
+            let shared = &self.volume.shared;
+            shared.free_slots(class, number, std::iter::once(self.slot));
+        }
+    }
+}
+
+impl<D: Disk> SlotLease<D> {
+    /// A slot found in use at start, or just taken.
+    pub(crate) fn found(volume: &Rc<Volume<D>>, extent: &Rc<Extent<D>>, slot: u32) -> Self {
+        volume.shared.use_bytes(extent.class.slot());
+        Self::counted(volume, extent, slot, None)
+    }
+
+    /// A slot that the volume's account of space knows already.
+    pub(crate) fn counted(
+        volume: &Rc<Volume<D>>,
+        extent: &Rc<Extent<D>>,
+        slot: u32,
+        overstated: Option<u64>,
+    ) -> Self {
+        Self {
+            volume: volume.clone(),
+            extent: extent.clone(),
+            slot,
+            detached: Cell::new(false),
+            overstated,
+        }
+    }
+
+    /// Marks a slot that was found torn. It stays as it is until it is detached, so every start until then must verify it.
+    pub(crate) fn overstated(mut self, sequence: Option<u64>) -> Self {
+        if let Some(sequence) = sequence {
+            self.volume.shared.mark_unsynced(sequence);
+        }
+        self.overstated = sequence;
+        self
+    }
+
+    pub(crate) fn place(&self) -> SlotPlace {
+        self.extent.place(&self.volume, self.slot)
+    }
+
+    pub(crate) fn offset(&self) -> u64 {
+        self.extent.offset(self.slot)
+    }
+
+    pub(crate) async fn sync(&self) -> Result<(), StoreError> {
+        self.extent.sync(&self.volume).await
+    }
+
+    /// Writes into the header for which upgrade the slot is set aside; `None`: it holds a replica. [`Self::sync`] makes it durable.
+    pub(crate) async fn mark(&self, id: BlockId, upgrade: Option<TxId>) -> Result<(), StoreError> {
+        self.volume.alive()?;
+        let page = self.volume.disk.buf(PAGE).await;
+        let (file, offset) = (&self.extent.file, self.offset());
+        let read = self.volume.read(id, file, page, 0..PAGE, offset);
+        let mut page = read.await?;
+        if !SlotHeader::set_upgrade(&mut page.as_mut()[..SLOT_FIXED], upgrade) {
+            return Err(StoreError::Corrupt {
+                id,
+                what: "slot header",
+            });
+        }
+        let (result, page) = file.write_at(page, 0..PAGE, offset).await;
+        drop(page);
+        self.volume.check(result)
+    }
+
+    /// Frees the slot durably, so that no later start finds its replica. Only the header is overwritten. The data stay
+    /// readable as long as a reader holds the lease.
+    pub(crate) async fn detach(&self) -> Result<(), StoreError> {
+        self.volume.alive()?;
+        let mut page = self.volume.disk.buf(PAGE).await;
+        page.as_mut()[..PAGE].fill(0);
+        let (result, page) = self
+            .extent
+            .file
+            .write_at(page, 0..PAGE, self.offset())
+            .await;
+        drop(page);
+        self.volume.check(result)?;
+        self.sync().await?;
+        self.volume.shared.slots_durable(self.overstated.as_slice());
+        self.volume.shared.free_bytes(self.extent.class.slot());
+        self.detached.set(true);
+        Ok(())
+    }
+}
+
+/// Takes a free slot. Makes a new extent when this shard has no free slot to give out.
+pub(crate) async fn take_slot<D: Disk>(
+    volume: &Rc<Volume<D>>,
+    class: SlotClass,
+) -> Result<SlotLease<D>, StoreError> {
+    volume.alive()?;
+    loop {
+        let number = match volume.shared.extent_with_room(class, volume.shard) {
+            Some(number) => number,
+            None => match grow(volume, class).await {
+                Ok(()) => continue,
+                // Full, but an extent of another shard may have a free slot.
+                Err(full @ StoreError::OutOfSpace { .. }) => {
+                    volume.shared.any_extent_with_room(class).ok_or(full)?
+                }
+                Err(error) => return Err(error),
+            },
+        };
+        let extent = volume.extent(class, number).await?;
+        if let Some(slot) = volume.shared.take_slot(class, number) {
+            return Ok(SlotLease::found(volume, &extent, slot));
+        }
+    }
+}
+
+/// Adds an extent, unless another task has done it meanwhile.
+async fn grow<D: Disk>(volume: &Rc<Volume<D>>, class: SlotClass) -> Result<(), StoreError> {
+    let _growing = volume.growing.lock().await;
+    let (shared, shard) = (&volume.shared, volume.shard);
+    if shared.extent_with_room(class, shard).is_some() {
+        return Ok(());
+    }
+    let number = shared.new_extent(class, shard);
+    let extent = Extent::open(volume, class, number.number).await?;
+    volume.counters.update(|c| {
+        c.files_created += 1;
+        c.syncs += 1;
+    });
+    volume.check(extent.file.sync_data().await)?;
+    volume.sync_extents_dir().await?;
+    number.keep();
+    let extent = volume.add_extent(extent);
+    let free = (0..extent.slots).rev();
+    shared.free_slots(class, extent.number, free);
+    Ok(())
+}
+
+impl<D: Disk> Volume<D> {
+    /// An extent of this volume, opened if it is not open here yet.
+    pub(crate) async fn extent(
+        &self,
+        class: SlotClass,
+        number: u32,
+    ) -> Result<Rc<Extent<D>>, StoreError> {
+        let open = self.extents.borrow().get(&(class, number)).cloned();
+        match open {
+            Some(open) => Ok(open),
+            None => Ok(self.add_extent(Extent::open(self, class, number).await?)),
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The record of a replica that is kept in the trash during a rolling upgrade.
+
+use crate::extent::Extent;
+use crate::geometry::SlotClass;
+use hadal_env::Disk;
+use hadal_types::{BlockId, TxId};
+
+/// One replica that was set aside.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Trashed {
+    /// For which upgrade.
+    pub(crate) upgrade: TxId,
+    pub(crate) id: BlockId,
+    /// Bytes it takes on the disk.
+    pub(crate) bytes: u64,
+    pub(crate) place: TrashPlace,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum TrashPlace {
+    File {
+        sequence: u64,
+        data_length: u64,
+    },
+    Slot {
+        /// Class and number of the extent, by which [`Volume::extent`] finds it.
+        extent: (SlotClass, u32),
+        slot: u32,
+    },
+}
+
+impl Trashed {
+    pub(crate) fn slot<D: Disk>(upgrade: TxId, id: BlockId, extent: &Extent<D>, slot: u32) -> Self {
+        Self {
+            upgrade,
+            id,
+            bytes: extent.class.slot(),
+            place: TrashPlace::Slot {
+                extent: (extent.class, extent.number),
+                slot,
+            },
+        }
+    }
+
+    /// What a data file of this name is, if it was set aside.
+    pub(crate) fn in_file(name: &str, data_length: u64, meta_length: u64) -> Option<Self> {
+        let mut numbers = name
+            .strip_prefix("trash_")?
+            .split('_')
+            .map(str::parse::<u64>);
+        let mut next = || numbers.next()?.ok();
+        let (upgrade, id, sequence) = (TxId(next()?), BlockId(next()?), next()?);
+        let trashed = Self::file(upgrade, id, sequence, data_length, meta_length);
+        (file_name(upgrade, id, sequence) == name).then_some(trashed)
+    }
+
+    pub(crate) fn file(
+        upgrade: TxId,
+        id: BlockId,
+        sequence: u64,
+        data_length: u64,
+        meta_length: u64,
+    ) -> Self {
+        Self {
+            upgrade,
+            id,
+            bytes: data_length + meta_length,
+            place: TrashPlace::File {
+                sequence,
+                data_length,
+            },
+        }
+    }
+}
+
+pub(crate) fn file_name(upgrade: TxId, id: BlockId, sequence: u64) -> String {
+    format!("trash_{}_{}_{sequence}", upgrade.0, id.0)
+}
