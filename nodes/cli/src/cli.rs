@@ -6,27 +6,24 @@ use crate::admin::haadmin::Haadmin;
 use crate::balancer::{self, BalancerArgs};
 use crate::client_config::ClientConfigArgs;
 use crate::console::Console;
-
 use crate::demo::{self, DemoArgs};
 use crate::dev::{self, UpArgs};
 use crate::doctor::DoctorArgs;
+use crate::exit::USAGE;
 use crate::files::verbs::DfsArgs;
 use crate::fsck::FsckArgs;
 use crate::getconf::GetconfArgs;
+use crate::global::Global;
 use crate::oev::OevArgs;
 use crate::oiv::OivArgs;
-use crate::settings::Settings;
 use crate::tls::Tls;
-use crate::{admin, client_config, doctor, files, fsck, getconf, oev, oiv, pages, session, tls};
+use crate::{
+    admin, client_config, doctor, files, fsck, getconf, oev, oiv, pages, tls, unsupported,
+};
 use anyhow::Result;
-use clap::{Args, Parser, Subcommand, ValueEnum};
-use hadal_config::{Config, Loaded};
-use hadal_launcher::{FormatArgs, NodeArgs};
+use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use hadal_launcher::FormatArgs;
 use std::path::PathBuf;
-use std::sync::Arc;
-
-/// Exit code of an invalid command line (Hadoop's).
-pub(crate) const USAGE: i32 = 255;
 
 /// HDFS with high availability, rebuilt.
 #[derive(Parser, Debug)]
@@ -43,75 +40,6 @@ pub(crate) struct Cli {
     pub(crate) global: Global,
     #[command(subcommand)]
     pub(crate) command: Command,
-}
-
-/// Options of every command.
-#[derive(Args, Clone, Debug, Default)]
-pub(crate) struct Global {
-    /// Configuration file [otherwise HADAL_CONFIG, ./hadal-dev/client.toml, ~/.config/hadal/client.toml, /etc/hadal/client.toml, /etc/hadal/hadal.toml; a node: HADAL_CONFIG, /etc/hadal/hadal.toml]
-    #[arg(long, global = true, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
-    /// Set a configuration key for this command, as in -D client.replication=2
-    #[arg(short = 'D', global = true, value_name = "KEY=VALUE")]
-    pub(crate) set: Vec<String>,
-    /// The default file system: a nameservice or NameNode of the configured cluster, or file:/// for `dfs`
-    #[arg(long, global = true, value_name = "URI")]
-    pub(crate) fs: Option<String>,
-    /// Print results as JSON
-    #[arg(long, global = true)]
-    pub(crate) json: bool,
-    /// No progress bars, no remarks
-    #[arg(long, global = true)]
-    pub(crate) quiet: bool,
-    /// No colours
-    #[arg(long, global = true)]
-    pub(crate) no_color: bool,
-}
-
-impl Global {
-    /// The configuration keys set on the command line.
-    pub(crate) fn settings(&self) -> Result<Settings> {
-        Settings::read(&self.set, self.fs.as_deref())
-    }
-
-    /// The configuration of a client command, including the keys set on the command line.
-    pub(crate) fn load(&self, console: &Console) -> Result<Loaded> {
-        self.load_with(&self.settings()?, console)
-    }
-
-    /// As [`Global::load`], but the default file system may be the local disk. Also returns its
-    /// URI, if the command line names one.
-    pub(crate) fn load_for_files(&self, console: &Console) -> Result<(Config, Option<String>)> {
-        let settings = self.settings()?;
-        let default = settings.default_fs().map(str::to_owned);
-        let loaded = self.load_with(&settings.without_local(), console)?;
-        Ok((loaded.config, default))
-    }
-
-    fn load_with(&self, settings: &Settings, console: &Console) -> Result<Loaded> {
-        let mut loaded = session::load_config_with(self.config.as_deref(), &settings.own)?;
-        if let Some(chosen) = settings.chosen(&loaded.config.cluster) {
-            loaded.config.cluster = chosen;
-        }
-        settings.check_file_systems(&loaded.config.cluster)?;
-        settings.tell(console);
-        Ok(loaded)
-    }
-
-    fn console(&self) -> Arc<Console> {
-        Arc::new(Console::new(self.json, self.quiet, self.no_color))
-    }
-
-    fn daemon(&self, id: Option<String>) -> Result<NodeArgs> {
-        let config = session::daemon_config_path(self.config.as_deref());
-        let settings = self.settings()?;
-        settings.tell(&self.console());
-        Ok(NodeArgs {
-            config,
-            id,
-            set: settings.own,
-        })
-    }
 }
 
 /// All commands.
@@ -201,7 +129,7 @@ impl NodeOptions {
         let word = self.rest.first()?;
         let bare = word.trim_start_matches('-');
         if DAEMON_OPTIONS.contains(&bare) {
-            return Some(admin::missing(console, &format!("{command} -{bare}")));
+            return Some(unsupported::missing(console, &format!("{command} -{bare}")));
         }
         console.error(format!(
             "{command}: Illegal option {word}\n`hadal {command} --help' lists the options"
@@ -365,6 +293,11 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Dfs(args) => {
             hadal_trace::span!(None, "hadal dfs").in_scope(|| files::run(&global, console, args))
         }
+        Command::Dfsadmin(Dfsadmin::Help { command }) => Ok(admin::dfsadmin_help::run(
+            &console,
+            Cli::command(),
+            command.as_deref(),
+        )),
         Command::Dfsadmin(verb) => admin::dfsadmin::run(&global, console, verb),
         Command::Haadmin(verb) => admin::haadmin::run(&global, console, verb),
         Command::Debug(verb) => admin::debug::run(&global, console, verb),
@@ -390,8 +323,8 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
             }
             None => hadal_launcher::datanode(&global.daemon(args.node.id)?),
         },
-        Command::Completions { shell } => pages::completions(&console, shell),
-        Command::Man { dir } => pages::manual(&console, dir.as_deref()),
+        Command::Completions { shell } => pages::completions(&console, Cli::command(), shell),
+        Command::Man { dir } => pages::manual(&console, Cli::command(), dir.as_deref()),
         Command::Version => {
             console.line(format!("Hadal {}", env!("CARGO_PKG_VERSION")));
             console.flush();

@@ -1,7 +1,7 @@
 //! `hadal client-config --hadoop`: what programs written for HDFS need to know of this cluster.
 
-use crate::cli::Global;
 use crate::console::Console;
+use crate::global::Global;
 use crate::uri;
 use crate::viewer::escaped;
 use anyhow::{Context, Result, bail};

@@ -1,7 +1,7 @@
 //! Converts Hadoop's command lines into what clap parses: `fsck / -files` becomes `fsck / --files`.
 
-use crate::admin;
 use crate::files::verbs;
+use crate::unsupported;
 use clap::Command;
 
 /// A command line that is refused before clap sees it. The text goes to standard error, and the exit code is 255.
@@ -119,7 +119,7 @@ fn group_verb(out: &mut Vec<String>, rest: Vec<String>, group: &Command) -> Resu
     if let Some(verb) = rest.next() {
         let bare = verb.strip_prefix('-').unwrap_or(&verb);
         let known = group.find_subcommand(bare).is_some()
-            || admin::is_missing(name, bare)
+            || unsupported::is_missing(name, bare)
             || matches!(bare, "help" | "h");
         if !known {
             return Err(Refusal(format!(

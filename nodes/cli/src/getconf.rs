@@ -1,7 +1,7 @@
 //! `hadal getconf`: the configuration in force, and where every value came from.
 
-use crate::cli::Global;
 use crate::console::Console;
+use crate::global::Global;
 use crate::{settings, uri};
 use anyhow::{Context, Result, anyhow};
 use clap::Args;

@@ -3,10 +3,9 @@
 //! The formats are those of HDFS's viewer. Features that Hadal does not have (quotas, snapshots, policies) are left
 //! out of the XML. In the table they look as in HDFS when they are not set.
 
-use crate::admin;
 use crate::console::Console;
-use crate::humanize;
 use crate::viewer::{ViewerFiles, escaped};
+use crate::{humanize, unsupported};
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use hadal_namenode::{ImageContents, read_image};
@@ -76,7 +75,7 @@ pub(crate) fn run(console: &Console, args: OivArgs) -> Result<i32> {
         Processor::Xml | Processor::Delimited | Processor::FileDistribution => None,
     };
     if let Some(name) = missing {
-        return Ok(admin::missing(console, &format!("oiv -p {name}")));
+        return Ok(unsupported::missing(console, &format!("oiv -p {name}")));
     }
     if args.step == 0 {
         bail!("oiv: --step is 0: sizes are counted in steps of at least 1 byte");

@@ -1,7 +1,7 @@
 //! The verbs of `dfsadmin` that ask or order a single DataNode.
 
-use super::{Operator, unexpected};
 use crate::humanize::described;
+use crate::operator::{Operator, unexpected};
 use anyhow::{Context, Result};
 use hadal_client::ClientError;
 use hadal_proto::admin::{Request, Response};

@@ -1,8 +1,10 @@
 //! `hadal debug`: the state of nodes as stable JSON, for tests from outside, and lease recovery.
 
-use super::{Operator, missing, replica_files, unexpected};
-use crate::cli::Global;
+use super::replica_files;
 use crate::console::Console;
+use crate::global::Global;
+use crate::operator::{self, Operator, unexpected};
+use crate::unsupported::missing;
 use anyhow::Result;
 use clap::Subcommand;
 use hadal_proto::admin::{
@@ -114,7 +116,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Debug) -> Result
         Debug::ComputeMeta { block, out } => return replica_files::compute(&console, block, out),
         verb => verb,
     };
-    super::run(global, console, async |operator| {
+    operator::run(global, console, async |operator| {
         let answer = match verb {
             Debug::NnStats { id } => {
                 let request = Request::NamenodeStats;

@@ -1,9 +1,11 @@
 //! `hadal dfsadmin`.
 
-use super::{Operator, missing, name_unsupported, unexpected};
-use super::{datanode, dfsadmin_help, fetch_image, report, rolling_upgrade};
-use crate::cli::{Global, USAGE};
+use super::{datanode, fetch_image, report, rolling_upgrade};
 use crate::console::Console;
+use crate::exit::USAGE;
+use crate::global::Global;
+use crate::operator::{self, Operator, WAIT, name_unsupported, unexpected, when_ready};
+use crate::unsupported::missing;
 use crate::uri;
 use anyhow::Result;
 use clap::{Subcommand, ValueEnum};
@@ -15,9 +17,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-/// Pause between two checks of `-safemode wait`.
-const WAIT: Duration = Duration::from_millis(250);
 
 /// Verbs of `dfsadmin`.
 #[derive(Subcommand, Clone, Debug)]
@@ -219,7 +218,6 @@ pub(crate) enum SafemodeAction {
 /// Runs a verb.
 pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Result<i32> {
     let not_there = match &verb {
-        Dfsadmin::Help { command } => return Ok(dfsadmin_help::run(&console, command.as_deref())),
         Dfsadmin::Other(words) => Some(words[0].clone()),
         Dfsadmin::TriggerBlockReport {
             incremental: true, ..
@@ -236,11 +234,11 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Res
         return Ok(missing(&console, &format!("dfsadmin -{words}")));
     }
     let settings = global.settings()?;
-    super::run(global, console, async |operator| {
+    operator::run(global, console, async |operator| {
         let operator = narrowed(&operator, settings.default_fs());
         let name = verb.name().to_owned();
         execute(&operator, verb).await.or_else(|error| {
-            let message = crate::told(&name_unsupported(error));
+            let message = crate::exit::told(&name_unsupported(error));
             operator.console.error(format!("{name}: {message}"));
             // DFSAdmin exits with -1 after any failure.
             Ok(USAGE)
@@ -389,25 +387,6 @@ async fn at_txid(operator: &Operator, request: &Request) -> Result<u64> {
     match when_ready(operator, request).await? {
         Response::AtTxid { txid } => Ok(txid.0),
         other => Err(unexpected(&other)),
-    }
-}
-
-/// Asks the active NameNode again while it cannot do it yet, as when it has just started.
-pub(super) async fn when_ready(operator: &Operator, request: &Request) -> Result<Response> {
-    let began = Instant::now();
-    let window = operator.config.client.retry_window.0;
-    loop {
-        let active = operator.active().await?;
-        match operator.ask_namenode(active, request).await {
-            Ok(response) => return Ok(response),
-            Err(error)
-                if error.class() == Some(FaultClass::Retry)
-                    && began.elapsed() < Duration::from_millis(window) =>
-            {
-                tokio::time::sleep(WAIT).await;
-            }
-            Err(error) => return Err(error.into()),
-        }
     }
 }
 

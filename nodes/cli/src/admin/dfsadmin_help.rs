@@ -3,10 +3,8 @@
 //! Hadoop's test suite matches the help of five commands line by line, so those use HDFS's wording,
 //! down to a typo and a trailing space. A last paragraph translates its setting names.
 
-use super::{is_missing, missing};
-use crate::cli::Cli;
 use crate::console::Console;
-use clap::CommandFactory;
+use crate::unsupported::{is_missing, missing};
 
 const REPORT: &str = "\
 -report [-live] [-dead] [-decommissioning] [-enteringmaintenance] [-inmaintenance] [-slownodes]:
@@ -60,7 +58,7 @@ const HELP: &str = "\
 \tis specified.";
 
 /// Prints the help of `command`. Like DFSAdmin, lists all commands if it is absent or unknown.
-pub(super) fn run(console: &Console, command: Option<&str>) -> i32 {
+pub(crate) fn run(console: &Console, mut root: clap::Command, command: Option<&str>) -> i32 {
     let name = command.unwrap_or_default().trim_start_matches('-');
     match name {
         "report" => console.line(REPORT),
@@ -70,7 +68,6 @@ pub(super) fn run(console: &Console, command: Option<&str>) -> i32 {
         "help" => console.line(HELP),
         _ if is_missing("dfsadmin", name) => return missing(console, &format!("dfsadmin -{name}")),
         _ => {
-            let mut root = Cli::command();
             root.build();
             let all = root.find_subcommand("dfsadmin").expect("it is a command");
             let mut chosen = all.find_subcommand(name).unwrap_or(all).clone();

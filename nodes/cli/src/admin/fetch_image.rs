@@ -1,6 +1,6 @@
 //! `dfsadmin -fetchImage DIR`: the active NameNode's newest image as a local file.
 
-use super::Operator;
+use crate::operator::Operator;
 use crate::session;
 use crate::signals::Signals;
 use anyhow::{Context, Result, bail};

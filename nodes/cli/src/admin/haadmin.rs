@@ -1,8 +1,11 @@
 //! `hadal haadmin`: shows and changes which NameNode is active, with the commands and messages of Hadoop's HAAdmin.
 
-use super::{Operator, fence, missing, unexpected};
-use crate::cli::{Global, USAGE};
+use super::fence;
 use crate::console::Console;
+use crate::exit::USAGE;
+use crate::global::Global;
+use crate::operator::{self, Operator, unexpected};
+use crate::unsupported::missing;
 use anyhow::Result;
 use clap::Subcommand;
 use futures_util::future::join_all;
@@ -90,7 +93,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Haadmin) -> Resu
         return Ok(missing(&console, &format!("haadmin -{}", words[0])));
     }
     let told = Arc::clone(&console);
-    let done = super::run(global, console, async |operator| {
+    let done = operator::run(global, console, async |operator| {
         let operator = &*operator;
         match verb {
             Haadmin::GetServiceState { id } => service_state(operator, &id).await,
@@ -137,7 +140,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Haadmin) -> Resu
         }
     });
     done.or_else(|error| {
-        told.error(format!("Operation failed: {}", crate::told(&error)));
+        told.error(format!("Operation failed: {}", crate::exit::told(&error)));
         Ok(REFUSED)
     })
 }

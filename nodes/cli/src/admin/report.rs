@@ -1,7 +1,7 @@
 //! `dfsadmin -report`, in HDFS's layout.
 
-use super::{Operator, unexpected};
 use crate::humanize::{described, now_ms, percent, report_time};
+use crate::operator::{Operator, unexpected};
 use anyhow::Result;
 use hadal_proto::admin::{DatanodeState, DatanodeStatus, Request, Response, SafeModeAction};
 use hadal_proto::client::FsStats;

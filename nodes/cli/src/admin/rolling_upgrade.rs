@@ -1,8 +1,7 @@
 //! `dfsadmin -rollingUpgrade`, in HDFS's words.
 
-use super::dfsadmin::when_ready;
-use super::{Operator, unexpected};
 use crate::humanize::report_time;
+use crate::operator::{Operator, unexpected, when_ready};
 use anyhow::Result;
 use clap::ValueEnum;
 use hadal_proto::admin::{Request, Response};

@@ -1,6 +1,6 @@
 //! One iteration: asks for blocks, starts copies, waits for them.
 
-use crate::admin::{Operator, unexpected};
+use crate::operator::{Operator, unexpected};
 use anyhow::{Result, bail};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;

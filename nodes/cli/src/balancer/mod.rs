@@ -4,10 +4,11 @@
 mod iteration;
 mod lock;
 
-use crate::admin::{self, Operator};
-use crate::cli::Global;
 use crate::console::Console;
+use crate::global::Global;
 use crate::humanize::{binary, now_ms, report_time};
+use crate::operator::{self, Operator};
+use crate::unsupported;
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use hadal_balancer::{NodeUsage, PlanOptions, Policy, plan};
@@ -162,7 +163,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: BalancerArgs) ->
         (args.as_service, "-asService"),
     ] {
         if given {
-            return Ok(admin::missing(&console, &format!("balancer {what}")));
+            return Ok(unsupported::missing(&console, &format!("balancer {what}")));
         }
     }
     if !(1.0..=100.0).contains(&args.threshold) {
@@ -176,7 +177,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: BalancerArgs) ->
         console.error("balancer: -include and -exclude cannot be given together");
         return Ok(ILLEGAL_ARGUMENTS);
     }
-    admin::run(global, console, async |operator| {
+    operator::run(global, console, async |operator| {
         let console = &operator.console;
         // Watch for the signal from here on, so that the lock is always released.
         let mut terminate = signal(SignalKind::terminate()).context("cannot watch for SIGTERM")?;

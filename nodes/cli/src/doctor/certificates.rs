@@ -1,6 +1,6 @@
 //! Checks the certificates on this host: whether each can be used, is that of its node, and for how long.
 
-use super::{Finding, Verdict};
+use super::finding::{Finding, Verdict};
 use hadal_client::Identity;
 use hadal_config::Config;
 use hadal_quic::identity::RENEW_DAYS;

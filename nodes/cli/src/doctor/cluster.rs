@@ -1,6 +1,6 @@
 //! The nodes of the cluster: whether they answer, which version they run, and what their clocks show.
 
-use super::{Finding, Verdict};
+use super::finding::{Finding, Verdict};
 use crate::session;
 use anyhow::Result;
 use futures_util::future::join_all;

@@ -1,6 +1,6 @@
 //! The network interface of this host's DataNode: its MTU and its offloads decide what QUIC costs.
 
-use super::{Finding, Verdict};
+use super::finding::{Finding, Verdict};
 use hadal_config::Config;
 use std::net::IpAddr;
 use std::process::Command;

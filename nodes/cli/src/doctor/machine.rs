@@ -1,6 +1,6 @@
 //! Kernel, io_uring, limits.
 
-use super::{Finding, Verdict};
+use super::finding::{Finding, Verdict};
 use hadal_shard::{Shard, ShardOptions};
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::utsname::uname;

@@ -2,15 +2,17 @@
 
 mod certificates;
 mod cluster;
+mod finding;
 mod interface;
 mod machine;
 mod network;
 mod storage;
 
-use crate::cli::Global;
 use crate::console::Console;
+use crate::global::Global;
 use anyhow::Result;
 use clap::Args;
+use finding::{Finding, Verdict};
 use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,51 +23,6 @@ pub(crate) struct DoctorArgs {
     /// Directories that are to hold data [default: those of the configuration that exist]
     #[arg(long = "dir", value_name = "DIR")]
     dirs: Vec<PathBuf>,
-}
-
-/// Outcome of a check.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Verdict {
-    Good,
-    /// It works, but slowly, or not for much longer.
-    Poor,
-    Bad,
-    /// It could not be checked.
-    Skipped,
-}
-
-/// One check.
-#[derive(Clone, PartialEq, Eq, Debug)]
-struct Finding {
-    check: String,
-    verdict: Verdict,
-    detail: String,
-    /// The remedy; empty if there is nothing to do.
-    remedy: String,
-}
-
-impl Finding {
-    fn good(check: impl Into<String>, detail: impl Into<String>) -> Self {
-        Self::new(check, Verdict::Good, detail, "")
-    }
-
-    fn skipped(check: impl Into<String>, detail: impl Into<String>) -> Self {
-        Self::new(check, Verdict::Skipped, detail, "")
-    }
-
-    fn new(
-        check: impl Into<String>,
-        verdict: Verdict,
-        detail: impl Into<String>,
-        remedy: impl Into<String>,
-    ) -> Self {
-        Self {
-            check: check.into(),
-            verdict,
-            detail: detail.into(),
-            remedy: remedy.into(),
-        }
-    }
 }
 
 /// Runs all checks. The exit code is 1 if one failed.

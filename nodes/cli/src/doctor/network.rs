@@ -1,7 +1,7 @@
 //! UDP buffers, and the ports that the nodes of this host need.
 
 use super::cluster::Cluster;
-use super::{Finding, Verdict};
+use super::finding::{Finding, Verdict};
 use hadal_config::Config;
 use hadal_shard::udp;
 use std::fmt::{self, Display, Formatter};

@@ -1,6 +1,6 @@
 //! Data directories: O_DIRECT, and which of them share a disk.
 
-use super::{Finding, Verdict};
+use super::finding::{Finding, Verdict};
 use hadal_config::Config;
 use nix::fcntl::OFlag;
 use nix::sys::stat::{major, minor};

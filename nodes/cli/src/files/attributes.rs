@@ -1,11 +1,11 @@
 //! `-chmod`, `-chown`, `-chgrp`, `-setrep`: changing attributes of files and directories.
 
 use super::failure::{At, Failure};
-use super::fs::Client;
+use super::fs::system::Client;
 use super::mode::Mode;
 use super::path::PathData;
 use super::shell::{Shell, paths};
-use crate::admin::Operator;
+use crate::operator::Operator;
 use futures_util::StreamExt;
 use hadal_proto::admin::DatanodeState;
 use std::future::Future;

@@ -1,6 +1,6 @@
 //! Errors of the verbs, with FsShell's messages.
 
-use super::path::name_of;
+use crate::paths::{EMPTY_PATH, name_of};
 use hadal_client::{ClientError, FaultClass};
 use std::io::{self, ErrorKind};
 
@@ -53,7 +53,7 @@ impl Failure {
     }
 
     pub(crate) fn empty_path() -> Self {
-        Self::Usage("Can not create a Path from an empty string".into())
+        Self::Usage(EMPTY_PATH.into())
     }
 
     /// An error of the local disk.

@@ -1,8 +1,8 @@
 //! `-help` and `-usage`.
 
 use super::verbs::{VERBS, Verb, find};
-use crate::cli::USAGE;
 use crate::console::Console;
+use crate::exit::USAGE;
 
 fn current_verbs() -> impl Iterator<Item = &'static Verb> {
     VERBS.iter().filter(|verb| verb.deprecated().is_none())

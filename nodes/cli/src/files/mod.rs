@@ -19,8 +19,9 @@ mod space;
 mod stat;
 pub(crate) mod verbs;
 
-use crate::cli::{Global, USAGE};
 use crate::console::Console;
+use crate::exit::USAGE;
+use crate::global::Global;
 use crate::session;
 use crate::signals::Signals;
 use anyhow::Result;

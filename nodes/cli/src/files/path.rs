@@ -1,7 +1,8 @@
 //! Paths with the rules of Hadoop's `Path` and `PathData`.
 
 use super::failure::Failure;
-use super::fs::FileSystem;
+use super::fs::system::FileSystem;
+use crate::paths::{join, name_of, normalize, parent_of};
 use crate::uri;
 use hadal_client::FileStatus;
 use hadal_config::config::Cluster;
@@ -131,39 +132,12 @@ impl PathData {
     }
 }
 
-/// Last component of a normalized path; empty for the root.
-pub(crate) fn name_of(path: &str) -> &str {
-    path.rsplit('/').next().unwrap_or_default()
-}
-
-/// The directory above a normalized path; `None` for the root.
-pub(crate) fn parent_of(path: &str) -> Option<&str> {
-    match path.rsplit_once('/')? {
-        ("", "") => None,
-        ("", _) => Some("/"),
-        (parent, _) => Some(parent),
-    }
-}
-
-/// `name` below a normalized directory.
-pub(crate) fn join(directory: &str, name: &str) -> String {
-    match directory {
-        "/" => format!("/{name}"),
-        _ => format!("{directory}/{name}"),
-    }
-}
-
 fn join_shown(shown: &str, name: &str) -> String {
     match shown {
         "." => name.to_owned(),
         _ if shown.ends_with('/') => format!("{shown}{name}"),
         _ => format!("{shown}/{name}"),
     }
-}
-
-/// The home directory of a user, where relative paths start.
-pub(crate) fn home_of(user: &str) -> String {
-    format!("/user/{user}")
 }
 
 /// The absolute path in `cluster` that `written` names. Relative paths start at `home`. A URI
@@ -174,22 +148,6 @@ pub(crate) fn absolute(written: &str, home: &str, cluster: &Cluster) -> Result<S
     }
     let path = uri::path_of(written, cluster).map_err(Failure::Told)?;
     Ok(normalize(home, path))
-}
-
-/// Makes `path` absolute from `base`, and removes `//`, `.`, `..` and a trailing `/`.
-pub(crate) fn normalize(base: &str, path: &str) -> String {
-    let mut names: Vec<&str> = Vec::new();
-    let base = if path.starts_with('/') { "" } else { base };
-    for name in base.split('/').chain(path.split('/')) {
-        match name {
-            "" | "." => {}
-            ".." => {
-                names.pop();
-            }
-            _ => names.push(name),
-        }
-    }
-    format!("/{}", names.join("/"))
 }
 
 /// The relative path from `base` to `path`, both normalized.
@@ -207,6 +165,15 @@ fn relative(base: &str, path: &str) -> String {
     } else {
         names.join("/")
     }
+}
+
+/// The contents of a directory.
+#[derive(Default)]
+pub(crate) struct Listing {
+    /// In name order.
+    pub(crate) entries: Vec<PathData>,
+    /// Lossy forms of local names that are not UTF-8. No verb can address them.
+    pub(crate) invalid: Vec<String>,
 }
 
 #[cfg(test)]
@@ -274,14 +241,5 @@ mod tests {
         ] {
             assert_eq!(relative("/user/u", path), shown);
         }
-    }
-
-    #[test]
-    fn parents_and_names() {
-        assert_eq!(parent_of("/"), None);
-        assert_eq!(parent_of("/a"), Some("/"));
-        assert_eq!(parent_of("/a/b"), Some("/a"));
-        assert_eq!((name_of("/"), name_of("/a/b")), ("", "b"));
-        assert_eq!(join("/", "a"), "/a");
     }
 }

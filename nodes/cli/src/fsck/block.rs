@@ -1,7 +1,7 @@
 //! `fsck -blockId`: which file a block belongs to, and where its replicas are.
 
 use super::check::{FileCheck, Leaving};
-use crate::admin::{Operator, unexpected};
+use crate::operator::{Operator, unexpected};
 use anyhow::Result;
 use hadal_client::FaultClass;
 use hadal_proto::admin::{Request, Response};

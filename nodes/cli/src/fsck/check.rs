@@ -1,8 +1,8 @@
 //! The condition of a file's blocks.
 
-use super::Names;
 use hadal_client::{FileStatus, LocatedBlock, LocatedBlocks};
 use hadal_types::BlockPoolId;
+use std::collections::BTreeSet;
 
 /// Replicas below which a block is "under minimal replication" (HDFS: `dfs.namenode.replication.min`).
 pub(super) const MIN_REPLICATION: usize = 1;
@@ -212,6 +212,9 @@ impl Tally {
         self.missing == 0 && self.corrupt == 0
     }
 }
+
+/// Names seen, for counting.
+pub(super) type Names = BTreeSet<String>;
 
 #[cfg(test)]
 pub(super) mod tests {

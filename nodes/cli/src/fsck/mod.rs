@@ -1,18 +1,22 @@
 //! `hadal fsck`: which files below a path are whole, in HDFS's words.
 
+mod args;
 mod block;
 mod check;
 mod remains;
 mod report;
 
-use crate::admin::{self, Operator};
-use crate::cli::{Global, USAGE};
+pub(crate) use args::FsckArgs;
+
 use crate::console::{Console, printable};
-use crate::files::path::join;
+use crate::exit::USAGE;
+use crate::global::Global;
 use crate::humanize::{now_ms, report_time};
+use crate::operator::{self, Operator};
+use crate::paths::join;
+use crate::unsupported;
 use anyhow::{Result, anyhow};
 use check::{FileCheck, Leaving, Tally};
-use clap::Args;
 use futures_util::{StreamExt, stream};
 use hadal_client::{FaultClass, FileStatus, inode_path};
 use hadal_proto::admin::{
@@ -21,70 +25,11 @@ use hadal_proto::admin::{
 use hadal_proto::client::{Request, Response};
 use indicatif::ProgressBar;
 use serde_json::json;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Files checked at once.
 const QUESTIONS: usize = 32;
-
-/// Options of `fsck`.
-#[derive(Args, Clone, Debug, Default)]
-#[command(arg_required_else_help = true)]
-pub(crate) struct FsckArgs {
-    /// Where to start [default: /]
-    path: Option<String>,
-    /// Print every file
-    #[arg(long)]
-    files: bool,
-    /// Print every block of the files
-    #[arg(long)]
-    blocks: bool,
-    /// Print where the blocks' replicas are
-    #[arg(long)]
-    locations: bool,
-    /// Print the racks of the replicas
-    #[arg(long)]
-    racks: bool,
-    /// Only list files with missing blocks
-    #[arg(long = "list-corruptfileblocks")]
-    list_corruptfileblocks: bool,
-    /// Look at files open for write too
-    #[arg(long)]
-    openforwrite: bool,
-    /// Copy what is left of corrupted files to /lost+found
-    #[arg(long = "move")]
-    move_corrupt: bool,
-    /// Delete corrupted files; with -move once what is left of them is copied
-    #[arg(long)]
-    delete: bool,
-    /// Print which file each of these blocks belongs to, and where its replicas are
-    #[arg(long = "blockId", value_name = "BLK_ID", num_args = 1..)]
-    block_ids: Vec<String>,
-    /// Has no effect: the NameNode spreads replicas over racks without being asked
-    #[arg(long, hide = true)]
-    replicate: bool,
-    /// Has no effect: progress is always shown
-    #[arg(long, hide = true)]
-    showprogress: bool,
-    #[command(flatten)]
-    missing: Missing,
-}
-
-/// What HDFS has besides.
-#[derive(Args, Clone, Debug, Default)]
-struct Missing {
-    #[arg(long = "includeSnapshots", hide = true)]
-    include_snapshots: bool,
-    #[arg(long, hide = true)]
-    maintenance: bool,
-    #[arg(long = "replicaDetails", hide = true)]
-    replica_details: bool,
-    #[arg(long, hide = true)]
-    storagepolicies: bool,
-    #[arg(long, hide = true)]
-    upgradedomains: bool,
-}
 
 /// Runs the command.
 pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Result<i32> {
@@ -97,7 +42,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Res
         (missing.upgradedomains, "-upgradedomains"),
     ] {
         if given {
-            return Ok(admin::missing(&console, &format!("fsck {what}")));
+            return Ok(unsupported::missing(&console, &format!("fsck {what}")));
         }
     }
     for (given, words) in [
@@ -115,7 +60,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Res
         }
     }
     let named = args.path.as_deref();
-    admin::run_on(global, console, named, async |operator| {
+    operator::run_on(global, console, named, async |operator| {
         let path = operator.path(args.path.as_deref().unwrap_or("/"))?;
         let code = if !args.block_ids.is_empty() {
             let (_, nodes) = operator.datanodes().await?;
@@ -383,13 +328,14 @@ impl Run<'_> {
         for (file, status) in lost {
             if let Err(error) = clear_away(self.operator, self.args, &file, &status).await {
                 let console = &self.operator.console;
-                console.error(format!("fsck: {}: {}", file.path, crate::told(&error)));
+                console.error(format!(
+                    "fsck: {}: {}",
+                    file.path,
+                    crate::exit::told(&error)
+                ));
                 self.failed = true;
             }
         }
         Ok(())
     }
 }
-
-/// Names seen, for counting.
-type Names = BTreeSet<String>;

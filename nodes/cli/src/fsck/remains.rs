@@ -1,7 +1,7 @@
 //! `fsck -move`: saves what is left of a file that lost blocks.
 
 use super::check::{Condition, FileCheck};
-use crate::files::path::join;
+use crate::paths::join;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs, DfsOutputStream, FileStatus, TokioRuntime, inode_path};

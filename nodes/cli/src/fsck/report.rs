@@ -1,6 +1,6 @@
 //! The output of `fsck`, as text and as JSON.
 
-use super::FsckArgs;
+use super::args::FsckArgs;
 use super::check::{BlockCheck, Condition, FileCheck, MIN_REPLICATION, Tally};
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! `-appendToFile`: appends local files, or standard input, to a file.
 
-use super::local_argument;
 use super::local_writer::LocalWriter;
+use super::source::local_argument;
 use super::target_file::Output;
 use crate::files::failure::{At, Failure};
 use crate::files::fs::Reader;

@@ -1,6 +1,6 @@
 //! `-getmerge`: concatenates files into one local file.
 
-use super::local_argument;
+use super::source::local_argument;
 use super::target_file::{Attributes, CopyFlags, TargetFile};
 use crate::files::failure::Failure;
 use crate::files::fs::Reader;

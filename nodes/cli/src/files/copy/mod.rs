@@ -6,6 +6,7 @@ mod local_target;
 mod local_writer;
 mod merge;
 mod progress;
+mod source;
 mod target_file;
 mod temporary;
 mod tree;
@@ -13,23 +14,3 @@ mod tree;
 pub(crate) use append::run as append;
 pub(crate) use merge::run as getmerge;
 pub(crate) use tree::{cp, get, put};
-
-use super::failure::Failure;
-use super::path::PathData;
-use crate::uri;
-use percent_encoding::percent_decode_str;
-
-/// Looks up a `<localsrc>` or `<localdst>`: a plain path, taken literally, or a `file:` URI. As in
-/// FsShell, a URI is percent-decoded, and messages show only its path.
-async fn local_argument(written: &str) -> Result<PathData, Failure> {
-    let path = if uri::is_local(written) {
-        let encoded = uri::local_path_of(written).map_err(Failure::Usage)?;
-        let decoded = percent_decode_str(encoded).decode_utf8();
-        decoded.map_err(|_| Failure::not_utf8(written))?
-    } else if uri::is_cluster(written) {
-        return Err(Failure::path(written, "not a local path"));
-    } else {
-        written.into()
-    };
-    PathData::local(&path, &path)?.refresh().await
-}

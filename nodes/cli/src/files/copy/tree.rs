@@ -2,8 +2,8 @@
 //! systems. The verbs differ only in how they read their arguments.
 
 use super::jobs::Jobs;
-use super::local_argument;
 use super::progress::Progress;
+use super::source::local_argument;
 use super::target_file::{Attributes, CopyFlags, Preserve, TargetFile};
 use crate::files::failure::Failure;
 use crate::files::fs::Reader;

@@ -1,7 +1,6 @@
 //! Blocking operations on the local disk, with results in the cluster's types.
 
-use super::Listing;
-use crate::files::path::{Kind, PathData};
+use crate::files::path::{Kind, Listing, PathData};
 use hadal_client::{ContentSummary, FileStatus, FsStats};
 use hadal_types::InodeId;
 use nix::errno::Errno;

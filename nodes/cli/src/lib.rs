@@ -1,0 +1,81 @@
+//! The `hadal` command line: the daemons, the file system shell, the admin tools and the
+//! development cluster.
+
+mod admin;
+mod balancer;
+mod cli;
+mod client_config;
+mod console;
+mod demo;
+mod dev;
+mod dialect;
+mod doctor;
+mod exit;
+mod files;
+mod fsck;
+mod getconf;
+mod global;
+#[cfg(test)]
+mod handbook;
+mod humanize;
+mod oev;
+mod oiv;
+mod operator;
+#[cfg(test)]
+mod packaging;
+mod pages;
+mod paths;
+mod session;
+mod settings;
+mod signals;
+mod tls;
+mod unsupported;
+mod uri;
+mod viewer;
+
+use clap::{CommandFactory, Parser};
+use exit::{FAILED, USAGE, told};
+use std::ffi::OsString;
+
+/// Runs the command that the process's arguments name, and returns its exit code.
+#[must_use]
+pub fn run() -> i32 {
+    match parse(std::env::args_os()) {
+        Ok(cli) => match cli::run(cli) {
+            Ok(code) => code,
+            Err(error) => {
+                console::complain(&format!("hadal: {}", told(&error)));
+                FAILED
+            }
+        },
+        Err(code) => code,
+    }
+}
+
+/// The parsed command line. The exit code, if it asked for help or is invalid.
+fn parse(args: impl Iterator<Item = OsString>) -> Result<cli::Cli, i32> {
+    let mut words = Vec::new();
+    // The program may be called `hdfs`: its name does not matter.
+    for arg in args.skip(1) {
+        match arg.into_string() {
+            Ok(word) => words.push(word),
+            Err(arg) => {
+                eprintln!(
+                    "hadal: the argument `{}' is not valid UTF-8, as all names in Hadal are",
+                    arg.to_string_lossy()
+                );
+                return Err(USAGE);
+            }
+        }
+    }
+    let words = dialect::normalise(words, &cli::Cli::command()).map_err(|refusal| {
+        eprintln!("{}", refusal.0);
+        USAGE
+    })?;
+    let program = std::iter::once("hadal".to_owned());
+    cli::Cli::try_parse_from(program.chain(words)).map_err(|error| {
+        // Help goes to standard output, errors to standard error. If that is closed, there is nobody to tell.
+        drop(error.print());
+        if error.use_stderr() { USAGE } else { 0 }
+    })
+}
