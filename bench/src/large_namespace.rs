@@ -132,7 +132,7 @@ impl LargeNamespace {
     }
 }
 
-/// Writes an image of this many files, laid out as in `nodes/daemons/namenode/src/checkpoint.rs`.
+/// Writes an image of this many files, laid out as in `nodes/daemons/namenode/src/checkpoint/mod.rs`.
 fn write_image(directory: &Path, info: &NamespaceInfo, files: usize) -> Result<()> {
     let namesystem = build(files);
     let (view, chunks) = (namesystem.view(), save(&namesystem)?);

@@ -1,6 +1,6 @@
 //! The commit barrier: no client gets an answer before all edits that it could have seen are committed.
 //!
-//! With several shards, answers to clients leave here at once, and wait in the driver (`nodes/daemons/namenode/src/outbox.rs`).
+//! With several shards, answers to clients leave here at once, and wait in the driver (`nodes/daemons/namenode/src/calls/outbox.rs`).
 
 use crate::output::{Answer, Output};
 use alloc::collections::VecDeque;

@@ -1,17 +1,17 @@
 //! Starts a NameNode: its parts, and the threads on which they run.
 
+use crate::checkpoint::{checkpointer, upgrade};
 use crate::config::NamenodeConfig;
 use crate::connection::NetConn;
+use crate::election::lease_keeper::LeaseKeeper;
 use crate::error::RunError;
+use crate::frontends::local::StartFrontEnd;
+use crate::frontends::quic::{self, Arrival};
 use crate::identity::{self, Identity};
-use crate::journal_keeper::JournalKeeper;
-use crate::lease_keeper::LeaseKeeper;
-use crate::local_calls::StartFrontEnd;
-use crate::node::Node;
-use crate::role::run_roles;
-use crate::rollback_image::require_finished;
-use crate::serve::{self, Arrival};
-use crate::{checkpointer, election, links, upgrade};
+use crate::images::rollback::require_finished;
+use crate::journal::keeper::JournalKeeper;
+use crate::node::{Node, election};
+use crate::role::{links, run_roles};
 use futures_util::future::{Either, select};
 use hadal_env::{Conn, Env, Net};
 use hadal_failover::{Controller, ControllerConfig};
@@ -89,12 +89,12 @@ pub async fn run_with<E: Env>(
         );
     }
     if let Some(start) = threads.front_end {
-        serve::start_front_end(&node, start);
+        quic::start_front_end(&node, start);
     }
     let accepting = async {
         match threads.arrivals {
-            Some(arrivals) => serve::take_arrivals(&node, arrivals).await,
-            None => serve::accept_connections(Rc::clone(&node)).await,
+            Some(arrivals) => quic::take_arrivals(&node, arrivals).await,
+            None => quic::accept_connections(Rc::clone(&node)).await,
         }
     };
     let accepting = pin!(accepting);

@@ -1,0 +1,193 @@
+//! The table of calls that have arrived and have not been answered yet.
+
+pub(crate) mod awaiting_role;
+pub(crate) mod fair_share;
+pub(crate) mod groups;
+pub(crate) mod latency;
+pub(crate) mod log;
+pub(crate) mod open_call;
+pub(crate) mod outbox;
+pub(crate) mod responses;
+pub(crate) mod tokens;
+
+use crate::config::NamenodeConfig;
+use awaiting_role::AwaitingRole;
+use fair_share::FairShare;
+use groups::Groups;
+use hadal_env::{Clock, Random};
+use hadal_proto::Fault;
+use hadal_proto::admin::{AdminProtocol, NamenodeStats, ShardRequests};
+use hadal_proto::datanode::DatanodeProtocol;
+use hadal_quic::{PendingWake, Responder};
+use hadal_types::TxId;
+use open_call::OpenCall;
+use outbox::Outboxes;
+use responses::{AnswerSender, Answered, NetworkShard};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// Where the answer to a ticket goes.
+pub(crate) enum Waiting {
+    Client(Box<OpenCall>),
+    Datanode(Responder<DatanodeProtocol>),
+    Admin(Responder<AdminProtocol>),
+}
+
+/// A network shard, and the answers that it gets at the end of the turn.
+struct Destination {
+    shard: Arc<NetworkShard>,
+    /// Each with the last edit that it could have seen.
+    answers: Vec<(TxId, Answered)>,
+}
+
+/// The calls that are not answered yet, and where their answers go.
+pub(crate) struct Calls {
+    /// Each with its ticket and the number of the shard that sends its answer, in the order of the tickets.
+    waiting: RefCell<VecDeque<(u64, u16, Waiting)>>,
+    next_ticket: Cell<u64>,
+    sender: Arc<AnswerSender>,
+    /// Answers sent here that leave at the end of the turn: each client's stream is woken once.
+    wakes: RefCell<Vec<PendingWake>>,
+    /// Whether other shards accept the connections and send the answers.
+    pub(crate) are_relayed: Cell<bool>,
+    /// These shards, by their numbers.
+    destinations: RefCell<BTreeMap<u16, Destination>>,
+    /// Client calls that wait until a change of the active role is over.
+    pub(crate) awaiting_role: AwaitingRole,
+    pub(crate) groups: Rc<Groups>,
+    pub(crate) share: FairShare,
+    /// Requests accepted by each shard; the index is its number.
+    requests: RefCell<Vec<Rc<Cell<u64>>>>,
+    leases_recovered: Cell<u64>,
+}
+
+impl Calls {
+    pub(crate) fn new<E: Clock + Random>(env: &E, config: &NamenodeConfig) -> Self {
+        Self {
+            waiting: RefCell::default(),
+            next_ticket: Cell::new(1),
+            sender: Arc::new(AnswerSender::new(env, config)),
+            wakes: RefCell::default(),
+            are_relayed: Cell::new(false),
+            destinations: RefCell::default(),
+            awaiting_role: AwaitingRole::default(),
+            groups: Rc::new(Groups::new(config)),
+            share: FairShare::default(),
+            requests: RefCell::default(),
+            leases_recovered: Cell::new(0),
+        }
+    }
+
+    pub(crate) fn ticket(&self) -> u64 {
+        let ticket = self.next_ticket.get();
+        self.next_ticket.set(ticket + 1);
+        ticket
+    }
+
+    pub(crate) fn wait(&self, ticket: u64, shard: u16, waiting: Waiting) {
+        self.waiting
+            .borrow_mut()
+            .push_back((ticket, shard, waiting));
+    }
+
+    pub(crate) fn take_waiting(&self, ticket: u64) -> Option<(u16, Waiting)> {
+        let mut waiting = self.waiting.borrow_mut();
+        // Nearly all calls are answered in the order of their arrival.
+        let (_, shard, call) = if waiting.front()?.0 == ticket {
+            waiting.pop_front()?
+        } else {
+            let at = waiting.binary_search_by_key(&ticket, |(ticket, ..)| *ticket);
+            waiting.remove(at.ok()?)?
+        };
+        Some((shard, call))
+    }
+
+    /// Adds a network shard. Its answers wait for the commits that `outboxes` tell of.
+    pub(crate) fn add_shard(&self, shard: &Arc<NetworkShard>, outboxes: &Outboxes<Answered>) {
+        let first = shard.sender.set(Arc::clone(&self.sender));
+        debug_assert!(first.is_ok(), "a network shard belongs to one NameNode");
+        outboxes.add(Arc::clone(&shard.outbox));
+        let destination = Destination {
+            shard: Arc::clone(shard),
+            answers: Vec::new(),
+        };
+        let mut destinations = self.destinations.borrow_mut();
+        destinations.insert(shard.number, destination);
+    }
+
+    /// Sends an answer at the end of the turn, but not before the edit `after` is committed.
+    pub(crate) fn send<E: Clock + Random>(
+        &self,
+        env: &E,
+        shard: u16,
+        after: TxId,
+        answered: Answered,
+    ) {
+        if let Some(destination) = self.destinations.borrow_mut().get_mut(&shard) {
+            return destination.answers.push((after, answered));
+        }
+        debug_assert_eq!(after, TxId(0), "the namesystem holds these answers back");
+        let wake = self.sender.send(env, answered);
+        if !wake.wakes_nobody() {
+            self.wakes.borrow_mut().push(wake);
+        }
+    }
+
+    /// The end of the turn: its answers leave.
+    pub(crate) fn flush(&self) {
+        self.wakes.borrow_mut().clear();
+        for Destination { shard, answers } in self.destinations.borrow_mut().values_mut() {
+            if !answers.is_empty() {
+                shard.outbox.put(answers.drain(..));
+            }
+        }
+    }
+
+    /// Fails the calls whose answers wait for commits at other shards. Their edits may be committed all the same.
+    pub(crate) fn fail_held(&self, fault: &Fault) {
+        for Destination { shard, .. } in self.destinations.borrow().values() {
+            shard.outbox.give_up(|answered| answered.failed(fault));
+        }
+    }
+
+    /// Fails every client call that is still waiting for its response.
+    pub(crate) fn fail_clients(&self, fault: &Fault) {
+        self.fail_held(fault);
+        for (ticket, shard, call) in self.waiting.take() {
+            match call {
+                Waiting::Client(open) => open.answer(Err(fault.clone())),
+                other => self.wait(ticket, shard, other),
+            }
+        }
+    }
+
+    /// Fills in the call latencies and counters.
+    pub(crate) fn add_stats(&self, stats: &mut NamenodeStats) {
+        stats.calls = self.sender.log.times.report();
+        stats.leases_recovered = self.leases_recovered.get();
+        let requests = self.requests.borrow();
+        stats.requests = (0..)
+            .zip(requests.iter())
+            .map(|(shard, requests)| ShardRequests {
+                shard,
+                requests: requests.get(),
+            })
+            .collect();
+    }
+
+    /// Counts a file that the NameNode closed for its writer.
+    pub(crate) fn note_lease_recovered(&self) {
+        self.leases_recovered.set(self.leases_recovered.get() + 1);
+    }
+
+    /// The counter of the requests that this shard accepted.
+    pub(crate) fn requests_of(&self, shard: u16) -> Rc<Cell<u64>> {
+        let (mut requests, at) = (self.requests.borrow_mut(), usize::from(shard));
+        if requests.len() <= at {
+            requests.resize_with(at + 1, Rc::default);
+        }
+        Rc::clone(&requests[at])
+    }
+}

@@ -1,0 +1,103 @@
+//! The task that saves images on a standby and uploads them. [`hadal_namesystem::Checkpointer`] decides what to do when.
+
+use crate::checkpoint::{self, Saved};
+use crate::images::upload::upload;
+use crate::node::Node;
+use futures_util::future::select;
+use hadal_env::Env;
+use hadal_namesystem::{CheckpointOrder, Namesystem};
+use hadal_types::{HaState, TxId};
+use std::pin::pin;
+use std::rc::Rc;
+
+/// Longest time until a change of the role is noticed without a wake-up.
+const ROLE_CHECK_MS: u64 = 1_000;
+
+/// Runs for ever and acts only on a standby. When this NameNode is promoted, the save or upload under way stops by itself. The
+/// promotion does not wait for it.
+pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
+    let images = Rc::clone(&node.images);
+    let mut was_standby = false;
+    loop {
+        let mark = images.wake.mark();
+        let now = node.env.now();
+        let (standby, applied, image) = look(&node);
+        if standby != was_standby {
+            was_standby = standby;
+            let mut policy = images.policy.borrow_mut();
+            if standby {
+                policy.handle_standby(now, image);
+            } else {
+                policy.handle_role_ended();
+            }
+        }
+        let order = images.policy.borrow_mut().poll_order(now, applied);
+        match order {
+            Some(CheckpointOrder::Save) => {
+                save(&node).await;
+                continue;
+            }
+            Some(CheckpointOrder::Upload { txid, targets }) => {
+                for number in targets {
+                    let node = Rc::clone(&node);
+                    let env = node.env.clone();
+                    env.spawn("namenode image upload", send(node, number, txid));
+                }
+                continue;
+            }
+            None => {}
+        }
+        let due = images.policy.borrow().poll_timeout();
+        let look = now.after_ms(ROLE_CHECK_MS);
+        let until = due.map_or(look, |due| due.min(look));
+        let woken = pin!(images.wake.changed(mark));
+        select(woken, pin!(node.env.sleep_until(until))).await;
+    }
+}
+
+/// Whether this is a standby, its last edit, its newest image.
+fn look<E: Env>(node: &Node<E>) -> (bool, TxId, TxId) {
+    match node.namesystem.borrow().as_ref() {
+        Some(namesystem) => (
+            namesystem.state() == HaState::Standby,
+            namesystem.applied(),
+            namesystem.last_checkpoint(),
+        ),
+        None => (false, TxId(0), TxId(0)),
+    }
+}
+
+fn is_standby<E: Env>(node: &Node<E>) -> bool {
+    let slot = node.namesystem.borrow();
+    slot.as_ref().map(Namesystem::state) == Some(HaState::Standby)
+}
+
+async fn save<E: Env>(node: &Rc<Node<E>>) {
+    let saved = checkpoint::save_standby(node, &|| !is_standby(node)).await;
+    let now = node.env.now();
+    let mut policy = node.images.policy.borrow_mut();
+    match saved {
+        Ok(Saved::Published(txid)) => policy.handle_saved(now, txid),
+        Ok(Saved::Cancelled) => {
+            tracing::info!("the checkpoint was cancelled: this is a standby no more");
+            policy.handle_cancelled();
+        }
+        Err(fault) => {
+            tracing::warn!("no checkpoint: {fault}");
+            policy.handle_save_failed(now);
+        }
+    }
+}
+
+async fn send<E: Env>(node: Rc<Node<E>>, number: usize, txid: TxId) {
+    let peer = &node.config.peers[number];
+    let outcome = upload(&node.images, peer, txid, &|| !is_standby(&node)).await;
+    let now = node.env.now();
+    let mut policy = node.images.policy.borrow_mut();
+    policy.handle_uploaded(now, number, txid, outcome);
+    if outcome == hadal_namesystem::UploadOutcome::Cancelled {
+        policy.handle_cancelled();
+    }
+    drop(policy);
+    node.images.wake.notify();
+}

@@ -1,0 +1,397 @@
+//! Images: loads the newest one at start, and saves new ones.
+//!
+//! A section of the container holds chunks of the namesystem, each preceded by its length (`u32`, little-endian), because the
+//! container does not preserve their boundaries. Section 0 holds the journal's running digest at the image's txid. It proves that
+//! the edits read next continue the log from which the image was made.
+
+pub(crate) mod checkpointer;
+pub(crate) mod upgrade;
+
+use crate::error::RunError;
+use crate::images::images_dir;
+use crate::images::loading::{ImageLoading, namesystem_of};
+use crate::images::saving::ImageSaving;
+use crate::images::transfer::{Pace, stopped};
+use crate::node::Node;
+use bytes::{Buf, BytesMut};
+use hadal_env::{Compute, Disk, Env};
+use hadal_namesystem::{
+    ImageSource, Loaded, LocationSource, Namesystem, NamesystemConfig, Section, View,
+};
+use hadal_proto::qjournal::LogDigest;
+use hadal_proto::{Fault, FaultClass};
+use hadal_types::{FormatRange, NamespaceInfo, TxId};
+use std::path::Path;
+use std::pin::pin;
+use std::rc::Rc;
+use store_fsimage::{Image, ImageError, ImageWriter, SectionId, newest_read, retain};
+
+/// The section with the journal's running digest.
+const LOG_SECTION: SectionId = SectionId(0);
+/// Longest chunk accepted. The namesystem makes chunks of about 256 KiB.
+const CHUNK_MAX: usize = 64 << 20;
+
+/// Loads the newest readable image, or an empty namespace if there is none. Also returns the journal's running digest there.
+pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<(Namesystem, LogDigest), RunError> {
+    let config = &node.config;
+    let dir = images_dir(&config.dir);
+    let disk = node.env.disk();
+    disk_ready(node, &dir).await?;
+    let namespace_id = config.namesystem.info.namespace_id;
+    let (env, namesystem) = (&node.env, &config.namesystem);
+    let found = newest_read(disk, &dir, namespace_id, async |image: Image<E::Disk>| {
+        match read(&image, env, namesystem).await {
+            Err(RunError::Image(error)) if !matches!(error, ImageError::NoSection { .. }) => {
+                Err(error)
+            }
+            // Its content makes no sense although each part passed its checksum. If the digest of the whole file is wrong, too, it is
+            // damage, and an older image is tried. If not, the error stands: a bug or a newer version wrote it.
+            Err(error) => image.verify().await.map(|()| Err(error)),
+            Ok(read) => Ok(Ok(read)),
+        }
+    });
+    let found = found.await?;
+    let seed = node.env.random_u64();
+    let Some(found) = found else {
+        let empty = Namesystem::format(config.namesystem.clone(), config.blocks.clone(), seed);
+        node.edit_log.writer.start_log(LogDigest::default());
+        node.images.loaded(TxId(0));
+        return Ok((empty, LogDigest::default()));
+    };
+    for skipped in &found.skipped {
+        tracing::error!("image {} is passed over: {}", skipped.txid, skipped.error);
+    }
+    let (loaded, digest) = found.image?;
+    tracing::info!("image {} loaded", loaded.txid());
+    node.edit_log.writer.start_log(digest);
+    node.images.loaded(loaded.txid());
+    let (namesystem, blocks) = (config.namesystem.clone(), config.blocks.clone());
+    let namesystem = namesystem_of(&node.env, namesystem, blocks, seed, loaded).await;
+    Ok((namesystem, digest))
+}
+
+/// The content of an image file.
+pub struct ImageContents {
+    /// Identity of the namespace.
+    pub namespace: NamespaceInfo,
+    /// The namespace, at the image's txid.
+    pub view: View,
+}
+
+/// Reads and verifies an image file, of any namespace and with any name. Needs no cluster.
+///
+/// # Errors
+/// [`RunError::Image`], [`RunError::BrokenImage`], or the disk fails.
+pub async fn read_image<D: Disk>(
+    disk: &D,
+    compute: &(impl Compute + Clone),
+    path: &Path,
+) -> Result<ImageContents, RunError> {
+    let image = Image::open_file(disk, path).await?;
+    let config = NamesystemConfig {
+        formats: FormatRange::KNOWN,
+        ..NamesystemConfig::default()
+    };
+    let (loaded, _) = read(&image, compute, &config).await?;
+    Ok(ImageContents {
+        namespace: image.info().namespace.clone(),
+        view: loaded.view(),
+    })
+}
+
+async fn disk_ready<E: Env>(node: &Rc<Node<E>>, dir: &Path) -> Result<(), RunError> {
+    node.env.disk().create_dir_all(dir).await?;
+    Ok(())
+}
+
+async fn read<D: Disk>(
+    image: &Image<D>,
+    compute: &(impl Compute + Clone),
+    config: &NamesystemConfig,
+) -> Result<(Loaded, LogDigest), RunError> {
+    let txid = image.info().txid;
+    let broken = |what: String| RunError::BrokenImage { txid: txid.0, what };
+    let mut log: Option<BytesMut> = None;
+    let mut loading = ImageLoading::new(compute.clone(), config);
+    let (mut at, mut pending) = (None, BytesMut::new());
+    let mut contents = image.contents();
+    loop {
+        let piece = contents.next().await?;
+        let of = piece.as_ref().map(|(id, _)| *id);
+        if of != at && !pending.is_empty() {
+            let section = at.and_then(section_of);
+            return Err(broken(format!("section {section:?} ends inside a chunk")));
+        }
+        at = of;
+        let Some((id, piece)) = piece else { break };
+        if id == LOG_SECTION {
+            log.get_or_insert_default().extend_from_slice(&piece);
+            continue;
+        }
+        let Some(section) = section_of(id) else {
+            continue;
+        };
+        pending.extend_from_slice(&piece);
+        while pending.len() >= 4 {
+            let length = u32::from_le_bytes(pending[..4].try_into().expect("four bytes")) as usize;
+            if length > CHUNK_MAX {
+                return Err(broken(format!(
+                    "a chunk of {length} bytes is over the cap of {CHUNK_MAX}"
+                )));
+            }
+            if pending.len() < 4 + length {
+                break;
+            }
+            pending.advance(4);
+            let chunk = pending.split_to(length).freeze();
+            let fed = loading.feed(section, chunk).await;
+            fed.map_err(|error| broken(error.to_string()))?;
+        }
+    }
+    let log = log.ok_or(ImageError::NoSection {
+        txid,
+        section: LOG_SECTION,
+    })?;
+    let digest: [u8; 16] = log
+        .as_ref()
+        .try_into()
+        .map_err(|_| broken("the journal's digest is not 16 bytes".into()))?;
+    let loaded = loading.finish().await;
+    let loaded = loaded.map_err(|error| broken(error.to_string()))?;
+    Ok((loaded, LogDigest(digest)))
+}
+
+/// The namesystem's section with this number. `None` for sections of newer versions, which are skipped.
+fn section_of(id: SectionId) -> Option<Section> {
+    let number = u8::try_from(id.0).ok();
+    number.and_then(Section::from_u8)
+}
+
+/// `-saveNamespace`: saves an image of everything applied now, once it is committed. The view is a snapshot, so edits may go on
+/// meanwhile. A NameNode that has not read the journal to its end refuses: operators begin new journals from such images.
+pub(crate) async fn save_namespace<E: Env>(node: Rc<Node<E>>) -> Result<TxId, Fault> {
+    if node.images.saving.replace(true) {
+        return Err(
+            Fault::new(FaultClass::Busy, "an image is being saved already").with_value(1000),
+        );
+    }
+    let saved = save(&node).await;
+    node.images.saving.set(false);
+    saved
+}
+
+async fn save<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
+    let refused = {
+        let slot = node.namesystem.borrow();
+        match slot.as_ref() {
+            None => Some(Fault::new(
+                FaultClass::Retry,
+                "the NameNode is starting; try again",
+            )),
+            Some(namesystem) if !namesystem.in_safe_mode() => Some(Fault::new(
+                FaultClass::InvalidArgument,
+                "Safe mode should be turned ON in order to create namespace image.",
+            )),
+            Some(namesystem) if !namesystem.has_caught_up() => Some(Fault::new(
+                FaultClass::Retry,
+                "the journal is not read to its end yet, and an image would lack edits; try again",
+            )),
+            Some(_) => None,
+        }
+    };
+    if let Some(fault) = refused {
+        return Err(fault);
+    }
+    let (view, digest) = node.view_with_digest().ok_or_else(|| {
+        Fault::new(FaultClass::Retry, "edits wait for the journal; try again").with_value(100)
+    })?;
+    let txid = view.txid();
+    let losses = node.edit_log.losses();
+    until_committed(node, txid, losses).await?;
+    match write(node, view, digest, 0, &|| false).await? {
+        Saved::Published(txid) => Ok(txid),
+        Saved::Cancelled => unreachable!("`stop` is always false"),
+    }
+}
+
+/// Waits until everything up to `txid` is committed, for an image that holds it. `losses` is their number when it was applied.
+pub(crate) async fn until_committed<E: Env>(
+    node: &Rc<Node<E>>,
+    txid: TxId,
+    losses: u64,
+) -> Result<(), Fault> {
+    let _watch = node.watch_commits();
+    // An image must hold committed edits only. If the tree was dropped meanwhile, a committed txid says nothing about this view:
+    // its edits are lost, and others got their txids.
+    loop {
+        let mark = node.edit_log.committed.mark();
+        if node.edit_log.losses() != losses {
+            return Err(Fault::new(
+                FaultClass::Retry,
+                "the edits it would hold were discarded with the active role; try again",
+            ));
+        }
+        let reached = node
+            .namesystem
+            .borrow()
+            .as_ref()
+            .map(|namesystem| namesystem.committed() >= txid);
+        match reached {
+            Some(true) => return Ok(()),
+            Some(false) => node.edit_log.committed.changed(mark).await,
+            None => {
+                return Err(Fault::new(
+                    FaultClass::Retry,
+                    "the NameNode lost the active role; try again",
+                ));
+            }
+        }
+    }
+}
+
+/// How the saving of an image ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Saved {
+    /// It is durable and published.
+    Published(TxId),
+    /// It was given up, and the unfinished file is removed.
+    Cancelled,
+}
+
+/// A checkpoint on a standby: saves an image of everything applied, which is all committed.
+///
+/// `stop` is checked between chunks, so that a checkpoint never delays a promotion. A disk write is never interrupted: an
+/// aborted write could be taken for a disk failure. The image is written slowly (`namenode.image_transfer_rate`) to leave the
+/// processor and the disk to other processes on the machine.
+pub(crate) async fn save_standby<E: Env>(
+    node: &Rc<Node<E>>,
+    stop: &dyn Fn() -> bool,
+) -> Result<Saved, Fault> {
+    if node.images.saving.replace(true) {
+        return Err(Fault::new(
+            FaultClass::Busy,
+            "an image is being saved already",
+        ));
+    }
+    let saved = match node.view_with_digest() {
+        Some((view, digest)) if !stop() => {
+            let rate = node.images.gentle_rate(view.image_bytes());
+            write(node, view, digest, rate, stop).await
+        }
+        _ => Ok(Saved::Cancelled),
+    };
+    node.images.saving.set(false);
+    saved
+}
+
+async fn write<E: Env>(
+    node: &Rc<Node<E>>,
+    view: View,
+    digest: LogDigest,
+    bytes_per_second: u64,
+    stop: &dyn Fn() -> bool,
+) -> Result<Saved, Fault> {
+    let txid = view.txid();
+    let last = view.clone();
+    let written = write_image(node, view, digest, bytes_per_second, stop).await;
+    // Only this view still holds what was deleted since. Freeing that can take long, so another core does it.
+    drop(node.env.compute(move || drop(last)));
+    let written = written.map_err(|error| Fault::new(FaultClass::DiskFailed, error.to_string()))?;
+    if matches!(written, Saved::Published(_)) {
+        node.images.saved(txid);
+        if let Some(namesystem) = node.namesystem.borrow_mut().as_mut() {
+            namesystem.set_last_checkpoint(txid);
+        }
+    }
+    Ok(written)
+}
+
+async fn write_image<E: Env>(
+    node: &Rc<Node<E>>,
+    view: View,
+    digest: LogDigest,
+    bytes_per_second: u64,
+    stop: &dyn Fn() -> bool,
+) -> Result<Saved, ImageError> {
+    let (disk, dir) = (node.env.disk(), images_dir(&node.config.dir));
+    let (info, txid) = (&node.config.namesystem.info, view.txid());
+    let writer = ImageWriter::create(disk, &dir, info, txid, view.format_version()).await?;
+    let saved = fill(node, writer, view, digest, bytes_per_second, stop).await?;
+    if matches!(saved, Saved::Published(_)) {
+        let oldest = retain(disk, &dir, node.config.images_retained).await?;
+        node.images.oldest_kept.set(oldest);
+    }
+    Ok(saved)
+}
+
+/// Writes the content of an image and publishes it.
+pub(crate) async fn fill<E: Env>(
+    node: &Rc<Node<E>>,
+    mut writer: ImageWriter<E::Disk>,
+    view: View,
+    digest: LogDigest,
+    bytes_per_second: u64,
+    stop: &dyn Fn() -> bool,
+) -> Result<Saved, ImageError> {
+    let (env, txid) = (&node.env, view.txid());
+    writer.section(LOG_SECTION, false);
+    writer
+        .write(bytes::Bytes::copy_from_slice(&digest.0))
+        .await?;
+    let mut chunks = Chunks {
+        saving: ImageSaving::new(env.clone(), ImageSource::new(view.clone())),
+        locations: None,
+        view,
+    };
+    let mut stopped = pin!(stopped(env, stop));
+    let mut pace = Pace::new(env.now(), bytes_per_second);
+    let mut current = None;
+    while let Some((section, chunk)) = chunks.next(node).await {
+        let counts = pace.piece_bytes().max(chunk.len() as u64);
+        let paced = pace.after(env, counts, &mut stopped).await;
+        if paced.is_none() || stop() {
+            writer.abort().await?;
+            return Ok(Saved::Cancelled);
+        }
+        if current != Some(section) {
+            writer.section(SectionId(u32::from(section as u8)), section.is_side());
+            current = Some(section);
+        }
+        if section.is_side() || !chunk.is_empty() {
+            let length = u32::try_from(chunk.len()).expect("chunks are far below 4 GiB");
+            writer
+                .write(bytes::Bytes::copy_from_slice(&length.to_le_bytes()))
+                .await?;
+            writer.write(chunk).await?;
+        }
+        // The calls above can all return at once, and other tasks must run between chunks.
+        env.yield_now().await;
+    }
+    let Some(info) = writer.finish_unless(stop).await? else {
+        return Ok(Saved::Cancelled);
+    };
+    tracing::info!("image {txid} saved: {} bytes", info.length);
+    Ok(Saved::Published(txid))
+}
+
+/// All chunks of an image: the namespace as of the view, then the present locations of its blocks.
+struct Chunks<E: Env> {
+    saving: ImageSaving<E>,
+    locations: Option<LocationSource>,
+    view: View,
+}
+
+impl<E: Env> Chunks<E> {
+    async fn next(&mut self, node: &Node<E>) -> Option<(Section, bytes::Bytes)> {
+        if let Some(chunk) = self.saving.next().await {
+            return Some(chunk);
+        }
+        // If the namespace is being loaded again, the image is complete without the locations: DataNodes report them.
+        let slot = node.namesystem.borrow();
+        let namesystem = slot.as_ref()?;
+        let view = &self.view;
+        self.locations
+            .get_or_insert_with(|| LocationSource::new(view.clone(), namesystem))
+            .next_chunk(namesystem)
+    }
+}

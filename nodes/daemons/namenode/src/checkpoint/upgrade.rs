@@ -1,0 +1,234 @@
+//! Rolling upgrades: what operators order, and the image to which one can go back.
+//!
+//! Each NameNode writes that image itself, from the namespace as it was when the upgrade began. So a rollback needs no particular one of
+//! them.
+
+use super::{Saved, fill, until_committed};
+use crate::identity;
+use crate::images::fetch::{Description, describe};
+use crate::images::images_dir;
+use crate::images::rollback::Snapshot;
+use crate::node::Node;
+use futures_util::future::{join_all, select};
+use hadal_env::{Disk, Env, Net, within};
+use hadal_namesystem::Namesystem;
+use hadal_proto::admin::{AdminProtocol, Request, Response};
+use hadal_proto::upgrade::UpgradeAction;
+use hadal_proto::{Fault, FaultClass};
+use hadal_qjournal::writer::Writer;
+use hadal_quic::Responder;
+use hadal_types::{FormatVersion, HaState, TxId};
+use std::pin::pin;
+use std::rc::Rc;
+use store_fsimage::{ImageWriter, list_rollback, retain_rollback, rollback_ckpt_name};
+
+/// How often the state of the upgrade is compared with what is on the disk.
+const LOOK_MS: u64 = 1_000;
+/// How soon an image that could not be written is tried again.
+const RETRY_MS: u64 = 30_000;
+/// Time limit for the answers of the other NameNodes.
+const ANSWER_MS: u64 = 2_000;
+
+/// Writes the image for a rollback, and removes it when the upgrade is finalized, for ever.
+pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
+    loop {
+        let mark = node.upgrade.wake.mark();
+        let snapshot = node.upgrade.snapshot.borrow().clone();
+        if let Some(snapshot) = snapshot {
+            write(&node, snapshot).await;
+        }
+        if let Err(error) = follow(&node).await {
+            tracing::error!("the files of a rolling upgrade: {error}; trying again");
+        }
+        let has_failed = node.upgrade.snapshot.borrow().is_some();
+        let pause_ms = if has_failed { RETRY_MS } else { LOOK_MS };
+        let next = node.env.now().after_ms(pause_ms);
+        let woken = pin!(node.upgrade.wake.changed(mark));
+        select(woken, pin!(node.env.sleep_until(next))).await;
+    }
+}
+
+async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
+    let Snapshot {
+        view,
+        digest,
+        losses,
+    } = snapshot;
+    let txid = view.txid();
+    if node.upgrade.committed.get() != Some((txid, losses)) {
+        if let Err(fault) = until_committed(node, txid, losses).await {
+            tracing::warn!("the namespace at txid {txid} is no image for a rollback: {fault}");
+            return forget(node, txid, losses);
+        }
+        node.upgrade.committed.set(Some((txid, losses)));
+    }
+    if has_ended(node, txid) {
+        return forget(node, txid, losses);
+    }
+    let (disk, dir) = (node.env.disk(), images_dir(&node.config.dir));
+    let (info, version) = (&node.config.namesystem.info, view.format_version());
+    let rate = node.images.gentle_rate(view.image_bytes());
+    let written = async {
+        if list_rollback(disk, &dir).await?.contains(&txid) {
+            // It was written before a restart.
+            return Ok(Saved::Published(txid));
+        }
+        let writer = ImageWriter::create_rollback(disk, &dir, info, txid, version).await?;
+        fill(node, writer, view, digest, rate, &|| false).await
+    };
+    match written.await {
+        Ok(Saved::Published(_)) => {
+            tracing::info!(
+                "the rolling upgrade that began at txid {txid} can go back to its image"
+            );
+            node.upgrade.image.set(Some(txid));
+            // The upgrade may have been finalized meanwhile.
+            node.upgrade.known.set(None);
+            forget(node, txid, losses);
+        }
+        Ok(Saved::Cancelled) => unreachable!("`stop` is always false"),
+        // The snapshot stays, and is tried again.
+        Err(error) => {
+            tracing::error!("no image for a rollback: {error}");
+            // If the disk is full, others need the room of what was written.
+            let unfinished = dir.join(rollback_ckpt_name(txid));
+            if let Err(error) = disk.remove_file(&unfinished).await {
+                tracing::debug!("what was written of it stays: {error}");
+            }
+        }
+    }
+}
+
+/// Whether the upgrade that began at that txid is not open any more. An operator may end one whose image does not fit on the disk.
+fn has_ended<E: Env>(node: &Rc<Node<E>>, txid: TxId) -> bool {
+    let slot = node.namesystem.borrow();
+    let settled = slot.as_ref().and_then(Namesystem::settled_format);
+    settled.is_some_and(|(_, open)| open.is_none_or(|open| open.txid != txid))
+}
+
+/// Drops that snapshot, but not one that was taken meanwhile. Only it still holds what was deleted since. Freeing that can take long, so
+/// another core does it.
+fn forget<E: Env>(node: &Rc<Node<E>>, txid: TxId, losses: u64) {
+    let mut slot = node.upgrade.snapshot.borrow_mut();
+    let snapshot =
+        slot.take_if(|snapshot| snapshot.view.txid() == txid && snapshot.losses == losses);
+    drop(node.env.compute(move || drop(snapshot)));
+}
+
+/// Brings the disk in line with the namespace: the version in its identity, and which images for rollbacks there are.
+async fn follow<E: Env>(node: &Rc<Node<E>>) -> Result<(), String> {
+    let settled = {
+        let slot = node.namesystem.borrow();
+        // Before all edits are read, an upgrade may look closed that is open.
+        let caught_up = slot
+            .as_ref()
+            .filter(|namesystem| namesystem.has_caught_up());
+        caught_up.and_then(|namesystem| namesystem.settled_format())
+    };
+    let Some((version, upgrade)) =
+        settled.filter(|settled| node.upgrade.known.get() != Some(*settled))
+    else {
+        return Ok(());
+    };
+    let (disk, dir) = (node.env.disk(), images_dir(&node.config.dir));
+    let open = upgrade.map(|upgrade| upgrade.txid);
+    let failed = |error: store_fsimage::ImageError| error.to_string();
+    retain_rollback(disk, &dir, open).await.map_err(failed)?;
+    let images = list_rollback(disk, &dir).await.map_err(failed)?;
+    node.upgrade.image.set(images.first().copied());
+    let stored = node.upgrade.stored.get();
+    if stored.unwrap_or(node.config.namesystem.format_version) != version {
+        let info = &node.config.namesystem.info;
+        let written = identity::replace(disk, &node.config.dir, info, version).await;
+        written.map_err(|error| error.to_string())?;
+        node.upgrade.stored.set(Some(version));
+        tracing::info!("the namespace is stored in format version {version} from now on");
+    }
+    node.upgrade.known.set(Some((version, upgrade)));
+    Ok(())
+}
+
+/// `dfsadmin -rollingUpgrade`.
+pub(crate) fn command<E: Env>(
+    node: &Rc<Node<E>>,
+    shard: u16,
+    action: UpgradeAction,
+    responder: Responder<AdminProtocol>,
+) {
+    let task = Rc::clone(node);
+    match action {
+        UpgradeAction::Prepare => prepare(node, shard, responder),
+        UpgradeAction::Query => node.env.spawn("namenode upgrade query", async move {
+            responder.answer(status(&task).await);
+        }),
+        UpgradeAction::Finalize => node.env.spawn("namenode upgrade end", async move {
+            let limit = common_version(&task).await;
+            if let Some(namesystem) = task.namesystem.borrow_mut().as_mut() {
+                namesystem.limit_format(limit);
+            }
+            let action = UpgradeAction::Finalize;
+            task.admin_call(shard, Request::RollingUpgrade { action }, responder);
+        }),
+    }
+}
+
+/// Begins an upgrade. The snapshot and the journal's digest are taken in one go with the edit, so they belong together.
+fn prepare<E: Env>(node: &Rc<Node<E>>, shard: u16, responder: Responder<AdminProtocol>) {
+    let (now, journal) = (node.env.now(), &node.edit_log.writer);
+    node.hand_out();
+    let state = node.namesystem.borrow().as_ref().map(Namesystem::state);
+    let has_room = journal.digest_of_all(now).is_some() && journal.read(Writer::can_append);
+    if state == Some(HaState::Active) && !has_room {
+        let fault = Fault::new(FaultClass::Retry, "edits wait for the journal; try again");
+        return responder.answer(Err(fault.with_value(100)));
+    }
+    let action = UpgradeAction::Prepare;
+    node.admin_call(shard, Request::RollingUpgrade { action }, responder);
+    node.hand_out();
+    let mut slot = node.namesystem.borrow_mut();
+    // There is none if it was refused, or is open already.
+    if let Some(view) = slot.as_mut().and_then(Namesystem::take_rollback_view) {
+        match journal.digest_of_all(now) {
+            Some(digest) => node.upgrade.save(view, digest, node.edit_log.losses()),
+            // The writer had room for this edit, so another NameNode has taken over meanwhile. If the edit is committed all the same, each
+            // NameNode meets it in the journal.
+            None => tracing::warn!("no image for a rollback: the journal takes no more edits"),
+        }
+    }
+}
+
+async fn status<E: Env>(node: &Rc<Node<E>>) -> Result<Response, Fault> {
+    let mut status = {
+        let slot = node.namesystem.borrow();
+        let namesystem = slot.as_ref().ok_or_else(|| node.starting())?;
+        if namesystem.settled_format().is_none() {
+            let reason = "a change of the rolling upgrade is not committed yet; try again";
+            return Err(Fault::new(FaultClass::Retry, reason).with_value(100));
+        }
+        namesystem.upgrade_status()
+    };
+    if let Some(upgrade) = status.upgrade {
+        status.has_image = node.upgrade.has(status.upgrade)
+            || (others(node).await.iter()).any(|other| other.rollback_image == Some(upgrade.txid));
+    }
+    Ok(Response::RollingUpgrade { status })
+}
+
+/// The newest version that this NameNode, the others and the JournalNodes speak. Those that are away do not count: if their software is
+/// too old, they say so when they start.
+async fn common_version<E: Env>(node: &Rc<Node<E>>) -> FormatVersion {
+    let others = others(node).await;
+    let others = others.iter().map(|other| other.speaks);
+    let members = node.edit_log.members.iter();
+    let members = members.filter_map(|member| member.version());
+    let own = node.env.net().formats().newest;
+    others.chain(members).fold(own, FormatVersion::min)
+}
+
+/// What the other NameNodes say of themselves, as far as they answer.
+async fn others<E: Env>(node: &Rc<Node<E>>) -> Vec<Description> {
+    let peers = node.config.peers.iter();
+    let asked = peers.map(|peer| within(&node.env, ANSWER_MS, describe(&node.env, peer)));
+    let answers = join_all(asked).await.into_iter();
+    answers.flatten().flatten().collect()
+}

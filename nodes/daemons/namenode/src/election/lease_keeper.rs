@@ -1,0 +1,164 @@
+//! The lease keeper makes the failover controller's calls to JournalNodes and other NameNodes, and runs its timers.
+//!
+//! In a daemon it has a thread and connections of its own, so that nothing the serving shard does can delay a renewal. If that
+//! shard hangs, the controller misses its health reports and gives the lease up.
+
+use super::controller::SharedController;
+use super::peers::{self, Peer};
+use crate::config::{JournalnodePeer, NamenodeConfig};
+use crate::connection::{self, Change};
+use futures_util::future::select;
+use hadal_env::{Env, until};
+use hadal_failover::Output;
+use hadal_failover::controller::{CallTag, Jn};
+use hadal_proto::Fault;
+use hadal_proto::election::{ElectionProtocol, Request, Response};
+use hadal_quic::{CallClient, CallError};
+use hadal_types::NamespaceInfo;
+use std::cell::RefCell;
+use std::pin::pin;
+use std::rc::Rc;
+
+/// Longest sleep, so that a missed wake-up cannot stop the renewals for ever.
+const SLEEP_MS: u64 = 1_000;
+
+/// Keeps the lease of a NameNode, on whatever thread [`LeaseKeeper::run`] is called.
+pub struct LeaseKeeper {
+    controller: SharedController,
+    /// Empty where no lease is needed: for the only NameNode of a cluster, and with a shared directory for edits.
+    journalnodes: Vec<JournalnodePeer>,
+    peers: Vec<Peer>,
+    info: NamespaceInfo,
+    ttl_ms: u64,
+}
+
+/// State shared by the tasks of a running lease keeper.
+struct Keeper<E> {
+    env: E,
+    controller: SharedController,
+    journalnodes: Vec<(
+        JournalnodePeer,
+        RefCell<Option<CallClient<ElectionProtocol>>>,
+    )>,
+    peers: Vec<Peer>,
+    info: NamespaceInfo,
+    ttl_ms: u64,
+}
+
+impl LeaseKeeper {
+    pub(crate) fn new(
+        controller: SharedController,
+        config: &NamenodeConfig,
+        info: NamespaceInfo,
+    ) -> Self {
+        let needs_lease = !config.peers.is_empty() && config.shared_edits_dir.is_none();
+        Self {
+            controller,
+            journalnodes: if needs_lease {
+                config.journalnodes.clone()
+            } else {
+                Vec::new()
+            },
+            peers: config.peers.iter().cloned().map(Peer::new).collect(),
+            info,
+            ttl_ms: u64::from(config.ha.lease_ttl_ms),
+        }
+    }
+
+    /// Keeps the lease for as long as it is polled.
+    pub async fn run<E: Env>(self, env: E) {
+        let journalnodes = self.journalnodes.into_iter();
+        let keeper = Rc::new(Keeper {
+            env: env.clone(),
+            controller: self.controller,
+            journalnodes: journalnodes.map(|it| (it, RefCell::default())).collect(),
+            peers: self.peers,
+            info: self.info,
+            ttl_ms: self.ttl_ms,
+        });
+        for jn in 0..keeper.journalnodes.len() {
+            let link = keep_link(Rc::clone(&keeper), jn);
+            env.spawn("namenode election link", link);
+        }
+        for peer in 0..keeper.peers.len() {
+            let keeper = Rc::clone(&keeper);
+            let link =
+                async move { peers::run(&keeper.env, &keeper.info, &keeper.peers[peer]).await };
+            env.spawn("namenode peer link", link);
+        }
+        let controller = &keeper.controller;
+        loop {
+            let now = env.now();
+            if controller.read().poll_timeout() <= now {
+                controller.tell().handle_timeout(now);
+            }
+            let mark = controller.keeper.mark();
+            while let Some(call) = controller.next_call() {
+                env.spawn(
+                    "namenode election call",
+                    make_call(Rc::clone(&keeper), call),
+                );
+            }
+            let due = controller.read().poll_timeout();
+            let due = due.min(now.after_ms(SLEEP_MS));
+            let told = pin!(controller.keeper.changed(mark));
+            select(told, pin!(env.sleep_until(due))).await;
+        }
+    }
+}
+
+/// Makes one call and passes its outcome to the controller.
+async fn make_call<E: Env>(keeper: Rc<Keeper<E>>, call: Output) {
+    match call {
+        Output::Call { jn, id, request } => ask_journalnode(&keeper, jn, id, &request).await,
+        Output::CallPeer { peer, id, request } => {
+            let outcome = peers::ask(&keeper.peers, &peer, &request).await;
+            let now = keeper.env.now();
+            let mut controller = keeper.controller.tell();
+            match outcome {
+                Ok(outcome) => controller.handle_peer_reply(now, &peer, id, outcome),
+                Err(reason) => controller.handle_peer_failed(now, &peer, id, &reason),
+            }
+        }
+        order => unreachable!("`next_call` gives calls only: {order:?}"),
+    }
+}
+
+async fn ask_journalnode<E: Env>(keeper: &Keeper<E>, jn: Jn, id: CallTag, request: &Request) {
+    let outcome = ask(keeper, jn, request).await;
+    let now = keeper.env.now();
+    let mut controller = keeper.controller.tell();
+    match outcome {
+        Ok(outcome) => controller.handle_reply(now, jn, id, outcome),
+        Err(reason) => controller.handle_call_failed(now, jn, id, &reason),
+    }
+}
+
+/// The JournalNode's answer, or why there is none.
+async fn ask<E: Env>(
+    keeper: &Keeper<E>,
+    jn: Jn,
+    request: &Request,
+) -> Result<Result<Response, Fault>, String> {
+    let client = keeper.journalnodes[jn].1.borrow().clone();
+    let client = client.ok_or("not connected")?;
+    let deadline = keeper.env.now().after_ms(keeper.ttl_ms);
+    match until(&keeper.env, deadline, client.call(request)).await {
+        Some(Ok(response)) => Ok(Ok(response)),
+        Some(Err(CallError::Fault(fault))) => Ok(Err(fault)),
+        Some(Err(error)) => Err(error.to_string()),
+        None => Err(format!("no answer within {} ms", keeper.ttl_ms)),
+    }
+}
+
+/// Keeps a connection to JournalNode `jn`, for ever. The log hears of it from the connection that reads edits
+/// ([`crate::links`]).
+async fn keep_link<E: Env>(keeper: Rc<Keeper<E>>, jn: Jn) {
+    let (member, client) = &keeper.journalnodes[jn];
+    connection::keep(&keeper.env, member, |change| match change {
+        Change::Connected((_, opened)) => *client.borrow_mut() = Some(opened),
+        Change::Lost(_) => *client.borrow_mut() = None,
+        Change::Unreachable(_) => {}
+    })
+    .await;
+}

@@ -1,0 +1,102 @@
+//! The connections to the other NameNodes, for calls of `HaProtocol`.
+//!
+//! If the configuration names a NameNode of another cluster by mistake, the active role could be handed to it. So no calls are
+//! made to such a NameNode. The log reports it, and commands that name it fail with the reason.
+
+use crate::config::NamenodePeer;
+use crate::images::fetch::describe;
+use hadal_env::{Env, Expect, pause};
+use hadal_proto::Fault;
+use hadal_proto::ha::{HaProtocol, Request, Response};
+use hadal_quic::{CallClient, CallError};
+use hadal_types::{NamespaceInfo, Role};
+use std::cell::RefCell;
+
+/// Average pause between two attempts to connect to a NameNode.
+const REDIAL_MS: u64 = 300;
+
+/// Another NameNode.
+pub(crate) struct Peer {
+    member: NamenodePeer,
+    client: RefCell<Option<CallClient<HaProtocol>>>,
+    /// Set when it is of another cluster: a sentence that says so.
+    foreign: RefCell<Option<String>>,
+}
+
+impl Peer {
+    pub(crate) fn new(member: NamenodePeer) -> Self {
+        Self {
+            member,
+            client: RefCell::default(),
+            foreign: RefCell::default(),
+        }
+    }
+}
+
+/// Keeps a connection to another NameNode. Never returns.
+pub(crate) async fn run<E: Env>(env: &E, own: &NamespaceInfo, peer: &Peer) {
+    let member = &peer.member;
+    let expect = Expect::node(Role::Namenode, member.name.clone());
+    loop {
+        check_identity(env, own, peer).await;
+        match CallClient::dial(env.net(), member.address, &expect).await {
+            Ok(_) if peer.foreign.borrow().is_some() => {}
+            Ok((_conn, client, driver)) => {
+                tracing::debug!("connected to NameNode {}", member.name);
+                *peer.client.borrow_mut() = Some(client);
+                let error = driver.await;
+                tracing::info!("lost NameNode {}: {error}", member.name);
+                *peer.client.borrow_mut() = None;
+            }
+            Err(error) => tracing::debug!("NameNode {}: {error}", member.name),
+        }
+        pause(env, REDIAL_MS).await;
+    }
+}
+
+/// Checks that it serves the same namespace. One that does not answer, because it is starting or down, keeps its last result.
+async fn check_identity<E: Env>(env: &E, own: &NamespaceInfo, peer: &Peer) {
+    let member = &peer.member;
+    let Ok(description) = describe(env, member).await else {
+        return;
+    };
+    let its = &description.info;
+    let same = (own.namespace_id, &own.cluster_id) == (its.namespace_id, &its.cluster_id);
+    let reason = (!same).then(|| {
+        format!(
+            "{} at {} is of cluster {}, namespace {}; this is {}, {}: the configuration names NameNodes of two clusters",
+            member.name,
+            member.address,
+            its.cluster_id,
+            its.namespace_id,
+            own.cluster_id,
+            own.namespace_id
+        )
+    });
+    let known = peer.foreign.replace(reason.clone());
+    if let Some(reason) = reason.filter(|reason| known.as_ref() != Some(reason)) {
+        tracing::error!("{reason}");
+    }
+}
+
+/// Makes one call to another NameNode. Returns its answer, or why there is none.
+pub(crate) async fn ask(
+    peers: &[Peer],
+    name: &str,
+    request: &Request,
+) -> Result<Result<Response, Fault>, String> {
+    let peer = peers
+        .iter()
+        .find(|peer| peer.member.name == name)
+        .expect("the controller knows the peers of the configuration");
+    let client = peer.client.borrow().clone();
+    let Some(client) = client else {
+        let foreign = peer.foreign.borrow().clone();
+        return Err(foreign.unwrap_or_else(|| "not connected".into()));
+    };
+    match client.call(request).await {
+        Ok(response) => Ok(Ok(response)),
+        Err(CallError::Fault(fault)) => Ok(Err(fault)),
+        Err(error) => Err(error.to_string()),
+    }
+}

@@ -1,0 +1,400 @@
+//! Accepts connections and serves the calls on them.
+
+use super::client_calls::{self, ClientStream, Opened};
+use super::local::{AdminCall, LocalCalls, StartFrontEnd};
+use super::mailbox::{Batches, Mailbox};
+use super::metasave;
+use crate::calls::log::ClientPeer;
+use crate::calls::responses::NetworkShard;
+use crate::checkpoint;
+use crate::checkpoint::upgrade;
+use crate::connection::NetConn;
+use crate::election::active_role::Requester;
+use crate::images::{fetch, upload};
+use crate::node::{Node, election};
+use futures_util::future::select;
+use hadal_env::{Conn, Env, Net};
+use hadal_failover::Command;
+use hadal_proto::admin::{AdminProtocol, Request, Response};
+use hadal_proto::datanode::{self, DatanodeProtocol};
+use hadal_proto::ha::{HaProtocol, Health};
+use hadal_proto::image::{self, ImageProtocol};
+use hadal_proto::{FaultClass, Protocol, ProtocolId};
+use hadal_quic::{
+    AppendReceiver, CallRequests, CallStream, Incoming, ReadResponder, Requests, Responder, accept,
+    code,
+};
+use hadal_types::{HaState, Planted, Principal};
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// What a network shard hands to the shard of the namespace.
+pub struct Arrival<C: Conn> {
+    by: Arc<NetworkShard>,
+    what: Arrived<C>,
+}
+
+enum Arrived<C: Conn> {
+    /// The calls of all its clients. This comes first, and once.
+    Mailbox {
+        batches: Batches<Opened>,
+        admin_calls: async_channel::Receiver<AdminCall>,
+        /// Tells the network shard that its calls are served from now on.
+        taken: async_channel::Sender<()>,
+    },
+    /// Any other stream.
+    Stream(Box<PeerStream<C>>),
+}
+
+/// A stream that a peer opened.
+enum Accepted<C: Conn> {
+    Client(ClientStream<C>),
+    Other(Box<PeerStream<C>>),
+}
+
+/// A stream of a node or an operator.
+struct PeerStream<C: Conn> {
+    peer: Principal,
+    origin: SocketAddr,
+    stream: Stream<C>,
+}
+
+enum Stream<C: Conn> {
+    Datanode(Requests<DatanodeProtocol, C>),
+    Admin(Requests<AdminProtocol, C>),
+    Ha(Requests<HaProtocol, C>),
+    Image(Requests<ImageProtocol, C>),
+    ImageArrives(AppendReceiver<C>),
+    ImageLeaves(ReadResponder<C>),
+}
+
+/// Accepts connections and serves them on this shard.
+pub(crate) async fn accept_connections<E: Env>(node: Rc<Node<E>>) {
+    while let Some(conn) = node.env.net().accept().await {
+        let node = Rc::clone(&node);
+        node.env.clone().spawn("namenode connection", async move {
+            while let Some(accepted) = next_stream(&node.env, &conn, ReadBy::Namespace).await {
+                match accepted {
+                    Accepted::Client(stream) => {
+                        let calls = stream.serve(Rc::clone(&node));
+                        node.env.spawn("namenode client calls", calls);
+                    }
+                    Accepted::Other(stream) => serve(&node, 0, *stream),
+                }
+            }
+        });
+    }
+}
+
+/// Starts a front end on the shard of the namespace.
+pub(crate) fn start_front_end<E: Env>(node: &Rc<Node<E>>, start: StartFrontEnd) {
+    let (mailbox, batches, carrying) = Mailbox::new();
+    node.env.spawn("namenode mailbox", carrying);
+    let (local, admin_calls) = LocalCalls::new(Rc::new(mailbox));
+    serve_mailbox(node, 0, batches, admin_calls);
+    start(local);
+}
+
+fn serve_mailbox<E: Env>(
+    node: &Rc<Node<E>>,
+    shard: u16,
+    batches: Batches<Opened>,
+    admin_calls: async_channel::Receiver<AdminCall>,
+) {
+    let calls = client_calls::serve_posted(Rc::clone(node), shard, batches);
+    node.env.spawn("namenode client calls", calls);
+    let serving = Rc::clone(node);
+    node.env.spawn("namenode admin calls", async move {
+        while let Ok((request, responder)) = admin_calls.recv().await {
+            admin_call(&serving, shard, request, responder);
+        }
+    });
+}
+
+/// Serves what other shards accepted, until all of those shards have ended.
+pub(crate) async fn take_arrivals<E: Env>(
+    node: &Rc<Node<E>>,
+    arrivals: async_channel::Receiver<Arrival<NetConn<E>>>,
+) {
+    while let Ok(Arrival { by, what }) = arrivals.recv().await {
+        match what {
+            Arrived::Mailbox {
+                batches,
+                admin_calls,
+                taken,
+            } => {
+                node.calls.add_shard(&by, &node.edit_log.writer.outboxes);
+                serve_mailbox(node, by.number, batches, admin_calls);
+                // A shard without a front end does not listen.
+                let _ = taken.try_send(());
+            }
+            Arrived::Stream(stream) => serve(node, by.number, *stream),
+        }
+    }
+}
+
+/// A network shard of a NameNode: accepts connections, decodes requests and sends answers. The shard of the namespace has
+/// the other end of `arrivals` ([`crate::Threads::arrivals`]). `shard` is this one's number, from 1 on.
+pub async fn receive<E: Env>(
+    env: E,
+    shard: u16,
+    arrivals: async_channel::Sender<Arrival<NetConn<E>>>,
+    front_end: Option<StartFrontEnd>,
+) {
+    let shard = Arc::new(NetworkShard::new(shard));
+    let sending = send_answers(env.clone(), Arc::clone(&shard));
+    env.spawn("namenode answers of the namespace", sending);
+    let (mailbox, batches, carrying) = Mailbox::new();
+    env.spawn("namenode mailbox", carrying);
+    let (mailbox, by) = (Rc::new(mailbox), Arc::clone(&shard));
+    let (local, admin_calls) = LocalCalls::new(Rc::clone(&mailbox));
+    let (taken, is_taken) = async_channel::bounded(1);
+    if let Some(start) = front_end {
+        env.spawn("namenode front end", async move {
+            if is_taken.recv().await.is_ok() {
+                start(local);
+            }
+        });
+    }
+    let mailbox_arrival = Arrival {
+        by: Arc::clone(&by),
+        what: Arrived::Mailbox {
+            batches,
+            admin_calls,
+            taken,
+        },
+    };
+    if arrivals.send(mailbox_arrival).await.is_err() {
+        return shard.outbox.end();
+    }
+    while let Some(conn) = env.net().accept().await {
+        let (on, mailbox) = (env.clone(), Rc::clone(&mailbox));
+        let (arrivals, by) = (arrivals.clone(), Arc::clone(&by));
+        env.spawn("namenode connection", async move {
+            let relaying = pin!(relay_streams(&on, &conn, &mailbox, &by, &arrivals));
+            // If the namespace ends before it takes the mailbox, the mailbox stays open inside the
+            // channel, and calls posted to it would never be answered.
+            select(relaying, pin!(arrivals.closed())).await;
+            if arrivals.is_closed() {
+                conn.close(code::CLOSED, "the NameNode has stopped");
+            }
+        });
+    }
+    shard.outbox.end();
+}
+
+/// Passes the streams of a connection from a network shard to the namespace.
+async fn relay_streams<E: Env>(
+    env: &E,
+    conn: &NetConn<E>,
+    mailbox: &Mailbox<Opened>,
+    shard: &Arc<NetworkShard>,
+    arrivals: &async_channel::Sender<Arrival<NetConn<E>>>,
+) {
+    while let Some(accepted) = next_stream(env, conn, ReadBy::NetworkShard).await {
+        let other = match accepted {
+            Accepted::Client(stream) => {
+                let posting = stream.post(env.clone(), mailbox.poster());
+                env.spawn("namenode requests", posting);
+                continue;
+            }
+            Accepted::Other(other) => other,
+        };
+        if Planted::LoseArrivals.is_on() && matches!(other.stream, Stream::Datanode(_)) {
+            continue;
+        }
+        let (by, what) = (Arc::clone(shard), Arrived::Stream(other));
+        if arrivals.send(Arrival { by, what }).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Sends the answers that come from the shard of the namespace.
+async fn send_answers<E: Env>(env: E, shard: Arc<NetworkShard>) {
+    let mut answers = Vec::new();
+    while shard.outbox.take(&mut answers).await {
+        let sender = shard.sender.get();
+        let sender = sender.expect("set before the first answer");
+        // The senders of the streams run on this thread, after this task.
+        for answered in answers.drain(..) {
+            drop(sender.send(&env, answered));
+        }
+    }
+}
+
+/// Who reads a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReadBy {
+    Namespace,
+    NetworkShard,
+}
+
+/// The next stream of a connection; `None` when it has ended.
+async fn next_stream<E: Env>(
+    env: &E,
+    conn: &NetConn<E>,
+    by: ReadBy,
+) -> Option<Accepted<NetConn<E>>> {
+    loop {
+        let incoming = match accept(conn).await {
+            Ok(incoming) => incoming,
+            Err(error) => {
+                tracing::debug!("connection of {} ended: {error}", conn.peer());
+                return None;
+            }
+        };
+        let (peer, origin) = (conn.peer().clone(), conn.remote_addr());
+        let stream = match incoming {
+            Incoming::Call(ProtocolId::Client, it) => {
+                return Some(Accepted::Client(ClientStream {
+                    peer: ClientPeer::new(peer, origin.ip()),
+                    requests: split(env, it),
+                }));
+            }
+            Incoming::Call(ProtocolId::Datanode, it) => Stream::Datanode(requests(env, it, by)),
+            Incoming::Call(ProtocolId::Admin, it) => Stream::Admin(requests(env, it, by)),
+            Incoming::Call(ProtocolId::Ha, it) => Stream::Ha(requests(env, it, by)),
+            Incoming::Call(ProtocolId::Image, it) => Stream::Image(requests(env, it, by)),
+            Incoming::Append(ProtocolId::Image, it) => Stream::ImageArrives(it),
+            Incoming::Read(ProtocolId::Image, it) => Stream::ImageLeaves(it),
+            other => {
+                other.refuse(FaultClass::Unsupported);
+                continue;
+            }
+        };
+        return Some(Accepted::Other(Box::new(PeerStream {
+            peer,
+            origin,
+            stream,
+        })));
+    }
+}
+
+/// The requests of a call stream, whose answers this shard sends.
+fn split<E: Env, P: Protocol>(
+    env: &E,
+    stream: CallStream<NetConn<E>>,
+) -> CallRequests<P, NetConn<E>> {
+    let (requests, writer) = stream.split();
+    env.spawn("namenode answers", writer);
+    requests
+}
+
+/// As [`split`], for the shard of the namespace to take them from.
+fn requests<E: Env, P: Protocol>(
+    env: &E,
+    stream: CallStream<NetConn<E>>,
+    by: ReadBy,
+) -> Requests<P, NetConn<E>> {
+    let requests = split(env, stream);
+    if by == ReadBy::Namespace {
+        return Requests::Here(requests);
+    }
+    let (relayed, reading) = requests.relay();
+    env.spawn("namenode requests", reading);
+    Requests::Relayed(relayed)
+}
+
+/// Serves a stream in a task of its own. `shard` accepted it.
+fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>) {
+    let PeerStream {
+        peer,
+        origin,
+        stream,
+    } = stream;
+    let address = origin.ip();
+    let (env, node) = (node.env.clone(), Rc::clone(node));
+    match stream {
+        Stream::Datanode(mut requests) => env.spawn("namenode datanode calls", async move {
+            let count = node.calls.requests_of(shard);
+            while let Some((request, responder)) = requests.next().await {
+                count.set(count.get() + 1);
+                let is_long = matches!(request, datanode::Request::BlockReport { .. });
+                node.datanode_call(shard, &peer, origin, request, responder);
+                if is_long {
+                    // The next part may be there already, and everybody else waits while one is compared with the block map.
+                    node.env.yield_now().await;
+                }
+            }
+        }),
+        Stream::Admin(mut requests) => env.spawn("namenode admin calls", async move {
+            while let Some((request, responder)) = requests.next().await {
+                node.log_operator(&peer, address, &request);
+                admin_call(&node, shard, request, responder);
+            }
+        }),
+        Stream::Ha(mut requests) => env.spawn("namenode peer calls", async move {
+            while let Some((request, responder)) = requests.next().await {
+                election::peer_call(&node, request, responder);
+            }
+        }),
+        Stream::Image(mut requests) => env.spawn("namenode image calls", async move {
+            while let Some((image::Request::Describe, responder)) = requests.next().await {
+                responder.answer(node.describe());
+            }
+        }),
+        Stream::ImageArrives(stream) => env.spawn("namenode image arrives", async move {
+            let images = Rc::clone(&node.images);
+            let received = upload::receive(images, stream, peer.role).await;
+            let mut slot = node.namesystem.borrow_mut();
+            if let Some((txid, namesystem)) = received.zip(slot.as_mut()) {
+                namesystem.set_last_checkpoint(txid);
+            }
+        }),
+        Stream::ImageLeaves(stream) => {
+            let images = Rc::clone(&node.images);
+            env.spawn("namenode image leaves", fetch::serve(images, stream));
+        }
+    }
+}
+
+fn admin_call<E: Env>(
+    node: &Rc<Node<E>>,
+    shard: u16,
+    request: Request,
+    responder: Responder<AdminProtocol>,
+) {
+    match request {
+        Request::SaveNamespace => {
+            let saved = checkpoint::save_namespace(Rc::clone(node));
+            node.env.spawn("namenode save", async move {
+                responder.answer(saved.await.map(|txid| Response::AtTxid { txid }));
+            });
+        }
+        Request::CheckHealth => {
+            let Health {
+                healthy, reason, ..
+            } = node.health();
+            responder.answer(Ok(Response::Health { healthy, reason }));
+        }
+        Request::Transition { to, force } => {
+            let command = match to {
+                HaState::Active => Command::TransitionToActive { force },
+                HaState::Observer => Command::TransitionToObserver,
+                _ => Command::TransitionToStandby,
+            };
+            election::command(node, command, Requester::Operator(responder));
+        }
+        Request::Failover {
+            to, force_active, ..
+        } => {
+            let command = Command::FailoverTo {
+                peer: to,
+                force_active,
+            };
+            election::command(node, command, Requester::Operator(responder));
+        }
+        Request::RefreshNodes => responder.answer(node.refresh_nodes()),
+        Request::RefreshUserToGroupsMappings => responder.answer(node.refresh_groups()),
+        Request::RollingUpgrade { action } => upgrade::command(node, shard, action, responder),
+        Request::MetaSave { file } => {
+            let saved = metasave::run(Rc::clone(node), file);
+            let answered = async move { responder.answer(saved.await) };
+            node.env.spawn("namenode metasave", answered);
+        }
+        other => node.admin_call(shard, other, responder),
+    }
+}

@@ -1,0 +1,355 @@
+//! Fetching of images from a NameNode, both ends: for `-bootstrapStandby` and for operators.
+
+use super::transfer::{self, SendError};
+use super::{Images, offer_of};
+use crate::config::NamenodePeer;
+use crate::error::FetchError;
+use hadal_env::{Conn, Disk, Env, Expect, Net, within};
+use hadal_proto::frame::FrameKind;
+use hadal_proto::image::{
+    GetImage, ImageOffer, ImageProtocol, ImageReply, Request as Call, Response,
+};
+use hadal_proto::{DecodeError, Fault, FaultClass, Protocol, encode};
+use hadal_quic::{CallClient, CallError, ReadResponder, open_read};
+use hadal_types::{FormatVersion, HaState, NamespaceInfo, Role, TxId};
+use std::path::Path;
+use std::rc::Rc;
+use store_fsimage::{Image, ImageCopy, image_name, list_rollback, newest, rollback_image_name};
+
+/// Most fetches served at the same time.
+pub(crate) const SERVING_MAX: usize = 2;
+/// When a client should try again after more than that.
+const BUSY_MS: u64 = 5_000;
+/// Attempts to fetch an image. Each continues where the last one broke off.
+const ATTEMPTS: u32 = 10;
+/// Pause between two attempts.
+const RETRY_MS: u64 = 500;
+/// Longest pause that a busy NameNode may ask for.
+const PAUSE_MAX_MS: u64 = 10_000;
+
+/// Serves one fetch.
+pub(crate) async fn serve<E: Env, C: Conn>(images: Rc<Images<E>>, stream: ReadResponder<C>) {
+    if images.serving.get() >= SERVING_MAX {
+        let reason = "other images are being fetched; try again";
+        let busy = Fault::new(FaultClass::Busy, reason).with_value(BUSY_MS);
+        return stream.refuse(busy).await;
+    }
+    images.serving.set(images.serving.get() + 1);
+    serve_one(&images, stream).await;
+    images.serving.set(images.serving.get() - 1);
+}
+
+async fn serve_one<E: Env, C: Conn>(images: &Rc<Images<E>>, stream: ReadResponder<C>) {
+    let image = match choose(images, stream.header()).await {
+        Ok(image) => image,
+        Err(fault) => return stream.refuse(fault).await,
+    };
+    let reply = ImageReply {
+        info: images.info.clone(),
+        offer: image.as_ref().map(|(image, _)| offer_of(image.info())),
+    };
+    let accepting = stream.accept(&reply);
+    let Some(Ok(mut sender)) = within(&images.env, transfer::STALL_MS, accepting).await else {
+        return;
+    };
+    let Some((image, offset)) = image else {
+        return sender.finish();
+    };
+    let rate = images.bytes_per_second;
+    let sent = transfer::send(&images.env, &image, &mut sender, offset, rate, &|| false).await;
+    match sent {
+        Ok(()) => {}
+        Err(SendError::Image(error)) => {
+            tracing::error!("image {} cannot be read: {error}", image.info().txid);
+            let fault = Fault::new(FaultClass::Corrupt, error.to_string());
+            let fault = encode(&fault, sender.version());
+            let abort = sender.send(FrameKind::Abort, 0, 0, fault, &mut []);
+            let sent = within(&images.env, transfer::STALL_MS, abort).await;
+            if sent.is_some_and(|sent| sent.is_ok()) {
+                sender.finish();
+            }
+        }
+        Err(error) => tracing::debug!("an image was not fetched to its end: {error:?}"),
+    }
+}
+
+type Chosen<E> = Option<(Image<<E as Env>::Disk>, u64)>;
+
+/// The requested image, verified, and the offset to start at. `None` when there is no image yet.
+async fn choose<E: Env>(
+    images: &Images<E>,
+    header: Result<GetImage, DecodeError>,
+) -> Result<Chosen<E>, Fault> {
+    let asked = header.map_err(|error| Fault::new(FaultClass::BadRequest, error.to_string()))?;
+    if !images.ready.get() {
+        let reason = "the NameNode is starting; try again";
+        return Err(Fault::new(FaultClass::Retry, reason));
+    }
+    let namespace_id = images.info.namespace_id;
+    if asked.namespace_id != 0 && asked.namespace_id != namespace_id {
+        return Err(Fault::new(
+            FaultClass::IdentityMismatch,
+            format!(
+                "this is namespace {namespace_id}, not {}",
+                asked.namespace_id
+            ),
+        ));
+    }
+    let disk = images.env.disk();
+    let unreadable =
+        |error: store_fsimage::ImageError| Fault::new(FaultClass::Corrupt, error.to_string());
+    let image = if asked.txid == TxId(0) {
+        newest(disk, &images.dir, namespace_id)
+            .await
+            .map_err(unreadable)?
+            .map(|found| found.image)
+    } else {
+        let (dir, txid) = (&images.dir, asked.txid);
+        let ordinary = store_fsimage::list(disk, dir).await.map_err(unreadable)?;
+        let for_rollback = list_rollback(disk, dir).await.map_err(unreadable)?;
+        let opened = if ordinary.iter().any(|image| image.txid == txid) {
+            Image::open(disk, dir, txid, namespace_id).await
+        } else if for_rollback.contains(&txid) {
+            Image::open_rollback(disk, dir, txid, namespace_id).await
+        } else {
+            let reason = format!("there is no image {txid}");
+            return Err(Fault::new(FaultClass::NotFound, reason));
+        };
+        let image = opened.map_err(unreadable)?;
+        image.verify().await.map_err(unreadable)?;
+        Some(image)
+    };
+    let Some(image) = image else { return Ok(None) };
+    if asked.offset > image.info().length {
+        return Err(Fault::new(
+            FaultClass::InvalidArgument,
+            format!(
+                "image {} has {} bytes, not {}",
+                image.info().txid,
+                image.info().length,
+                asked.offset
+            ),
+        ));
+    }
+    Ok(Some((image, asked.offset)))
+}
+
+/// How a NameNode describes itself.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Description {
+    /// Identity of its namespace.
+    pub info: NamespaceInfo,
+    /// Its role.
+    pub state: HaState,
+    /// Last edit it knows to be committed.
+    pub committed: TxId,
+    /// The version in which its namespace is stored.
+    pub format: FormatVersion,
+    /// The upgrade for whose rollback it has an image.
+    pub rollback_image: Option<TxId>,
+    /// The newest version that both NameNodes speak.
+    pub speaks: FormatVersion,
+}
+
+/// Asks a NameNode for its identity and state.
+///
+/// # Errors
+/// The fault it answered, or why there was no answer.
+pub async fn describe<E: Env>(env: &E, peer: &NamenodePeer) -> Result<Description, CallError> {
+    let expect = Expect::node(Role::Namenode, peer.name.clone());
+    let conn = env.net().connect(peer.address, &expect).await?;
+    let answer = CallClient::<ImageProtocol>::call_once(&conn, &Call::Describe).await;
+    let Response::Description {
+        info,
+        state,
+        committed,
+        format,
+        rollback_image,
+    } = answer?;
+    Ok(Description {
+        info,
+        state,
+        committed,
+        format,
+        rollback_image,
+        speaks: conn.version(),
+    })
+}
+
+/// An image that was fetched and published.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Fetched {
+    /// Identity of the namespace.
+    pub info: NamespaceInfo,
+    /// The image; `None` when that NameNode has none yet.
+    pub image: Option<ImageOffer>,
+}
+
+/// Fetches the newest image of a NameNode into an existing directory (`dfsadmin -fetchImage`, `namenode -bootstrapStandby`). At
+/// return the image is verified, durable, and has its final name. It must be of the namespace `namespace_id`; 0 accepts any.
+///
+/// After a broken connection the transfer continues where it stopped.
+///
+/// # Errors
+/// [`FetchError`].
+pub async fn fetch_image<E: Env>(
+    env: &E,
+    dir: &Path,
+    from: &NamenodePeer,
+    namespace_id: u64,
+) -> Result<Fetched, FetchError> {
+    fetch(env, dir, from, namespace_id, TxId(0)).await
+}
+
+/// Fetches the image to which the rolling upgrade that began with edit `txid` can go back. Does nothing if that NameNode does not have it
+/// any more, because the upgrade has ended.
+pub(crate) async fn fetch_rollback_image<E: Env>(
+    env: &E,
+    dir: &Path,
+    from: &NamenodePeer,
+    namespace_id: u64,
+    txid: TxId,
+) -> Result<(), FetchError> {
+    match fetch(env, dir, from, namespace_id, txid).await {
+        Err(FetchError::Refused { fault, .. }) if fault.class == FaultClass::NotFound => {
+            return Ok(());
+        }
+        fetched => fetched?,
+    };
+    let disk = env.disk();
+    let (fetched, name) = (image_name(txid), rollback_image_name(txid));
+    let renamed = async {
+        disk.rename(&dir.join(fetched), &dir.join(name)).await?;
+        disk.sync_dir(dir).await
+    };
+    renamed.await.map_err(|error| FetchError::Refused {
+        name: from.name.clone(),
+        fault: Fault::new(FaultClass::DiskFailed, error.to_string()),
+    })
+}
+
+/// `txid`: which image; 0 for the newest.
+async fn fetch<E: Env>(
+    env: &E,
+    dir: &Path,
+    from: &NamenodePeer,
+    namespace_id: u64,
+    txid: TxId,
+) -> Result<Fetched, FetchError> {
+    let mut partial: Option<(ImageOffer, ImageCopy<E::Disk>)> = None;
+    let mut reason = String::new();
+    let mut pause_ms = RETRY_MS;
+    for attempt in 0..ATTEMPTS {
+        if attempt > 0 {
+            let pause_ms = std::mem::replace(&mut pause_ms, RETRY_MS);
+            env.sleep_until(env.now().after_ms(pause_ms)).await;
+        }
+        match attempt_fetch(env, dir, from, namespace_id, txid, &mut partial).await {
+            Ok(Some(fetched)) => return Ok(fetched),
+            Ok(None) => reason = "the stream broke off".into(),
+            Err(CallError::Fault(fault)) if !fault.is_retriable() => {
+                if let Some((_, copy)) = partial.take() {
+                    // A failure to remove the partial file must not hide the reason.
+                    let _ = copy.abort().await;
+                }
+                return Err(FetchError::Refused {
+                    name: from.name.clone(),
+                    fault,
+                });
+            }
+            Err(error) => {
+                if let CallError::Fault(fault) = &error {
+                    pause_ms = fault.value.clamp(RETRY_MS, PAUSE_MAX_MS);
+                }
+                reason = error.to_string();
+            }
+        }
+        tracing::warn!("fetching an image from {}: {reason}", from.name);
+    }
+    if let Some((_, copy)) = partial.take() {
+        let _ = copy.abort().await;
+    }
+    Err(FetchError::Unreachable {
+        name: from.name.clone(),
+        address: from.address.to_string(),
+        reason,
+    })
+}
+
+/// One attempt; `Ok(None)` when the stream broke off.
+async fn attempt_fetch<E: Env>(
+    env: &E,
+    dir: &Path,
+    from: &NamenodePeer,
+    namespace_id: u64,
+    txid: TxId,
+    partial: &mut Option<(ImageOffer, ImageCopy<E::Disk>)>,
+) -> Result<Option<Fetched>, CallError> {
+    let local = |error: store_fsimage::ImageError| {
+        CallError::Fault(Fault::new(FaultClass::DiskFailed, error.to_string()))
+    };
+    let expect = Expect::node(Role::Namenode, from.name.clone());
+    let conn = env.net().connect(from.address, &expect).await?;
+    let begun = partial.as_ref();
+    let asked = GetImage {
+        namespace_id,
+        txid: begun.map_or(txid, |(offer, _)| offer.txid),
+        offset: begun.map_or(0, |(_, copy)| copy.offset()),
+    };
+    let protocol = ImageProtocol::ID;
+    let opened = open_read::<_, _, ImageReply>(&conn, protocol, &asked).await;
+    let (reply, mut frames) = match opened {
+        // The image begun was deleted there after a newer one was saved: start over with the newest.
+        Err(CallError::Fault(fault)) if fault.class == FaultClass::NotFound && begun.is_some() => {
+            if let Some((_, copy)) = partial.take() {
+                copy.abort().await.map_err(local)?;
+            }
+            return Ok(None);
+        }
+        opened => opened?,
+    };
+    let Some(offer) = reply.offer else {
+        return Ok(Some(Fetched {
+            info: reply.info,
+            image: None,
+        }));
+    };
+    transfer::check_offer(&offer).map_err(CallError::Fault)?;
+    match partial {
+        Some((begun, _)) if *begun == offer => {}
+        Some(_) => {
+            let reason = format!("image {} is another one now", offer.txid);
+            return Err(CallError::Fault(Fault::new(FaultClass::Corrupt, reason)));
+        }
+        None => {
+            let disk = env.disk();
+            let copy = ImageCopy::create(disk, dir, offer.txid)
+                .await
+                .map_err(local)?;
+            *partial = Some((offer.clone(), copy));
+        }
+    }
+    let (_, copy) = partial.as_mut().expect("begun above");
+    let taken = transfer::take(env, &mut frames, copy, &offer).await;
+    if !taken.map_err(CallError::Fault)? {
+        return Ok(None);
+    }
+    let (_, copy) = partial.take().expect("begun above");
+    copy.finish(reply.info.namespace_id, offer.digest.to_le_bytes())
+        .await
+        .map_err(|error| {
+            let class = match error {
+                store_fsimage::ImageError::Disk(_) => FaultClass::DiskFailed,
+                _ => FaultClass::Corrupt,
+            };
+            CallError::Fault(Fault::new(class, error.to_string()))
+        })?;
+    env.disk()
+        .sync_dir(dir)
+        .await
+        .map_err(|error| local(error.into()))?;
+    Ok(Some(Fetched {
+        info: reply.info,
+        image: Some(offer),
+    }))
+}

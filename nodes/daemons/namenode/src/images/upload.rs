@@ -1,0 +1,339 @@
+//! Uploading of images between NameNodes, both ends.
+
+use super::transfer::{self, Pace, SendError, stopped, unless};
+use super::{Images, Partial, offer_of};
+use crate::config::NamenodePeer;
+use hadal_env::{Conn, Env, Expect, Net};
+use hadal_namesystem::{Unwanted, UploadOutcome};
+use hadal_proto::frame::Ack;
+use hadal_proto::image::{ImageProtocol, PutImage};
+use hadal_proto::{Fault, FaultClass, Protocol};
+use hadal_quic::{AppendReceiver, open_append};
+use hadal_types::{Role, TxId};
+use std::pin::pin;
+use std::rc::Rc;
+use store_fsimage::{Image, ImageCopy, ImageError, retain};
+
+type DiskOf<E> = <E as Env>::Disk;
+
+/// Time limit for the receiver's first answer, which says where to start.
+const ANSWER_WAIT_MS: u64 = 30_000;
+/// Time limit for its last answer, which comes after it has read the image back and synced it.
+const PUBLISH_WAIT_MS: u64 = 600_000;
+/// When to try again while another image is arriving.
+const BUSY_MS: u64 = 1_000;
+
+/// Sends image `txid` to another NameNode. Gives up soon after `stop` returns true, as when this NameNode is promoted.
+pub(crate) async fn upload<E: Env>(
+    images: &Images<E>,
+    peer: &NamenodePeer,
+    txid: TxId,
+    stop: &dyn Fn() -> bool,
+) -> UploadOutcome {
+    let mut cancelled = pin!(stopped(&images.env, stop));
+    let sent = try_upload(images, peer, txid, stop);
+    match unless(&mut cancelled, sent).await {
+        None | Some(Err(Failure::Stopped)) => UploadOutcome::Cancelled,
+        Some(Ok(())) => UploadOutcome::Published,
+        Some(Err(Failure::Refused(fault))) => match fault.class {
+            FaultClass::AlreadyExists => UploadOutcome::HasOne(TxId(fault.value)),
+            FaultClass::Busy => UploadOutcome::Later(fault.value),
+            _ => {
+                tracing::warn!("{} refuses image {txid}: {fault}", peer.name);
+                UploadOutcome::Failed
+            }
+        },
+        Some(Err(Failure::Broken(reason))) => {
+            tracing::warn!("image {txid} could not be sent to {}: {reason}", peer.name);
+            UploadOutcome::Failed
+        }
+    }
+}
+
+enum Failure {
+    Refused(Fault),
+    Broken(String),
+    Stopped,
+}
+
+fn broken(error: impl ToString) -> Failure {
+    Failure::Broken(error.to_string())
+}
+
+async fn try_upload<E: Env>(
+    images: &Images<E>,
+    peer: &NamenodePeer,
+    txid: TxId,
+    stop: &dyn Fn() -> bool,
+) -> Result<(), Failure> {
+    let env = &images.env;
+    let image = Image::open(env.disk(), &images.dir, txid, images.info.namespace_id)
+        .await
+        .map_err(broken)?;
+    let offer = offer_of(image.info());
+    let length = offer.length;
+    let expect = Expect::node(Role::Namenode, peer.name.clone());
+    let conn = env.net().connect(peer.address, &expect).await;
+    let conn = conn.map_err(broken)?;
+    let header = PutImage {
+        info: images.info.clone(),
+        offer,
+    };
+    let protocol = ImageProtocol::ID;
+    let opened = open_append(&conn, protocol, &header).await;
+    let (mut sender, mut acks) = opened.map_err(broken)?;
+    let mut next_ack = async |limit_ms: u64| -> Result<Ack, Failure> {
+        let mut late = pin!(env.sleep_until(env.now().after_ms(limit_ms)));
+        match unless(&mut late, acks.next()).await {
+            None => Err(Failure::Broken(format!("no answer within {limit_ms} ms"))),
+            Some(Err(error)) => Err(broken(error)),
+            Some(Ok(None)) => Err(broken("it ended the stream")),
+            Some(Ok(Some(Ack {
+                fault: Some(fault), ..
+            }))) => Err(Failure::Refused(fault)),
+            Some(Ok(Some(ack))) => Ok(ack),
+        }
+    };
+    // The receiver may refuse the image, so nothing is read or sent before it has answered.
+    let start = next_ack(ANSWER_WAIT_MS).await?;
+    if start.sequence.is_some() || start.offset > length {
+        return Err(broken(
+            "it answered with something else than where to start",
+        ));
+    }
+    let rate = images.gentle_rate(length);
+    let mut pace = Pace::reading_back(env.now(), rate);
+    let verified = image.verify_paced(async |bytes| pace.wait(env, bytes).await);
+    verified.await.map_err(broken)?;
+    let sent = transfer::send(env, &image, &mut sender, start.offset, rate, stop).await;
+    match sent {
+        Ok(()) => {}
+        Err(SendError::Stopped) => return Err(Failure::Stopped),
+        Err(SendError::Stalled) => {
+            return Err(Failure::Broken(format!(
+                "it took nothing for {} ms",
+                transfer::STALL_MS
+            )));
+        }
+        Err(SendError::Image(error)) => return Err(broken(error)),
+        // A receiver that stops the stream gives the reason in an acknowledgement.
+        Err(SendError::Net(error)) => {
+            return Err(match next_ack(ANSWER_WAIT_MS).await {
+                Err(refused @ Failure::Refused(_)) => refused,
+                _ => broken(error),
+            });
+        }
+    }
+    let published = next_ack(PUBLISH_WAIT_MS).await?;
+    if published.offset != length {
+        return Err(broken("it published something shorter"));
+    }
+    tracing::info!("image {txid} is at {}: {length} bytes", peer.name);
+    Ok(())
+}
+
+/// Receives an upload. Returns the image's txid once it is published here.
+pub(crate) async fn receive<E: Env, C: Conn>(
+    images: Rc<Images<E>>,
+    stream: AppendReceiver<C>,
+    role: Role,
+) -> Option<TxId> {
+    let header = stream.header::<PutImage>();
+    let (mut frames, mut acks) = stream.into_parts();
+    let admitted = match header {
+        Ok(header) => admit(&images, &header, role).await,
+        Err(error) => Err(Fault::new(FaultClass::BadRequest, error.to_string())),
+    };
+    let mut arriving = match admitted {
+        Ok(arriving) => arriving,
+        Err(fault) => {
+            tracing::debug!("an image is refused: {fault}");
+            frames.stop(hadal_quic::code::of(fault.class));
+            if acks
+                .send(&Ack::of_stream(0).with_fault(fault))
+                .await
+                .is_ok()
+            {
+                acks.finish();
+            }
+            return None;
+        }
+    };
+    let start = arriving.partial().copy.offset();
+    if acks.send(&Ack::of_stream(start)).await.is_err() {
+        return None;
+    }
+    let outcome = arriving.take(&mut frames).await;
+    let answer = match &outcome {
+        Ok(None) => return None,
+        Ok(Some(offer)) => Ack::of_stream(offer.length),
+        Err(fault) => {
+            tracing::warn!("an image could not be taken: {fault}");
+            frames.stop(hadal_quic::code::of(fault.class));
+            Ack::of_stream(0).with_fault(fault.clone())
+        }
+    };
+    let published = outcome.ok().flatten().map(|offer| offer.txid);
+    if acks.send(&answer).await.is_ok() {
+        acks.finish();
+    }
+    published
+}
+
+/// Checks whether the image is wanted, and prepares to receive it.
+async fn admit<E: Env>(
+    images: &Rc<Images<E>>,
+    header: &PutImage,
+    role: Role,
+) -> Result<Arriving<E>, Fault> {
+    if role != Role::Namenode {
+        return Err(Fault::new(
+            FaultClass::Forbidden,
+            format!("only NameNodes upload images, not a {role}"),
+        ));
+    }
+    if !images.ready.get() {
+        let reason = "the NameNode is starting; try again";
+        return Err(Fault::new(FaultClass::Retry, reason));
+    }
+    if header.info != images.info {
+        return Err(Fault::new(
+            FaultClass::IdentityMismatch,
+            format!(
+                "the image is of cluster {}, namespace {}; this is {}, {}",
+                header.info.cluster_id,
+                header.info.namespace_id,
+                images.info.cluster_id,
+                images.info.namespace_id
+            ),
+        ));
+    }
+    let offer = &header.offer;
+    transfer::check_offer(offer)?;
+    let judged = images.policy.borrow().judge(images.env.now(), offer.txid);
+    match judged {
+        Ok(()) => {}
+        Err(Unwanted::HasOne(txid)) => {
+            let reason = format!("there is image {txid} already");
+            return Err(Fault::new(FaultClass::AlreadyExists, reason).with_value(txid.0));
+        }
+        Err(Unwanted::TooFresh(ms)) => {
+            let reason = "the last image arrived a short while ago";
+            return Err(Fault::new(FaultClass::Busy, reason).with_value(ms));
+        }
+    }
+    if images.receiving.replace(true) {
+        let reason = "another image is arriving";
+        return Err(Fault::new(FaultClass::Busy, reason).with_value(BUSY_MS));
+    }
+    let mut arriving = Arriving {
+        images: Rc::clone(images),
+        partial: images.partial.borrow_mut().take(),
+    };
+    if arriving
+        .partial
+        .as_ref()
+        .is_some_and(|partial| partial.offer != *offer)
+    {
+        arriving.abort().await;
+    }
+    if arriving.partial.is_none() {
+        let copy = ImageCopy::create(images.env.disk(), &images.dir, offer.txid)
+            .await
+            .map_err(|error| Fault::new(FaultClass::DiskFailed, error.to_string()))?;
+        arriving.partial = Some(Partial {
+            offer: offer.clone(),
+            copy,
+        });
+    }
+    Ok(arriving)
+}
+
+/// The upload that is arriving. If it is dropped before its end, the next upload continues with what has arrived.
+struct Arriving<E: Env> {
+    images: Rc<Images<E>>,
+    partial: Option<Partial<E>>,
+}
+
+impl<E: Env> Arriving<E> {
+    fn partial(&mut self) -> &mut Partial<E> {
+        self.partial.as_mut().expect("until it is finished")
+    }
+
+    async fn abort(&mut self) {
+        if let Some(partial) = self.partial.take()
+            && let Err(error) = partial.copy.abort().await
+        {
+            tracing::debug!("what was received of an image stays: {error}");
+        }
+    }
+
+    /// `None` when the stream broke off.
+    async fn take<C: Conn>(
+        &mut self,
+        frames: &mut hadal_quic::FrameReceiver<C>,
+    ) -> Result<Option<hadal_proto::image::ImageOffer>, Fault> {
+        let env = self.images.env.clone();
+        let partial = self.partial();
+        let offer = partial.offer.clone();
+        match transfer::take(&env, frames, &mut partial.copy, &offer).await {
+            Ok(true) => {}
+            Ok(false) => return Ok(None),
+            Err(fault) => {
+                // A frame damaged on the way was not written, so the next attempt can continue. After any other fault start over.
+                if fault.class != FaultClass::Corrupt {
+                    self.abort().await;
+                }
+                return Err(fault);
+            }
+        }
+        let images = Rc::clone(&self.images);
+        // This NameNode may have saved a newer image meanwhile, and `retain` then removed the partial file.
+        if offer.txid <= images.policy.borrow().image() {
+            self.abort().await;
+            let newest = images.policy.borrow().image();
+            let reason = format!("there is image {newest} already");
+            return Err(Fault::new(FaultClass::AlreadyExists, reason).with_value(newest.0));
+        }
+        let partial = self.partial.take().expect("taken above");
+        publish(&images, partial.copy, &offer)
+            .await
+            .map_err(|error| {
+                let class = match error {
+                    ImageError::Disk(_) => FaultClass::DiskFailed,
+                    ImageError::OtherNamespace { .. } => FaultClass::IdentityMismatch,
+                    _ => FaultClass::Corrupt,
+                };
+                Fault::new(class, error.to_string())
+            })?;
+        let now = images.env.now();
+        images.policy.borrow_mut().handle_received(now, offer.txid);
+        images.wake.notify();
+        tracing::info!("image {} arrived: {} bytes", offer.txid, offer.length);
+        Ok(Some(offer))
+    }
+}
+
+async fn publish<E: Env>(
+    images: &Images<E>,
+    copy: ImageCopy<DiskOf<E>>,
+    offer: &hadal_proto::image::ImageOffer,
+) -> Result<(), ImageError> {
+    let digest = offer.digest.to_le_bytes();
+    // Read back slowly, so that calls to this NameNode, which is probably the active one, are not delayed.
+    let env = &images.env;
+    let mut pace = Pace::reading_back(env.now(), images.gentle_rate(offer.length));
+    let wait = async |bytes| pace.wait(env, bytes).await;
+    copy.finish_paced(images.info.namespace_id, digest, wait)
+        .await?;
+    let oldest = retain(images.env.disk(), &images.dir, images.retained).await?;
+    images.oldest_kept.set(oldest);
+    Ok(())
+}
+
+impl<E: Env> Drop for Arriving<E> {
+    fn drop(&mut self) {
+        *self.images.partial.borrow_mut() = self.partial.take();
+        self.images.receiving.set(false);
+    }
+}

@@ -1,0 +1,239 @@
+//! Who keeps the journal: a JournalNode, or a directory that all NameNodes see. Both are asked and written in the same way.
+
+use super::shared_dir::SharedDirectory;
+use crate::config::{JournalnodePeer, NamenodeConfig};
+use crate::connection::{self, Change, NetConn};
+use bytes::Bytes;
+use futures_util::future::{Either, select};
+use hadal_env::{Conn, Env, Notify};
+use hadal_proto::frame::{Ack, FrameKind};
+use hadal_proto::qjournal::{JournalStream, QjournalProtocol, Request, Response, TracedHead};
+use hadal_proto::{Fault, FaultClass, Protocol, encode};
+use hadal_qjournal::writer::BATCHES_MAX;
+use hadal_quic::{AckReceiver, AppendSender, CallClient, CallError, open_append};
+use hadal_types::FormatVersion;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::rc::Rc;
+
+/// Most batches and commit marks that wait for one append stream: the writer's batches in flight, and a mark after each.
+const WAITING_MAX: usize = 2 * BATCHES_MAX + 1;
+
+/// A place where the journal is kept. Each thread that talks to it has a value of its own.
+pub(crate) enum Member<E: Env> {
+    /// A JournalNode, one of several.
+    Journalnode(Journalnode<E>),
+    /// A directory that all NameNodes see, and the only member. This process reads and writes it.
+    Directory(Rc<SharedDirectory<E>>),
+}
+
+/// A JournalNode and the connection to it.
+pub(crate) struct Journalnode<E: Env> {
+    peer: JournalnodePeer,
+    connected: RefCell<Option<Connected<E>>>,
+}
+
+type Connected<E> = (NetConn<E>, CallClient<QjournalProtocol>);
+
+impl<E: Env> Member<E> {
+    /// Those of the configuration.
+    pub(crate) fn all(env: &E, config: &NamenodeConfig) -> Vec<Self> {
+        match SharedDirectory::of(env, config) {
+            Some(directory) => vec![Self::Directory(Rc::new(directory))],
+            None => Self::journalnodes(config.journalnodes.iter().cloned()),
+        }
+    }
+
+    /// These JournalNodes, not connected yet.
+    pub(crate) fn journalnodes(peers: impl IntoIterator<Item = JournalnodePeer>) -> Vec<Self> {
+        let journalnode = |peer| {
+            Self::Journalnode(Journalnode {
+                peer,
+                connected: RefCell::new(None),
+            })
+        };
+        peers.into_iter().map(journalnode).collect()
+    }
+
+    /// Whether it can be asked now.
+    pub(crate) fn is_connected(&self) -> bool {
+        match self {
+            Self::Journalnode(node) => node.connected.borrow().is_some(),
+            // An error shows when it is used.
+            Self::Directory(_) => true,
+        }
+    }
+
+    /// The newest version that it speaks, too, if it is another process and connected.
+    pub(crate) fn version(&self) -> Option<FormatVersion> {
+        match self {
+            Self::Journalnode(node) => {
+                let connected = node.connected.borrow();
+                connected.as_ref().map(|(conn, _)| conn.version())
+            }
+            Self::Directory(_) => None,
+        }
+    }
+
+    /// Keeps a connection, for ever, and tells `on` of each change. A directory is connected from the start.
+    pub(crate) async fn keep_connected(&self, env: &E, mut on: impl FnMut(Change<()>)) {
+        let node = match self {
+            Self::Journalnode(node) => node,
+            Self::Directory(_) => return on(Change::Connected(())),
+        };
+        connection::keep(env, &node.peer, |change| {
+            let (connected, change) = match change {
+                Change::Connected(connected) => (Some(connected), Change::Connected(())),
+                Change::Lost(error) => (None, Change::Lost(error)),
+                Change::Unreachable(error) => (None, Change::Unreachable(error)),
+            };
+            *node.connected.borrow_mut() = connected;
+            on(change);
+        })
+        .await;
+    }
+
+    /// Why this process cannot use it, if that is known without a call. JournalNodes are judged by their answers.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        match self {
+            Self::Journalnode(_) => None,
+            Self::Directory(directory) => directory.trouble(),
+        }
+    }
+
+    /// This NameNode writes no more. A directory is left to the next writer; a JournalNode needs no word.
+    pub(crate) fn release(&self) {
+        if let Self::Directory(directory) = self {
+            directory.close();
+        }
+    }
+
+    /// Makes one call.
+    pub(crate) async fn call(&self, request: &Request) -> Result<Response, Fault> {
+        let node = match self {
+            Self::Journalnode(node) => node,
+            Self::Directory(directory) => return directory.call(request).await,
+        };
+        let lost = |reason: String| {
+            let message = format!("JournalNode {}: {reason}", node.peer.name);
+            Fault::new(FaultClass::Retry, message)
+        };
+        let client = node.connected.borrow().as_ref().map(|it| it.1.clone());
+        let client = client.ok_or_else(|| lost("not connected".into()))?;
+        match client.call(request).await {
+            Ok(response) => Ok(response),
+            Err(CallError::Fault(fault)) => Err(fault),
+            Err(error) => Err(lost(error.to_string())),
+        }
+    }
+
+    /// Writes batches until `batches` or the connection ends, and tells `on_ack` of each acknowledgement. Returns why it ended.
+    pub(crate) async fn write(
+        &self,
+        header: &JournalStream,
+        batches: &Batches,
+        mut on_ack: impl FnMut(&Ack),
+    ) -> String {
+        let node = match self {
+            Self::Journalnode(node) => node,
+            Self::Directory(directory) => {
+                let mut sequence = 0;
+                while let Some((TracedHead { head, .. }, records)) = batches.next().await {
+                    sequence += 1;
+                    let acks = directory.append(sequence, &head, records).await;
+                    acks.iter().for_each(&mut on_ack);
+                }
+                return "closed".into();
+            }
+        };
+        let conn = node.connected.borrow().as_ref().map(|it| it.0.clone());
+        let Some(conn) = conn else {
+            return "not connected".into();
+        };
+        let opened = open_append(&conn, QjournalProtocol::ID, header).await;
+        let (mut sender, mut acks) = match opened {
+            Ok(opened) => opened,
+            Err(error) => return error.to_string(),
+        };
+        let sending = pin!(send(batches, &mut sender));
+        let acking = pin!(read_acks(&mut acks, on_ack));
+        match select(sending, acking).await {
+            Either::Left((reason, _)) | Either::Right((reason, _)) => reason,
+        }
+    }
+}
+
+async fn send<C: Conn>(batches: &Batches, sender: &mut AppendSender<C>) -> String {
+    while let Some((aux, records)) = batches.next().await {
+        let offset = aux.head.first.0;
+        let aux = encode(&aux, sender.version());
+        let sent = sender
+            .send(FrameKind::Data, 0, offset, aux, &mut [records])
+            .await;
+        if let Err(error) = sent {
+            return error.to_string();
+        }
+    }
+    sender.reset(0);
+    "closed".into()
+}
+
+async fn read_acks<C: Conn>(acks: &mut AckReceiver<C>, mut on_ack: impl FnMut(&Ack)) -> String {
+    loop {
+        match acks.next().await {
+            Ok(Some(ack)) => on_ack(&ack),
+            Ok(None) => return "ended by the JournalNode".into(),
+            Err(error) => return error.to_string(),
+        }
+    }
+}
+
+/// Batches and commit marks that wait for one append stream. Of consecutive marks only the last is kept, since it includes the
+/// others.
+#[derive(Default)]
+pub(crate) struct Batches {
+    waiting: RefCell<VecDeque<(TracedHead, Bytes)>>,
+    wake: Notify,
+    closed: Cell<bool>,
+}
+
+impl Batches {
+    /// Adds a batch, or a commit mark.
+    pub(crate) fn push<E: Env>(&self, env: &E, head: TracedHead, records: Bytes) {
+        let mut waiting = self.waiting.borrow_mut();
+        let is_mark = |aux: &TracedHead| aux.head.count == 0;
+        if is_mark(&head) && waiting.back().is_some_and(|(last, _)| is_mark(last)) {
+            waiting.pop_back();
+        }
+        waiting.push_back((head, records));
+        env.queue_length("batches for a JournalNode", waiting.len(), WAITING_MAX);
+        self.wake.notify();
+    }
+
+    /// Ends the stream; what waits is dropped.
+    pub(crate) fn close(&self) {
+        self.closed.set(true);
+        self.wake.notify();
+    }
+
+    /// Whether [`Self::close`] was called.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed.get()
+    }
+
+    /// The next batch or mark; `None` once the stream is to end.
+    async fn next(&self) -> Option<(TracedHead, Bytes)> {
+        loop {
+            let mark = self.wake.mark();
+            if self.closed.get() {
+                return None;
+            }
+            let next = self.waiting.borrow_mut().pop_front();
+            if next.is_some() {
+                return next;
+            }
+            self.wake.changed(mark).await;
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! Hands the calls of clients, DataNodes and operators to the namesystem, if the NameNode's role
+//! allows it, and routes the responses back.
+
+use super::Node;
+use crate::audit::{AuditEvent, AuditLog};
+use crate::calls::Waiting;
+use crate::calls::open_call::OpenCall;
+use crate::calls::responses::Answered;
+use hadal_env::Env;
+use hadal_namesystem::{Answer, Caller, Namesystem};
+use hadal_proto::admin::{self, AdminProtocol, JournalLag};
+use hadal_proto::client::{self, ClientCall, Cost, Reply};
+use hadal_proto::datanode::{self, DatanodeProtocol};
+use hadal_proto::{Fault, FaultClass};
+use hadal_qjournal::writer::Writer;
+use hadal_quic::Responder;
+use hadal_types::{HaState, Principal, Role, Tick, TxId};
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long waiting calls are answered before other tasks run.
+const TURN: Duration = Duration::from_millis(2);
+
+impl<E: Env> Node<E> {
+    /// A client's call arrived, at this shard.
+    pub(crate) fn client_call(&self, shard: u16, call: ClientCall, open: Box<OpenCall>) {
+        let Some(caller) = self.calls.groups.caller(open.user()) else {
+            // They were known when the call arrived, but may have been forgotten while it waited.
+            let message = format!(
+                "the groups of {} are being looked up; try again",
+                open.user()
+            );
+            return open.answer(Err(Fault::new(FaultClass::Retry, message)));
+        };
+        let (share, lists) = (&self.calls.share, call.request.cost() == Cost::Listing);
+        let took = share.take(&self.env, &caller.user, |now| {
+            self.answer_client(now, &caller, shard, call, open);
+        });
+        if lists {
+            share.note_listing(&self.env, &caller.user, took);
+        }
+    }
+
+    /// `now` is the present time. It is handed on, because reading the clock takes a noticeable part of a short call.
+    fn answer_client(
+        &self,
+        now: Tick,
+        caller: &Caller,
+        shard: u16,
+        mut call: ClientCall,
+        mut open: Box<OpenCall>,
+    ) {
+        let mutation = call.request.is_mutation();
+        let asks_for_state = matches!(call.request, client::Request::GetServiceState);
+        let standby_read = call.from_standby && call.request.is_standby_read();
+        // While the role changes, calls wait for its end. Reads that a standby answers need not.
+        if !asks_for_state && self.is_changing_role() && !(standby_read && self.follows()) {
+            match self.calls.awaiting_role.push(shard, call, open) {
+                Ok(()) => return,
+                Err(full) => (call, open) = full,
+            }
+        }
+        let mut slot = self.namesystem.borrow_mut();
+        let Some(namesystem) = slot.as_mut() else {
+            return open.answer(Err(self.starting()));
+        };
+        if namesystem.state() == HaState::Active {
+            if !self.role.may_serve(now, namesystem.epoch()) && !asks_for_state {
+                let fault = self.majority_lost_with_peers();
+                return open.answer(Err(fault.unwrap_or_else(|| self.standby_fault())));
+            }
+        } else {
+            if let Some(fault) = self.majority_lost_with_peers()
+                && !asks_for_state
+                && !standby_read
+            {
+                return open.answer(Err(fault));
+            }
+            let hint = self.role.active_hint(now, &self.config.name);
+            namesystem.set_active_hint(hint);
+        }
+        let effective = namesystem
+            .config()
+            .effective_caller(caller, call.proxied.as_ref());
+        // While no majority of JournalNodes answers, reads go on but show only committed edits: a read that waited for newer ones
+        // would hang. Everything else fails.
+        if let Some(fault) = self.edit_log.unavailable() {
+            let read = effective.and_then(|caller| {
+                let read = namesystem.read_committed(now, &caller, &call);
+                read.unwrap_or(Err(fault))
+            });
+            return self.answer_at_once(shard, open, read);
+        }
+        if mutation && let Some(fault) = self.edit_log.majority_lost() {
+            return open.answer(Err(fault));
+        }
+        let caller = match effective {
+            Ok(caller) => caller,
+            Err(fault) => return self.answer_at_once(shard, open, Err(fault)),
+        };
+        let wall_ms = self.env.wall_ms();
+        let ticket = self.calls.ticket();
+        let newest_before = namesystem.newest_inode();
+        let trace = hadal_trace::context_of(&open.notes.span).or(call.trace);
+        let before = namesystem.applied();
+        namesystem.handle_client(now, wall_ms, &caller, ticket, call);
+        if let Some(trace) = trace.filter(|it| it.is_sampled && namesystem.applied() > before) {
+            self.edit_log.writer.trace(namesystem.applied(), trace);
+        }
+        let audited = self.config.audit.is_some();
+        let audited = audited.then_some((&*namesystem, newest_before));
+        open.notes
+            .note_evaluated(now, self.env.now(), wall_ms, audited);
+        self.calls.wait(ticket, shard, Waiting::Client(open));
+        self.kick();
+    }
+
+    /// Answers a call that the namesystem gave no ticket.
+    fn answer_at_once(&self, shard: u16, open: Box<OpenCall>, outcome: Result<Reply, Fault>) {
+        let answered = Answered::Client(open, outcome);
+        self.calls.send(&self.env, shard, TxId(0), answered);
+        self.kick();
+    }
+
+    /// Whether this NameNode is taking over the active role or handing it over.
+    pub(crate) fn is_changing_role(&self) -> bool {
+        let slot = self.namesystem.borrow();
+        let standby = slot
+            .as_ref()
+            .is_some_and(|namesystem| namesystem.state() == HaState::Standby);
+        self.role.is_handing_over() || standby && self.role.controller.read().is_candidate()
+    }
+
+    /// Whether it is a standby or observer with its namespace loaded.
+    fn follows(&self) -> bool {
+        let slot = self.namesystem.borrow();
+        let state = slot.as_ref().map(Namesystem::state);
+        matches!(state, Some(HaState::Standby | HaState::Observer))
+    }
+
+    /// A DataNode's call arrived.
+    pub(crate) fn datanode_call(
+        &self,
+        shard: u16,
+        peer: &Principal,
+        origin: SocketAddr,
+        request: datanode::Request,
+        responder: Responder<DatanodeProtocol>,
+    ) {
+        // The answer names the last commit, and commands wait for theirs.
+        self.note_commits();
+        let mut slot = self.namesystem.borrow_mut();
+        let Some(namesystem) = slot.as_mut() else {
+            return responder.answer(Err(self.starting()));
+        };
+        // The answer could carry commands, and after the lease lapsed another NameNode may have decided otherwise.
+        if !self.may_edit(namesystem) {
+            return responder.answer(Err(self.leaving()));
+        }
+        let ticket = self.calls.ticket();
+        self.calls.wait(ticket, shard, Waiting::Datanode(responder));
+        let (now, wall_ms) = (self.env.now(), self.env.wall_ms());
+        namesystem.handle_datanode(now, wall_ms, peer, origin, ticket, request);
+        self.kick();
+    }
+
+    /// An operator's call arrived that the namesystem can answer.
+    pub(crate) fn admin_call(
+        &self,
+        shard: u16,
+        request: admin::Request,
+        responder: Responder<AdminProtocol>,
+    ) {
+        self.note_commits();
+        let mut slot = self.namesystem.borrow_mut();
+        let Some(namesystem) = slot.as_mut() else {
+            return responder.answer(Err(self.starting()));
+        };
+        let edits = matches!(
+            request,
+            admin::Request::RollEdits
+                | admin::Request::RollingUpgrade { .. }
+                | admin::Request::SafeMode {
+                    action: admin::SafeModeAction::ForceExit
+                }
+        );
+        if edits && !self.may_edit(namesystem) {
+            return responder.answer(Err(self.leaving()));
+        }
+        let ticket = self.calls.ticket();
+        self.calls.wait(ticket, shard, Waiting::Admin(responder));
+        namesystem.handle_admin(self.env.now(), self.env.wall_ms(), ticket, request);
+        self.kick();
+    }
+
+    fn leaving(&self) -> Fault {
+        Fault::new(
+            FaultClass::Retry,
+            format!("{} is leaving the active role; try again", self.config.name),
+        )
+    }
+
+    /// The fault for calls to a NameNode that was active and does not hold the lease now.
+    fn standby_fault(&self) -> Fault {
+        let hint = self.role.active_hint(self.env.now(), &self.config.name);
+        Fault::new(
+            FaultClass::Standby,
+            format!(
+                "{} holds no active lease at the moment; ask the active NameNode",
+                self.config.name
+            ),
+        )
+        .with_hint(hint)
+    }
+
+    /// With peers, no NameNode can be active without a majority of JournalNodes. Clients are then told which JournalNodes are
+    /// missing. A NameNode without peers goes on answering reads.
+    fn majority_lost_with_peers(&self) -> Option<Fault> {
+        if self.config.peers.is_empty() {
+            return None;
+        }
+        self.edit_log.majority_lost()
+    }
+
+    /// Fails the client calls that wait for a majority that does not answer. Their edits are still in flight and may commit; a
+    /// retry of the same call then finds its outcome in the retry cache.
+    pub(crate) fn fail_waiting_calls(&self) {
+        let Some(fault) = self.edit_log.unavailable() else {
+            return;
+        };
+        self.calls.fail_clients(&fault);
+    }
+
+    /// Answers the call with this ticket, but not before the edit `after` is committed.
+    pub(crate) fn answer(&self, ticket: u64, answer: Answer, after: TxId) {
+        // A missing ticket was answered before its outcome was known, see `fail_waiting_calls`.
+        let Some((shard, waiting)) = self.calls.take_waiting(ticket) else {
+            return;
+        };
+        let answered = match (waiting, answer) {
+            (Waiting::Client(open), Answer::Client(outcome)) => Answered::Client(open, outcome),
+            (Waiting::Datanode(responder), Answer::Datanode(outcome)) => {
+                Answered::Datanode(responder, outcome)
+            }
+            (Waiting::Admin(responder), Answer::Admin(outcome)) => {
+                let outcome = outcome.map(|response| self.with_journal(response));
+                Answered::Admin(responder, outcome)
+            }
+            _ => unreachable!("an answer is of the protocol its call came in"),
+        };
+        self.calls.send(&self.env, shard, after, answered);
+    }
+
+    /// Adds the numbers that only the journal writer, the checkpointer and the controller know.
+    fn with_journal(&self, response: admin::Response) -> admin::Response {
+        let admin::Response::NamenodeStats { mut stats } = response else {
+            return response;
+        };
+        let lags = self.edit_log.writer.read(Writer::lags).into_iter();
+        stats.journal_lag = lags
+            .map(|lag| JournalLag {
+                name: lag.journalnode,
+                behind: lag.behind,
+            })
+            .collect();
+        stats.behind_txids = self.edit_log.behind_txids();
+        stats.behind_ms = self.edit_log.behind_ms(self.env.now());
+        stats.checkpoints_cancelled = self.images.policy.borrow().cancelled();
+        stats.lease_left_ms = match self.role.controller.read().lease_end() {
+            // Without automatic failover the active role has no end.
+            Some(Tick::NEVER) => None,
+            Some(end) => Some(end.ms_since(self.env.now())),
+            None => Some(0),
+        };
+        stats.has_rollback_image = self.upgrade.has(stats.upgrade);
+        stats.lost_audit_lines = self.config.audit.as_ref().map_or(0, AuditLog::lost);
+        stats.promotions = self.role.promotions();
+        self.calls.add_stats(&mut stats);
+        admin::Response::NamenodeStats { stats }
+    }
+
+    /// Writes what an operator asks to the audit log. Requests of nodes are not shown: they ask the namespace first whether their
+    /// user may do it.
+    pub(crate) fn log_operator(&self, peer: &Principal, address: IpAddr, request: &admin::Request) {
+        if let Some(audit) = &self.config.audit
+            && peer.role == Role::Admin
+            && let Some(event) =
+                AuditEvent::of_operator(self.env.wall_ms(), &peer.name, address, request)
+        {
+            audit.push(&event);
+        }
+    }
+}
+
+/// Answers the waiting calls once the role change is over, whether this NameNode became active or not.
+pub(crate) fn release_waiting_calls<E: Env>(node: &Rc<Node<E>>) {
+    if node.calls.awaiting_role.is_empty() || node.is_changing_role() {
+        return;
+    }
+    let until = node.env.now() + TURN;
+    while let Some(first) = node.calls.awaiting_role.pop() {
+        node.client_call(first.shard, first.call, first.responder);
+        if node.env.now() >= until {
+            return node.kick();
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Connects the failover controller with the serving shard: passes its orders to the role loop, and passes role changes that
+//! operators and peers ask for to the controller.
+
+use super::Node;
+use crate::election::active_role::{Order, Requester};
+use crate::election::controller::ORDERS_MAX;
+use hadal_env::Env;
+use hadal_failover::{Command, CommandError, CommandId, Output};
+use hadal_proto::{Fault, FaultClass, admin, ha};
+use hadal_quic::Responder;
+use std::rc::Rc;
+
+/// For this long after a claim began no checkpoint is started (HDFS's `preventCheckpointsUntil`). Longer than a claim may take.
+const PREVENT_MS: u64 = 30_000;
+/// Interval between reports of this NameNode's health to the controller.
+const PROBE_INTERVAL_MS: u64 = 1_000;
+
+/// Takes the controller's orders; `true` when there were any.
+pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
+    let mut any = false;
+    loop {
+        let Some((order, waiting)) = node.role.controller.next_order() else {
+            return any;
+        };
+        any = true;
+        node.env
+            .queue_length("orders of the controller", waiting, ORDERS_MAX);
+        match order {
+            Output::StartClaim => match report_barred(node) {
+                Some(reason) => {
+                    let mut controller = node.role.controller.tell();
+                    controller.handle_claim_failed(node.env.now(), &reason);
+                }
+                None => {
+                    // A checkpoint must not delay the failover.
+                    let until = node.env.now().after_ms(PREVENT_MS);
+                    node.images.policy.borrow_mut().prevent(until);
+                    push(node, Order::Claim);
+                }
+            },
+            Output::StepDown { reason } => push(node, Order::StepDown(reason)),
+            Output::HandOver { to, reason } => push(node, Order::HandOver { to, reason }),
+            Output::Follow { state } => push(node, Order::Follow(state)),
+            Output::CommandDone { command, outcome } => finish(node, command, outcome),
+            call @ (Output::Call { .. } | Output::CallPeer { .. }) => {
+                unreachable!("the lease keeper makes the calls: {call:?}")
+            }
+        }
+    }
+}
+
+/// Tells the controller whether this NameNode may become active at the moment. Returns the reason if not.
+fn report_barred<E: Env>(node: &Rc<Node<E>>) -> Option<String> {
+    let reason = node.barred();
+    let mut controller = node.role.controller.tell();
+    controller.handle_barred(node.env.now(), reason.clone());
+    reason
+}
+
+/// Queues an order for the role loop.
+fn push<E: Env>(node: &Rc<Node<E>>, order: Order) {
+    let waiting = node.role.push_order(order);
+    node.env
+        .queue_length("orders for the role loop", waiting, ORDERS_MAX);
+    node.kick();
+}
+
+/// Starts a role change that an operator or a peer asks for. It is answered when it is over.
+pub(crate) fn command<E: Env>(node: &Rc<Node<E>>, command: Command, requester: Requester) {
+    let id = node.role.begin_command(requester);
+    report_barred(node);
+    node.role
+        .controller
+        .tell()
+        .handle_command(node.env.now(), id, command);
+    node.kick();
+}
+
+/// Answers the command with this id.
+fn finish<E: Env>(node: &Rc<Node<E>>, id: CommandId, outcome: Result<(), CommandError>) {
+    let Some(requester) = node.role.end_command(id) else {
+        return;
+    };
+    let outcome = outcome.map_err(|error| Fault::new(class(&error), error.to_string()));
+    match requester {
+        Requester::Operator(responder) => {
+            responder.answer(outcome.map(|()| admin::Response::Done));
+        }
+        Requester::Peer(responder) => responder.answer(outcome.map(|()| ha::Response::Done)),
+    }
+}
+
+fn class(error: &CommandError) -> FaultClass {
+    match error {
+        CommandError::Busy => FaultClass::Busy,
+        _ => FaultClass::InvalidArgument,
+    }
+}
+
+/// Reports this NameNode's health to the controller, for ever. If the reports stop, the controller takes the shard for hung.
+pub(crate) async fn probe<E: Env>(node: Rc<Node<E>>) {
+    loop {
+        let now = node.env.now();
+        let health = node.health();
+        let outcome = if health.healthy {
+            Ok(())
+        } else {
+            Err(health.reason)
+        };
+        node.role.controller.tell().handle_health(now, outcome);
+        report_barred(&node);
+        node.kick();
+        node.env.sleep_until(now.after_ms(PROBE_INTERVAL_MS)).await;
+    }
+}
+
+/// Serves a call of another NameNode.
+pub(crate) fn peer_call<E: Env>(
+    node: &Rc<Node<E>>,
+    request: ha::Request,
+    responder: Responder<ha::HaProtocol>,
+) {
+    match request {
+        ha::Request::GetHealth => {
+            let health = node.health();
+            responder.answer(Ok(ha::Response::Health { health }));
+        }
+        ha::Request::Stand { from } => {
+            report_barred(node);
+            let stood = node
+                .role
+                .controller
+                .tell()
+                .handle_stand(node.env.now(), &from);
+            node.kick();
+            responder.answer(stood.map(|()| ha::Response::Done));
+        }
+        ha::Request::Yield { to, force_active } => command(
+            node,
+            Command::FailoverTo {
+                peer: to,
+                force_active,
+            },
+            Requester::Peer(responder),
+        ),
+    }
+}

@@ -1,0 +1,140 @@
+//! One turn of the NameNode: carries out everything that the namesystem, the failover controller
+//! and the journal writer have decided.
+
+use super::{Node, dispatch, election};
+use hadal_blocks::BlockEvent;
+use hadal_env::Env;
+use hadal_namesystem::{Event as NamesystemEvent, Namesystem, Output as NamesystemOutput, View};
+use hadal_proto::qjournal::LogDigest;
+use hadal_types::{LogLimit, Tick};
+use std::rc::Rc;
+
+impl<E: Env> Node<E> {
+    /// Carries out the outputs of the namesystem, the controller and the journal writer until there are none left.
+    pub(crate) fn turn(self: &Rc<Self>) {
+        loop {
+            let mut quiet = !self.hand_out();
+            self.begin_walks();
+            dispatch::release_waiting_calls(self);
+            self.roll_and_purge_segments();
+            quiet &= !election::turn(self);
+            quiet &= !self.note_commits();
+            if quiet {
+                return self.calls.flush();
+            }
+        }
+    }
+
+    /// Carries out the outputs of the namesystem. Returns whether there were any.
+    pub(crate) fn hand_out(self: &Rc<Self>) -> bool {
+        let mut any = false;
+        loop {
+            let output = self
+                .namesystem
+                .borrow_mut()
+                .as_mut()
+                .and_then(Namesystem::poll_output);
+            let Some(output) = output else { return any };
+            any = true;
+            self.namesystem_output(output);
+        }
+    }
+
+    fn namesystem_output(self: &Rc<Self>, output: NamesystemOutput) {
+        match output {
+            NamesystemOutput::Edits { first, records } => {
+                self.edit_log.writer.append(first, records);
+            }
+            NamesystemOutput::RollSegment { .. } => {
+                if let Err(error) = self.edit_log.writer.roll(self.env.now()) {
+                    tracing::warn!("rolling the edit log: {error}");
+                }
+            }
+            NamesystemOutput::Reply {
+                ticket,
+                answer,
+                after,
+            } => self.answer(ticket, answer, after),
+            NamesystemOutput::Event(event) => {
+                match &event {
+                    NamesystemEvent::LeaseRecovered { .. } => {
+                        self.env.count_event("lease recoveries");
+                        self.calls.note_lease_recovered();
+                    }
+                    NamesystemEvent::Block(BlockEvent::LeftSafeMode { .. }) => {
+                        self.env.count_event("safe-mode exits");
+                    }
+                    _ => {}
+                }
+                log_event(&event, &self.event_limit, self.env.now());
+            }
+        }
+    }
+
+    /// Starts the traversals of the namespace that calls wait for, on other cores.
+    fn begin_walks(self: &Rc<Self>) {
+        loop {
+            let walk = self
+                .namesystem
+                .borrow_mut()
+                .as_mut()
+                .and_then(Namesystem::poll_walk);
+            let Some(mut walk) = walk else { return };
+            let walked = self.env.compute_gently(move || walk.step());
+            let node = Rc::clone(self);
+            self.env.spawn("namenode walk", async move {
+                let walked = walked.await;
+                if let Some(namesystem) = node.namesystem.borrow_mut().as_mut() {
+                    namesystem.handle_walked(walked);
+                }
+                node.kick();
+            });
+        }
+    }
+
+    /// A view of everything applied, with the journal's running digest at its last txid. `None` while edits wait for the writer,
+    /// since the digest does not cover them yet.
+    pub(crate) fn view_with_digest(self: &Rc<Self>) -> Option<(View, LogDigest)> {
+        self.turn();
+        let digest = self.edit_log.writer.digest_of_all(self.env.now())?;
+        let view = self.namesystem.borrow().as_ref().map(Namesystem::view)?;
+        Some((view, digest))
+    }
+}
+
+/// `limit` is for events that clients can cause in a loop.
+fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
+    match event {
+        NamesystemEvent::DatanodeError { name, message } => {
+            tracing::error!("DataNode {name} reports: {message}");
+        }
+        NamesystemEvent::RepliesFailed { count } => {
+            tracing::warn!("{count} calls failed: the active role is lost")
+        }
+        NamesystemEvent::InventedReplicas {
+            block,
+            generation_stamp,
+        } => {
+            if let Some(left_out) = limit.admit(now) {
+                tracing::warn!(
+                    "DataNodes have replicas that no NameNode asked for, up to {block} and generation stamp {generation_stamp}: a client made them, as cluster.block_tokens is off. They are kept for a week{left_out}"
+                );
+            }
+        }
+        NamesystemEvent::LeaseRecoveryStarted { .. } | NamesystemEvent::LeaseRecovered { .. } => {
+            if let Some(left_out) = limit.admit(now) {
+                tracing::info!("{event:?}{left_out}");
+            }
+        }
+        // At a start there are millions of these: a log line for each would take longer than the reports.
+        NamesystemEvent::Block(BlockEvent::Completed { .. }) => tracing::trace!("{event:?}"),
+        NamesystemEvent::Block(BlockEvent::Corrupt { name, block }) => {
+            tracing::warn!("the replica of {block} on DataNode {name} is corrupt");
+        }
+        NamesystemEvent::Block(BlockEvent::SetBack { message }) => tracing::error!("{message}"),
+        NamesystemEvent::Block(BlockEvent::Refused { name, reason }) => {
+            tracing::warn!("DataNode {name} is refused: {reason}");
+        }
+        other => tracing::info!("{other:?}"),
+    }
+}

@@ -1,0 +1,550 @@
+//! The role loop of a NameNode: load, follow as a standby, claim the journal, catch up, serve, and start over when the role is
+//! lost.
+
+pub(crate) mod catch_up;
+pub(crate) mod links;
+pub(crate) mod tail;
+
+use crate::checkpoint;
+use crate::election::active_role::Order;
+use crate::error::RunError;
+use crate::node::Node;
+use catch_up::catch_up;
+use futures_util::future::{Either, select};
+use hadal_env::Env;
+use hadal_namesystem::Namesystem;
+use hadal_proto::admin::Promotion;
+use hadal_proto::qjournal::{CommitMark, LogDigest};
+use hadal_qjournal::writer::Event;
+use hadal_types::{Epoch, Tick};
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// How long after a hand-over clients are pointed to the successor. By then the JournalNodes say who is active.
+const HINT_MS: u64 = 2_000;
+
+/// The namespace in memory after the active role ended.
+enum Tree {
+    /// Everything applied is committed: the NameNode goes on as a standby from here.
+    Clean,
+    /// Applied edits may not be committed, and the next active NameNode may write others under the same txids. The tree is
+    /// dropped and loaded again.
+    Dirty,
+}
+
+/// Follows, serves and starts over, for ever. Returns only on an error.
+pub(crate) async fn run_roles<E: Env>(node: &Rc<Node<E>>) -> Result<(), RunError> {
+    loop {
+        // While it loads it does not stand for election.
+        let ready = |ready| {
+            let mut controller = node.role.controller.tell();
+            controller.handle_ready(node.env.now(), ready);
+        };
+        ready(false);
+        let mut digest = load(node).await?;
+        ready(true);
+        node.env.serves();
+        while let Tree::Clean = follow_then_serve(node, &mut digest).await? {}
+        node.drop_tree();
+    }
+}
+
+/// Loads the newest image, or an empty namespace. Returns the journal's running digest at the image's txid.
+pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<LogDigest, RunError> {
+    let (mut namesystem, digest) = checkpoint::load(node).await?;
+    let now = node.env.now();
+    namesystem.begin(now);
+    if node.config.ha.not_become_active_in_safe_mode {
+        // Safe mode normally begins to count blocks once the standby has caught up with the journal. After a restart of all
+        // NameNodes nobody knows what is committed until one is active, and with this setting none becomes active in safe mode.
+        // So the blocks of the image are counted at once.
+        namesystem.count_blocks(now);
+    }
+    if node.calls.are_relayed.get() {
+        namesystem.let_driver_hold_answers();
+    }
+    if let Some(helpers) = &node.config.helpers {
+        namesystem.set_helpers(Arc::clone(helpers));
+    }
+    match (node.config.hosts)() {
+        Ok(hosts) => namesystem.set_hosts(node.env.now(), hosts),
+        Err(why) => tracing::error!("include and exclude lists are not read: {why}"),
+    }
+    tracing::info!("namespace loaded at txid {}", namesystem.applied());
+    *node.namesystem.borrow_mut() = Some(namesystem);
+    Ok(digest)
+}
+
+/// Follows the journal until this NameNode wins the lease, then claims the journal, catches up and serves until it leaves the
+/// active role.
+async fn follow_then_serve<E: Env>(
+    node: &Rc<Node<E>>,
+    digest: &mut LogDigest,
+) -> Result<Tree, RunError> {
+    follow_until_claim(node, digest).await?;
+    let lease_won = node.env.now();
+    let Some((epoch, end)) = claim(node).await else {
+        return Ok(Tree::Clean);
+    };
+    let claimed = node.env.now();
+    let stopped_because = {
+        let catching_up = pin!(catch_up(node, digest, end));
+        let ordered = pin!(stop_order(node));
+        match drive(node, select(catching_up, ordered)).await {
+            Either::Left((Ok(()), _)) => None,
+            // The other NameNode may have what the journal lacks, so this one stays a standby. Without another NameNode the
+            // process ends with the error.
+            Either::Left((
+                Err(mismatch @ (RunError::Gap { .. } | RunError::JournalBehind { .. })),
+                _,
+            )) if !node.config.peers.is_empty() => {
+                tracing::error!("not active in epoch {epoch}: {mismatch}");
+                claim_failed(node, &mismatch.to_string());
+                return Ok(Tree::Clean);
+            }
+            Either::Left((Err(error), _)) => return Err(error),
+            Either::Right((reason, _)) => Some(reason),
+        }
+    };
+    if let Some(reason) = stopped_because {
+        tracing::warn!("claim of epoch {epoch} given up while catching up: {reason}");
+        give_up_claim(node);
+        return Ok(Tree::Clean);
+    }
+    if !start_serving(node, epoch, end) {
+        return Ok(leave(node));
+    }
+    note_promotion(node, epoch, lease_won, claimed);
+    let tree = serve_until_left(node).await;
+    if let Tree::Clean = tree {
+        *digest = node.edit_log.writer.digest();
+    }
+    Ok(tree)
+}
+
+/// Applies committed edits until the controller orders a claim.
+async fn follow_until_claim<E: Env>(
+    node: &Rc<Node<E>>,
+    digest: &mut LogDigest,
+) -> Result<(), RunError> {
+    loop {
+        let order = {
+            let following = pin!(tail::follow(node, digest));
+            let ordered = pin!(next_order(node));
+            match drive(node, select(following, ordered)).await {
+                Either::Left((error, _)) => return Err(error),
+                Either::Right((order, _)) => order,
+            }
+        };
+        match order {
+            Order::Claim => {
+                node.edit_log.set_behind(0, node.env.now());
+                return Ok(());
+            }
+            // It did not serve, so there is nothing to finish. The controller still waits for the confirmation.
+            Order::StepDown(_) | Order::HandOver { .. } => {
+                let mut controller = node.role.controller.tell();
+                controller.handle_resigned(node.env.now());
+            }
+            Order::Follow(state) => {
+                let mut slot = node.namesystem.borrow_mut();
+                let namesystem = slot.as_mut().expect("loaded before it follows");
+                namesystem.follow_as(node.env.now(), state);
+                tracing::info!("{state} from now on");
+                node.images.wake.notify();
+            }
+        }
+    }
+}
+
+/// Claims the journal: a new epoch at a majority of JournalNodes, and recovery of the log's end. Returns the epoch and that
+/// end; `None` when the claim failed or was stopped by an order, as when the lease was lost.
+pub(crate) async fn claim<E: Env>(node: &Rc<Node<E>>) -> Option<(Epoch, CommitMark)> {
+    // DataNodes ignore commands of an epoch below the highest they know.
+    let known = node
+        .namesystem
+        .borrow()
+        .as_ref()
+        .map(Namesystem::known_epoch);
+    node.edit_log
+        .writer
+        .start_claim(node.env.now(), known.unwrap_or_default());
+    let outcome = {
+        let claimed = pin!(next_event(node, |event| match event {
+            Event::Recovered { epoch, end } => Some(Ok((epoch, end))),
+            Event::ClaimFailed { error } => Some(Err(error)),
+            _ => None,
+        }));
+        let ordered = pin!(stop_order(node));
+        match drive(node, select(claimed, ordered)).await {
+            Either::Left((outcome, _)) => Ok(outcome),
+            Either::Right((reason, _)) => Err(reason),
+        }
+    };
+    match outcome {
+        Ok(Ok((epoch, end))) => {
+            let mut controller = node.role.controller.tell();
+            controller.handle_claimed(node.env.now(), epoch);
+            Some((epoch, end))
+        }
+        Ok(Err(error)) => {
+            tracing::warn!("claiming the journal: {error}");
+            claim_failed(node, &error.to_string());
+            None
+        }
+        Err(reason) => {
+            tracing::warn!("claim given up: {reason}");
+            give_up_claim(node);
+            None
+        }
+    }
+}
+
+fn claim_failed<E: Env>(node: &Rc<Node<E>>, reason: &str) {
+    node.edit_log.resign();
+    let mut controller = node.role.controller.tell();
+    controller.handle_claim_failed(node.env.now(), reason);
+}
+
+fn give_up_claim<E: Env>(node: &Rc<Node<E>>) {
+    node.edit_log.resign();
+    let mut controller = node.role.controller.tell();
+    controller.handle_resigned(node.env.now());
+}
+
+/// Becomes active; `false` when the lease lapsed before that.
+fn start_serving<E: Env>(node: &Rc<Node<E>>, epoch: Epoch, end: CommitMark) -> bool {
+    let now = node.env.now();
+    if !node.role.controller.tell().handle_serving(now, epoch) {
+        return false;
+    }
+    node.edit_log.writer.start_log(end.digest);
+    node.edit_log
+        .writer
+        .tell(|writer| writer.begin(now))
+        .expect("the claim just held");
+    let mut slot = node.namesystem.borrow_mut();
+    let namesystem = slot.as_mut().expect("loaded before it serves");
+    namesystem.become_active(now, node.env.wall_ms(), epoch, end.txid.next());
+    node.edit_log.segment.set(end.txid.next());
+    if !node.config.peers.is_empty() {
+        node.env.count_event("elections");
+    }
+    tracing::info!("active in epoch {epoch} from txid {}", end.txid.next());
+    true
+}
+
+/// Logs how long each phase of the failover took, and keeps it for the web page.
+fn note_promotion<E: Env>(node: &Rc<Node<E>>, epoch: Epoch, lease_won: Tick, claimed: Tick) {
+    let renewed = node.role.controller.read().other_renewed();
+    let promotion = Promotion {
+        epoch,
+        at_ms: node.env.wall_ms(),
+        lease_ms: renewed.map(|renewed| lease_won.ms_since(renewed)),
+        claim_ms: claimed.ms_since(lease_won),
+        catch_up_ms: node.env.now().ms_since(claimed),
+    };
+    let lease = match promotion.lease_ms {
+        Some(ms) => format!("{ms} ms after the last renewal of another NameNode"),
+        None => "with no other NameNode heard of".into(),
+    };
+    tracing::info!(
+        "active in epoch {epoch}: lease {lease}, claim {} ms, catch-up {} ms",
+        promotion.claim_ms,
+        promotion.catch_up_ms
+    );
+    node.role.note_promotion(promotion);
+}
+
+/// Why this NameNode leaves the active role.
+enum LeaveReason {
+    /// The journal or the lease is lost.
+    Lost(String),
+    /// The role is handed over to another NameNode.
+    HandOver { to: String, reason: String },
+    /// DataNodes know a higher epoch and ignore this one: the journal must be claimed again, above theirs.
+    EpochTooLow,
+}
+
+/// Serves until a newer writer exists, the journal cannot go on, the lease is lost or the role is handed over.
+async fn serve_until_left<E: Env>(node: &Rc<Node<E>>) -> Tree {
+    node.kick();
+    let end = serve_until_ordered(node).await;
+    let leaves_in_order = match &end {
+        LeaveReason::HandOver { to, reason } => {
+            tracing::info!("handing the active role over to {to}: {reason}");
+            let until = node.env.now().after_ms(HINT_MS);
+            node.role.set_successor(to, until);
+            true
+        }
+        LeaveReason::EpochTooLow => {
+            tracing::info!("claiming the journal again, in an epoch that DataNodes obey");
+            true
+        }
+        LeaveReason::Lost(reason) => {
+            tracing::error!("lost the active role: {reason}");
+            false
+        }
+    };
+    if leaves_in_order {
+        node.role.set_handing_over(true);
+        let cut_short = {
+            let finished = pin!(finish(node));
+            let stopped = pin!(stop_order(node));
+            match drive(node, select(finished, stopped)).await {
+                Either::Left((outcome, _)) => outcome.err(),
+                Either::Right((reason, _)) => Some(reason),
+            }
+        };
+        if let Some(reason) = cut_short {
+            tracing::error!("leaving the active role in order was cut short: {reason}");
+        }
+    }
+    leave(node)
+}
+
+async fn serve_until_ordered<E: Env>(node: &Rc<Node<E>>) -> LeaveReason {
+    loop {
+        let next = {
+            let lost = pin!(journal_lost(node));
+            let ordered = pin!(next_order(node));
+            let too_low = pin!(epoch_too_low(node));
+            match drive(node, select(lost, select(ordered, too_low))).await {
+                Either::Left((reason, _)) => return LeaveReason::Lost(reason),
+                Either::Right((Either::Left((order, _)), _)) => order,
+                Either::Right((Either::Right(_), _)) => return LeaveReason::EpochTooLow,
+            }
+        };
+        match next {
+            Order::StepDown(reason) => return LeaveReason::Lost(reason.to_string()),
+            Order::HandOver { to, reason } => return LeaveReason::HandOver { to, reason },
+            // It is active already, and it becomes a standby only by one of the orders above.
+            Order::Claim | Order::Follow(_) => {}
+        }
+    }
+}
+
+/// Resolves when DataNodes obey higher epochs only, and everything applied is committed.
+async fn epoch_too_low<E: Env>(node: &Rc<Node<E>>) {
+    loop {
+        let mark = node.edit_log.committed.mark();
+        let is_too_low = |namesystem: &Namesystem| {
+            namesystem.needs_higher_epoch() && namesystem.committed() >= namesystem.applied()
+        };
+        if node.namesystem.borrow().as_ref().is_some_and(is_too_low) {
+            return;
+        }
+        node.edit_log.committed.changed(mark).await;
+    }
+}
+
+/// Resolves with the reason when the journal takes no more edits from this writer.
+async fn journal_lost<E: Env>(node: &Rc<Node<E>>) -> String {
+    next_event(node, |event| handle_event(node, event)).await
+}
+
+/// Handles an event of the journal writer while active. Returns the reason when it ends the active role.
+fn handle_event<E: Env>(node: &Rc<Node<E>>, event: Event) -> Option<String> {
+    match event {
+        Event::Fenced { by } => Some(format!("a newer writer holds epoch {by}")),
+        Event::QuorumFailed { reasons } => {
+            let reasons: Vec<String> = reasons
+                .into_iter()
+                .map(|(name, reason)| format!("{name}: {reason}"))
+                .collect();
+            Some(format!(
+                "too many JournalNodes refuse: {}",
+                reasons.join("; ")
+            ))
+        }
+        Event::QuorumSlow { silent } => {
+            tracing::error!(
+                "no majority of JournalNodes answers, waiting for {}",
+                silent.join(", ")
+            );
+            node.edit_log.set_silent(Some(silent));
+            node.fail_waiting_calls();
+            let mut controller = node.role.controller.tell();
+            controller.handle_journal_stalled(node.env.now());
+            None
+        }
+        Event::QuorumBack => {
+            tracing::info!("a majority of JournalNodes answers again");
+            node.edit_log.set_silent(None);
+            None
+        }
+        Event::SegmentStarted { first } => {
+            tracing::info!("journal segment {first} started");
+            None
+        }
+        Event::Recovered { .. }
+        | Event::ClaimFailed { .. }
+        | Event::Committed { .. }
+        | Event::Finished { .. } => None,
+    }
+}
+
+/// Waits until everything accepted is committed and finalises the last segment, so that the next writer has nothing to
+/// recover.
+pub(crate) async fn finish<E: Env>(node: &Rc<Node<E>>) -> Result<(), String> {
+    {
+        let committed = pin!(all_committed(node));
+        let lost = pin!(journal_lost(node));
+        if let Either::Right((reason, _)) = select(committed, lost).await {
+            return Err(reason);
+        }
+    }
+    let now = node.env.now();
+    let finishing = node.edit_log.writer.tell(|writer| writer.finish(now));
+    finishing.map_err(|error| error.to_string())?;
+    next_event(node, |event| match event {
+        Event::Finished { .. } => Some(Ok(())),
+        other => handle_event(node, other).map(Err),
+    })
+    .await
+}
+
+/// Resolves once everything accepted is committed.
+async fn all_committed<E: Env>(node: &Rc<Node<E>>) {
+    let _watch = node.watch_commits();
+    loop {
+        let mark = node.edit_log.committed.mark();
+        let done = node
+            .namesystem
+            .borrow()
+            .as_ref()
+            .is_none_or(|namesystem| namesystem.committed() >= namesystem.applied());
+        if done {
+            return;
+        }
+        node.edit_log.committed.changed(mark).await;
+    }
+}
+
+/// Becomes a standby. The writer stops first: nothing may be written after the namespace left the role.
+fn leave<E: Env>(node: &Rc<Node<E>>) -> Tree {
+    node.edit_log.set_silent(None);
+    node.note_commits();
+    node.edit_log.resign();
+    let dirty = node
+        .namesystem
+        .borrow_mut()
+        .as_mut()
+        .is_some_and(|namesystem| namesystem.become_standby(node.env.now()));
+    let now = node.env.now();
+    let mut controller = node.role.controller.tell();
+    controller.handle_ready(now, !dirty);
+    controller.handle_resigned(now);
+    drop(controller);
+    node.role.set_handing_over(false);
+    node.turn();
+    fail_held(node);
+    if dirty {
+        tracing::warn!("edits were applied that may not be committed: loading the namespace again");
+        Tree::Dirty
+    } else {
+        Tree::Clean
+    }
+}
+
+/// Fails the calls whose answers other shards hold back, as the namesystem did with those that it held back itself.
+fn fail_held<E: Env>(node: &Rc<Node<E>>) {
+    let slot = node.namesystem.borrow();
+    let Some(namesystem) = slot.as_ref() else {
+        return;
+    };
+    // What this thread heard of may still be on its way to the others.
+    node.edit_log.writer.outboxes.commit(namesystem.committed());
+    node.calls.fail_held(&namesystem.outcome_unknown());
+}
+
+/// Waits for an order of the controller.
+async fn next_order<E: Env>(node: &Rc<Node<E>>) -> Order {
+    loop {
+        let mark = node.wake.mark();
+        let order = node.role.take_order();
+        if let Some(order) = order {
+            return order;
+        }
+        node.wake.changed(mark).await;
+    }
+}
+
+/// Waits for an order that ends a claim or a hand-over, and says why.
+async fn stop_order<E: Env>(node: &Rc<Node<E>>) -> String {
+    loop {
+        match next_order(node).await {
+            Order::StepDown(reason) => return reason.to_string(),
+            Order::HandOver { to, .. } => return format!("the role goes to {to}"),
+            Order::Claim | Order::Follow(_) => {}
+        }
+    }
+}
+
+/// Waits for an event for which `choose` returns a value. Events before it are dropped.
+async fn next_event<E: Env, T>(
+    node: &Rc<Node<E>>,
+    mut choose: impl FnMut(Event) -> Option<T>,
+) -> T {
+    loop {
+        let mark = node.wake.mark();
+        while let Some(event) = node.edit_log.writer.next_event() {
+            if let Some(chosen) = choose(event) {
+                return chosen;
+            }
+        }
+        node.wake.changed(mark).await;
+    }
+}
+
+/// Runs `future` to its end. Meanwhile carries out the outputs of the namesystem ([`Node::turn`]) and its timers; without this
+/// nothing leaves the NameNode.
+pub(crate) async fn drive<E: Env, T>(node: &Rc<Node<E>>, future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    loop {
+        let mark = node.wake.mark();
+        node.turn();
+        let now = node.env.now();
+        let due = next_timer(node);
+        if due <= now {
+            fire_timers(node, now);
+            node.turn();
+        }
+        let sleep = pin!(node.env.sleep_until(next_timer(node).max(now.after_ms(0))));
+        let woken = pin!(node.wake.changed(mark));
+        match select(future.as_mut(), select(woken, sleep)).await {
+            Either::Left((value, _)) => {
+                node.turn();
+                return value;
+            }
+            Either::Right(_) => {}
+        }
+    }
+}
+
+fn next_timer<E: Env>(node: &Rc<Node<E>>) -> Tick {
+    let namesystem = node
+        .namesystem
+        .borrow()
+        .as_ref()
+        .and_then(|namesystem| edit_timeout(node, namesystem));
+    // At most a minute, so that a jump of the clock or a missed wake-up cannot stop the NameNode for ever.
+    let latest = node.env.now().after_ms(60_000);
+    namesystem.unwrap_or(latest).min(latest)
+}
+
+/// When the namesystem's next timer is due. Its timers make edits, so there is none while edits may not be made.
+fn edit_timeout<E: Env>(node: &Node<E>, namesystem: &Namesystem) -> Option<Tick> {
+    let due = namesystem.poll_timeout();
+    due.filter(|_| node.may_edit(namesystem))
+}
+
+fn fire_timers<E: Env>(node: &Rc<Node<E>>, now: Tick) {
+    let wall_ms = node.env.wall_ms();
+    if let Some(namesystem) = node.namesystem.borrow_mut().as_mut()
+        && edit_timeout(node, namesystem).is_some_and(|at| at <= now)
+    {
+        namesystem.handle_timeout(now, wall_ms);
+    }
+}

@@ -1,0 +1,216 @@
+//! `namenode -bootstrapStandby`: sets a NameNode up for a namespace that another one serves.
+
+use crate::config::{JournalnodePeer, NamenodeConfig, NamenodePeer};
+use crate::error::{BootstrapError, RunError};
+use crate::identity;
+use crate::images::fetch::{Description, describe, fetch_image, fetch_rollback_image};
+use crate::images::images_dir;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use hadal_env::{Disk, Env, Expect, Net, until, within};
+use hadal_proto::qjournal::{Call, Manifest, QjournalProtocol, Request, Response};
+use hadal_quic::CallClient;
+use hadal_types::{NamespaceInfo, Role, Tick, TxId};
+use std::collections::BTreeMap;
+
+/// Time limit for the answer of one NameNode or JournalNode.
+const ANSWER_WAIT_MS: u64 = 15_000;
+
+/// Interval between questions to a NameNode that is still starting.
+const RETRY_MS: u64 = 100;
+
+/// What was set up.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Bootstrapped {
+    /// Identity of the namespace.
+    pub info: NamespaceInfo,
+    /// The NameNode it was copied from.
+    pub from: String,
+    /// Txid of the image fetched; 0 when that NameNode has none yet and the journal holds all edits.
+    pub image: TxId,
+}
+
+/// Copies the identity and the newest image of another NameNode into the directory, and the image to which a rolling upgrade can go back.
+/// The journal is only read. `force` replaces a namespace that the directory holds.
+///
+/// The identity is removed first and written last. After a crash in between the directory holds no namespace, and the command
+/// can be repeated.
+///
+/// # Errors
+/// [`BootstrapError`].
+pub async fn bootstrap_standby<E: Env>(
+    env: E,
+    config: &NamenodeConfig,
+    force: bool,
+) -> Result<Bootstrapped, BootstrapError> {
+    let disk = env.disk().clone();
+    let _lock = identity::lock(&disk, &config.dir).await?;
+    if !force && !identity::is_absent(&disk, &config.dir).await {
+        return Err(BootstrapError::Exists {
+            dir: config.dir.display().to_string(),
+        });
+    }
+    let (peer, description) = find_peer(&env, config).await?;
+    identity::remove(&disk, &config.dir).await?;
+    let images = images_dir(&config.dir);
+    if disk.exists(&images).await.map_err(RunError::from)? {
+        disk.remove_dir_all(&images).await.map_err(RunError::from)?;
+    }
+    disk.create_dir_all(&images).await.map_err(RunError::from)?;
+    let namespace_id = description.info.namespace_id;
+    if let Some(upgrade) = description.rollback_image {
+        // First: the newest image may have the same txid, and then they have one name until this one gets its own.
+        fetch_rollback_image(&env, &images, peer, namespace_id, upgrade).await?;
+    }
+    let fetched = fetch_image(&env, &images, peer, namespace_id).await?;
+    let image = fetched.image.map_or(TxId(0), |offer| offer.txid);
+    check_edits(
+        &env,
+        config,
+        fetched.info.history(),
+        image,
+        description.committed,
+    )
+    .await?;
+    let version = description.format;
+    identity::write(&disk, &config.dir, &fetched.info, version).await?;
+    Ok(Bootstrapped {
+        info: fetched.info,
+        from: peer.name.clone(),
+        image,
+    })
+}
+
+/// The first other NameNode that answers. All are asked at the same time, so that one that is down causes no delay.
+async fn find_peer<'a, E: Env>(
+    env: &E,
+    config: &'a NamenodeConfig,
+) -> Result<(&'a NamenodePeer, Description), BootstrapError> {
+    let deadline = env.now().after_ms(ANSWER_WAIT_MS);
+    let mut asked: FuturesUnordered<_> = (config.peers.iter().enumerate())
+        .map(|(at, peer)| async move { (at, describe_when_started(env, peer, deadline).await) })
+        .collect();
+    let mut reasons = BTreeMap::new();
+    while let Some((at, answered)) = asked.next().await {
+        let peer = &config.peers[at];
+        match answered {
+            Ok(description) => return Ok((peer, description)),
+            Err(reason) => {
+                let (name, address) = (&peer.name, peer.address);
+                reasons.insert(at, format!("{name} at {address}: {reason}"));
+            }
+        }
+    }
+    let reasons: Vec<String> = reasons.into_values().collect();
+    Err(BootstrapError::NoNamenode {
+        reasons: if reasons.is_empty() {
+            "the configuration names no other".into()
+        } else {
+            reasons.join("; ")
+        },
+    })
+}
+
+/// Asks until `deadline` while the other NameNode is starting or cannot be reached yet: a script may start both at once.
+async fn describe_when_started<E: Env>(
+    env: &E,
+    peer: &NamenodePeer,
+    deadline: Tick,
+) -> Result<Description, String> {
+    let mut reason = "no answer".to_owned();
+    loop {
+        match until(env, deadline, describe(env, peer)).await {
+            Some(Ok(description)) => return Ok(description),
+            Some(Err(error)) => {
+                reason = error.to_string();
+                let again = env.now().after_ms(RETRY_MS);
+                if !error.is_retriable() || again >= deadline {
+                    return Err(reason);
+                }
+                env.sleep_until(again).await;
+            }
+            None => return Err(reason),
+        }
+    }
+}
+
+/// Checks that the journal holds all edits after the image. Without them the new NameNode could not start.
+async fn check_edits<E: Env>(
+    env: &E,
+    config: &NamenodeConfig,
+    namespace_id: u64,
+    image: TxId,
+    committed: TxId,
+) -> Result<(), BootstrapError> {
+    let mut next = image.next();
+    if committed < next {
+        return Ok(());
+    }
+    let mut asked = Vec::new();
+    let mut runs = Vec::new();
+    if let Some(dir) = &config.shared_edits_dir {
+        let found = crate::journal::shared_dir::runs(env.disk(), dir).await;
+        asked.push(match found {
+            Ok(found) => {
+                runs = found;
+                format!("{}: read", dir.display())
+            }
+            Err(fault) => format!("{}: {fault}", dir.display()),
+        });
+    }
+    for journalnode in &config.journalnodes {
+        let manifest = manifest(env, journalnode, namespace_id, next);
+        let reason = match within(env, ANSWER_WAIT_MS, manifest).await {
+            Some(Ok(manifest)) => {
+                let held = manifest.segments.iter();
+                runs.extend(held.map(|segment| (segment.first, segment.last)));
+                "answered".into()
+            }
+            Some(Err(reason)) => reason,
+            None => "no answer".into(),
+        };
+        asked.push(format!("{}: {reason}", journalnode.name));
+    }
+    while next <= committed {
+        let behind = runs
+            .iter()
+            .filter(|(first, _)| *first <= next)
+            .map(|(_, last)| *last)
+            .max();
+        match behind.filter(|last| *last >= next) {
+            Some(last) => next = last.next(),
+            None => {
+                return Err(BootstrapError::MissingEdits {
+                    image: image.0,
+                    from: next.0,
+                    to: committed.0,
+                    asked: asked.join("; "),
+                });
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn manifest<E: Env>(
+    env: &E,
+    peer: &JournalnodePeer,
+    namespace_id: u64,
+    from: TxId,
+) -> Result<Manifest, String> {
+    let expect = Expect::node(Role::Journalnode, peer.name.clone());
+    let conn = env.net().connect(peer.address, &expect).await;
+    let conn = conn.map_err(|error| error.to_string())?;
+    let request = Request {
+        namespace_id,
+        call: Call::GetManifest {
+            from,
+            in_progress: true,
+        },
+    };
+    match CallClient::<QjournalProtocol>::call_once(&conn, &request).await {
+        Ok(Response::Manifest { manifest }) => Ok(manifest),
+        Ok(other) => Err(format!("{} to GetManifest", other.name())),
+        Err(error) => Err(error.to_string()),
+    }
+}

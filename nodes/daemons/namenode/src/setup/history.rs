@@ -1,0 +1,98 @@
+//! A rollback begins a new history of the namespace ([`NamespaceInfo`]). A majority of the JournalNodes is enough for that: those that are
+//! away begin anew when a NameNode of that history finds them.
+
+use super::format::{JOURNALNODE_WAIT_MS, ask, format_journalnode, format_shared};
+use crate::config::NamenodeConfig;
+use crate::error::{FormatError, RollbackError};
+use crate::journal::shared_dir;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use hadal_env::{Env, within};
+use hadal_proto::qjournal::{Call, Request, Response};
+use hadal_types::{NamespaceInfo, TxId};
+
+/// How long the other JournalNodes are waited for once a majority is formatted.
+const STRAGGLER_WAIT_MS: u64 = 2_000;
+
+/// The identity for a new history of the namespace: later than all that the journal knows of. Another NameNode may have begun to take the
+/// upgrade back, too, with another clock. If it has done so, there may be new files, and this one must not give them up.
+pub(crate) async fn next<E: Env>(
+    env: &E,
+    config: &NamenodeConfig,
+    own: &NamespaceInfo,
+) -> Result<NamespaceInfo, RollbackError> {
+    let request = &Request {
+        namespace_id: 0,
+        call: Call::GetState,
+    };
+    let asked = config.journalnodes.iter().map(|journalnode| async move {
+        let name = &journalnode.name;
+        match ask(env, journalnode, request).await {
+            Ok(Response::State { state }) => Ok(state.info.map(|info| (info, state.last))),
+            Ok(other) => Err(format!("{name}: {} to GetState", other.name())),
+            Err(reason) => Err(format!("{name}: {reason}")),
+        }
+    });
+    let mut held = majority(env, asked.collect(), STRAGGLER_WAIT_MS).await?;
+    if let Some(dir) = &config.shared_edits_dir {
+        let found = shared_dir::held(env.disk(), dir).await;
+        held.push(found.map_err(|fault| FormatError::Shared {
+            dir: dir.display().to_string(),
+            reason: fault.message,
+        })?);
+    }
+    let mut latest = own.created_ms;
+    for (info, last) in held.into_iter().flatten() {
+        if info.replaces(own) && last > TxId(0) {
+            return Err(RollbackError::TakenBack);
+        }
+        latest = latest.max(info.created_ms);
+    }
+    Ok(NamespaceInfo {
+        created_ms: env.wall_ms().max(latest + 1),
+        ..own.clone()
+    })
+}
+
+/// Formats the journal for this history.
+pub(crate) async fn format<E: Env>(
+    env: &E,
+    config: &NamenodeConfig,
+    info: &NamespaceInfo,
+) -> Result<(), FormatError> {
+    format_shared(env, config, info, true).await?;
+    let formatted = config.journalnodes.iter().map(|journalnode| async move {
+        let formatted = format_journalnode(env, journalnode, info, true).await;
+        formatted.map_err(|reason| format!("{}: {reason}", journalnode.name))
+    });
+    let formatted = majority(env, formatted.collect(), STRAGGLER_WAIT_MS).await;
+    formatted.map(drop)
+}
+
+/// What a majority of these calls, one to each JournalNode, returned, and what others returned within `more_ms` after that.
+async fn majority<E: Env, T>(
+    env: &E,
+    mut calls: FuturesUnordered<impl Future<Output = Result<T, String>>>,
+    more_ms: u64,
+) -> Result<Vec<T>, FormatError> {
+    let count = calls.len();
+    let (mut answers, mut reasons) = (Vec::new(), Vec::new());
+    loop {
+        let is_enough = count == 0 || 2 * answers.len() > count;
+        // Each call has a time limit of its own, so this one matters only if there is a majority.
+        let limit_ms = if is_enough {
+            more_ms
+        } else {
+            2 * JOURNALNODE_WAIT_MS
+        };
+        match within(env, limit_ms, calls.next()).await {
+            Some(Some(Ok(answer))) => answers.push(answer),
+            Some(Some(Err(reason))) => reasons.push(reason),
+            _ if is_enough => return Ok(answers),
+            _ => {
+                let reasons = reasons.join("; ");
+                return Err(FormatError::NoMajority { reasons });
+            }
+        }
+    }
+}

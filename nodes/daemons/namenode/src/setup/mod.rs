@@ -1,0 +1,8 @@
+//! The startup options that prepare or repair a NameNode instead of running it, such as `-format`.
+
+pub(crate) mod bootstrap;
+pub(crate) mod format;
+pub(crate) mod history;
+pub(crate) mod initialize;
+pub(crate) mod recover;
+pub(crate) mod rollback;
