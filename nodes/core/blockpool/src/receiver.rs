@@ -1,5 +1,5 @@
 //! What a DataNode does with each frame of a block that it receives, when it acknowledges it, when it finalises the replica, and whom
-//! it blames when the pipeline breaks. `nodes/daemons/datanode/src/receive.rs` carries it out.
+//! it blames when the pipeline breaks. `nodes/daemons/datanode/src/transfer/receive.rs` carries it out.
 
 use crate::ack_book::{AckBook, AckTimer};
 use alloc::format;

@@ -1,16 +1,17 @@
 //! Starts a DataNode, which has one thread for each shard.
 
-use crate::block_pool_service::BlockPoolService;
 use crate::common::Common;
 use crate::config::{DatanodeConfig, NamenodeList};
 use crate::error::RunError;
-use crate::jobs::{JobReceiver, JobSender, jobs};
-use crate::local::LocalReads;
-use crate::local_shard::LocalShard;
-use crate::notice::{NoticeReceiver, NoticeSender, notices};
-use crate::pools::Pools;
-use crate::shard::Shard;
-use crate::{actors, admin, failed_volumes, handle_notices, scanner, serve, volumes};
+use crate::frontends::local::LocalShard;
+use crate::frontends::quic;
+use crate::service::{BlockPoolService, actors, admin, failed_volumes, notices};
+use crate::shard::jobs::{JobReceiver, JobSender, jobs};
+use crate::shard::notice::{NoticeReceiver, NoticeSender, notices};
+use crate::shard::pools::Pools;
+use crate::shard::short_circuit::LocalReads;
+use crate::shard::{Shard, scanner};
+use crate::volumes;
 use hadal_env::Env;
 use hadal_types::DatanodeUuid;
 use std::rc::Rc;
@@ -178,7 +179,7 @@ impl<E: Env> FirstShard<E> {
                 namenodes.clone(),
                 local.clone(),
             );
-            env.spawn("datanode notices", handle_notices::run(Rc::clone(&service)));
+            env.spawn("datanode notices", notices::run(Rc::clone(&service)));
             shards.push(shard);
             services.push(service);
         }
@@ -198,7 +199,7 @@ impl<E: Env> FirstShard<E> {
         }
         let pools = Pools::new(shards);
         front_end(LocalShard::new(pools.clone()));
-        serve::accept_connections(pools, services.into_iter().next()).await;
+        quic::accept_connections(pools, services.into_iter().next()).await;
         drop(locks);
         Ok(())
     }
@@ -232,7 +233,7 @@ impl<E: Env> OtherShard<E> {
         }
         let pools = Pools::new(shards);
         front_end(LocalShard::new(pools.clone()));
-        serve::accept_connections(pools, None).await;
+        quic::accept_connections(pools, None).await;
     }
 }
 

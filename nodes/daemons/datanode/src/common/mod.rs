@@ -1,0 +1,123 @@
+//! The state that all shards of a DataNode share, on every thread.
+
+pub(crate) mod background;
+pub(crate) mod balance;
+pub(crate) mod eviction;
+pub(crate) mod tokens;
+
+use crate::config::DatanodeConfig;
+use background::Background;
+use balance::BalanceBudget;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+use tokens::Keys;
+
+/// Counters whose limits apply to the whole DataNode, whatever its number of shards and nameservices; and the keys of one nameservice.
+pub(crate) struct Common {
+    /// Open block streams.
+    pub(crate) streams: Counter,
+    /// Writers that may still have to be told something, such as why this node closed their stream.
+    pub(crate) writers: Counter,
+    /// Copies that a NameNode ordered.
+    pub(crate) copies: Counter,
+    /// Copies for the balancer.
+    pub(crate) moves: Counter,
+    /// Block recoveries this node leads.
+    pub(crate) recoveries: Counter,
+    pub(crate) balance: Arc<BalanceBudget>,
+    pub(crate) background: Arc<Background>,
+    pub(crate) keys: Keys,
+    /// Set once the process is about to end.
+    pub(crate) shutdown: Arc<OnceLock<Shutdown>>,
+}
+
+impl Common {
+    pub(crate) fn new(config: &DatanodeConfig) -> Arc<Self> {
+        Arc::new(Self {
+            streams: Counter::default(),
+            writers: Counter::default(),
+            copies: Counter::default(),
+            moves: Counter::default(),
+            recoveries: Counter::default(),
+            balance: Arc::new(BalanceBudget::new(config.balance_bytes_per_s)),
+            background: Arc::new(Background::new(config.background_percent)),
+            keys: Keys::new(config.block_tokens),
+            shutdown: Arc::default(),
+        })
+    }
+
+    /// The same for another nameservice. It has keys of its own: tokens do not name the block pool, so a key of one nameservice must
+    /// not open the blocks of another.
+    pub(crate) fn for_another(&self, config: &DatanodeConfig) -> Arc<Self> {
+        Arc::new(Self {
+            streams: self.streams.clone(),
+            writers: self.writers.clone(),
+            copies: self.copies.clone(),
+            moves: self.moves.clone(),
+            recoveries: self.recoveries.clone(),
+            balance: Arc::clone(&self.balance),
+            background: Arc::clone(&self.background),
+            keys: Keys::new(config.block_tokens),
+            shutdown: Arc::clone(&self.shutdown),
+        })
+    }
+}
+
+/// Why the process is about to end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Shutdown {
+    /// It restarts for an upgrade. Writers wait for it.
+    Restart,
+    /// It stays away. Writers continue without it.
+    Final,
+}
+
+/// Counts things that are in use. Clones share the count.
+#[derive(Clone, Default)]
+pub(crate) struct Counter(Arc<AtomicU32>);
+
+/// Counts as one for as long as it lives.
+pub(crate) struct Counted(Counter);
+
+impl Counter {
+    pub(crate) fn get(&self) -> u32 {
+        self.0.load(Relaxed)
+    }
+
+    /// Counts one more, if there are fewer than `most`.
+    pub(crate) fn count_below(&self, most: u32) -> Option<Counted> {
+        let more = |count: u32| (count < most).then(|| count + 1);
+        let counted = self.0.fetch_update(Relaxed, Relaxed, more);
+        counted.is_ok().then(|| Counted(self.clone()))
+    }
+
+    /// Counts one more.
+    pub(crate) fn count(&self) -> Counted {
+        self.0.fetch_add(1, Relaxed);
+        Counted(self.clone())
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(1, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_counted_counts_while_it_lives() {
+        let counter = Counter::default();
+        let one = counter.count_below(2).expect("room");
+        let two = counter.count();
+        assert!(counter.count_below(2).is_none());
+        drop(one);
+        assert_eq!(counter.get(), 1);
+        drop(two);
+        assert_eq!(counter.get(), 0);
+    }
+}

@@ -1,0 +1,81 @@
+//! Accepts connections, and starts a task for each stream that a peer opens.
+
+use crate::service::{BlockPoolService, admin};
+use crate::shard::NetConn;
+use crate::shard::pools::Pools;
+use crate::transfer::{calls, read, receive};
+use hadal_env::{Conn, Env, Net};
+use hadal_proto::{FaultClass, ProtocolId};
+use hadal_quic::{Incoming, admit};
+use hadal_types::Principal;
+use std::rc::Rc;
+
+/// Serves the peers that connect to this thread. Only the first one has a `service`, and answers operators.
+pub(crate) async fn accept_connections<E: Env>(
+    pools: Pools<E>,
+    service: Option<Rc<BlockPoolService<E>>>,
+) {
+    let env = pools.first().env.clone();
+    while let Some(conn) = env.net().accept().await {
+        env.spawn(
+            "datanode connection",
+            serve_connection(pools.clone(), service.clone(), conn),
+        );
+    }
+}
+
+async fn serve_connection<E: Env>(
+    pools: Pools<E>,
+    service: Option<Rc<BlockPoolService<E>>>,
+    conn: NetConn<E>,
+) {
+    loop {
+        let stream = match conn.accept().await {
+            Ok(stream) => stream,
+            Err(error) => {
+                tracing::debug!("connection of {} ended: {error}", conn.peer());
+                return;
+            }
+        };
+        let env = &pools.first().env;
+        let (pools, service, conn) = (pools.clone(), service.clone(), conn.clone());
+        env.spawn("datanode stream header", async move {
+            if let Some(incoming) = admit(&conn, stream).await {
+                serve_stream(&pools, service, conn.peer().clone(), incoming);
+            }
+        });
+    }
+}
+
+fn serve_stream<E: Env>(
+    pools: &Pools<E>,
+    service: Option<Rc<BlockPoolService<E>>>,
+    caller: Principal,
+    incoming: Incoming<NetConn<E>>,
+) {
+    let env = &pools.first().env;
+    match (incoming, service) {
+        (Incoming::Append(ProtocolId::Transfer, stream), _) => {
+            let shard = Rc::clone(pools.of_write(&stream));
+            env.spawn("datanode write", receive::receive(shard, caller, stream));
+        }
+        (Incoming::Read(ProtocolId::Transfer, stream), _) => {
+            let shard = Rc::clone(pools.of_read(&stream));
+            env.spawn("datanode read", read::serve_read(shard, caller, stream));
+        }
+        (Incoming::Call(ProtocolId::Transfer, stream), _) => {
+            let (requests, writer) = stream.split();
+            env.spawn("datanode answers", writer);
+            env.spawn(
+                "datanode calls",
+                calls::serve_transfer(pools.clone(), caller, requests),
+            );
+        }
+        (Incoming::Call(ProtocolId::Admin, stream), Some(service)) => {
+            let (requests, writer) = stream.split();
+            env.spawn("datanode answers", writer);
+            env.spawn("datanode admin", admin::serve(service, requests));
+        }
+        (other, _) => other.refuse(FaultClass::Unsupported),
+    }
+}

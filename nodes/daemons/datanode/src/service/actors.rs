@@ -1,0 +1,226 @@
+//! The connections to the NameNodes. Each has a task of its own, which sends what its [`hadal_blockpool::Actor`] decides.
+//! [`crate::answers`] handles what comes back.
+
+use super::heartbeat::{heartbeat, registration};
+use super::reports::{self, Round};
+use super::responses::{Outcome, handle_outcome};
+use super::{ActorSlot, BlockPoolService, notices};
+use crate::config::NamenodePeer;
+use futures_util::future::{LocalBoxFuture, select};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt, select_biased};
+use hadal_blockpool::ActorOutput;
+use hadal_env::{Env, Expect, NetErrorKind, pause};
+use hadal_proto::datanode::{DatanodeProtocol, DigestAsk, IncrementalReport, Request, Response};
+use hadal_proto::{Fault, FaultClass};
+use hadal_quic::{CallClient, CallError};
+use hadal_types::{Role, Tick};
+use std::rc::Rc;
+
+/// Time between two attempts to connect to a NameNode; half of it to one and a half times as long.
+const REDIAL_MS: u64 = 500;
+
+/// Begins to serve a NameNode.
+pub(crate) fn start<E: Env>(service: &Rc<BlockPoolService<E>>, peer: NamenodePeer) {
+    let slot = service.add_namenode(peer);
+    let actor = run(Rc::clone(service), slot);
+    service.env.spawn("datanode actor", actor);
+}
+
+/// Reads the configured NameNodes again (`dfsadmin -refreshNamenodes`): begins to serve new ones, and stops to serve those that were
+/// removed. The others notice nothing.
+pub(crate) fn refresh<E: Env>(service: &Rc<BlockPoolService<E>>) -> Result<(), Fault> {
+    for peer in service.reread_namenodes()? {
+        tracing::info!("NameNode {} was added to the configuration", peer.name);
+        start(service, peer);
+    }
+    Ok(())
+}
+
+/// Serves a NameNode until it is removed from the configuration, and connects again whenever the connection is lost.
+async fn run<E: Env>(service: Rc<BlockPoolService<E>>, slot: Rc<ActorSlot>) {
+    let peer = slot.peer.clone();
+    let expect = Expect::node(Role::Namenode, peer.name.clone());
+    // Only the first of several failures in a row is logged, and the first that is because of a certificate.
+    let mut logged = None;
+    while !slot.removed.get() {
+        match CallClient::dial(service.env.net(), peer.address, &expect).await {
+            Ok((conn, client, driver)) => {
+                logged = None;
+                *slot.client.borrow_mut() = Some(client.clone());
+                serve(&service, &slot, client, driver).await;
+                *slot.client.borrow_mut() = None;
+                drop(conn);
+            }
+            Err(error) => {
+                let is_untrusted = error.kind == NetErrorKind::Untrusted;
+                if logged != Some(is_untrusted) {
+                    tracing::warn!(
+                        "cannot connect to NameNode {} at {}: {error}",
+                        peer.name,
+                        peer.address
+                    );
+                    logged = Some(is_untrusted);
+                }
+            }
+        }
+        slot.actor
+            .borrow_mut()
+            .handle_disconnected(service.env.now());
+        service.answered.notify();
+        wait_to_redial(&service, &slot).await;
+    }
+}
+
+/// Waits for a moment, or until the actor asks a NameNode again that refused this DataNode.
+async fn wait_to_redial<E: Env>(service: &BlockPoolService<E>, slot: &ActorSlot) {
+    pause(&service.env, REDIAL_MS).await;
+    loop {
+        let mark = slot.wake.mark();
+        let refused_until = slot.actor.borrow().refusal().map(|(_, until)| until);
+        let Some(until) = refused_until.filter(|until| *until > service.env.now()) else {
+            return;
+        };
+        if slot.removed.get() {
+            return;
+        }
+        let sleep = std::pin::pin!(service.env.sleep_until(until));
+        select(std::pin::pin!(slot.wake.changed(mark)), sleep).await;
+    }
+}
+
+/// Sends what the actor decides until the connection is lost.
+async fn serve<E: Env>(
+    service: &Rc<BlockPoolService<E>>,
+    slot: &Rc<ActorSlot>,
+    client: CallClient<DatanodeProtocol>,
+    driver: impl Future<Output = hadal_env::NetError>,
+) {
+    let driver = driver.fuse();
+    let mut driver = std::pin::pin!(driver);
+    let mut calls = FuturesUnordered::new();
+    loop {
+        if slot.removed.get() {
+            return;
+        }
+        let now = service.env.now();
+        let mark = slot.wake.mark();
+        // Changes that the shards reported until now must reach the actor before it decides: a digest report must not be newer than
+        // the changes sent before it.
+        notices::handle_pending(service);
+        loop {
+            let output = slot.actor.borrow_mut().poll_output(now);
+            let Some(output) = output else { break };
+            // For the same reason the digests are read here, and not in the task that sends them.
+            let digest = match &output {
+                ActorOutput::SendDigest {
+                    storage,
+                    report_id,
+                    includes,
+                    ask,
+                } => Some(reports::round(
+                    service,
+                    *storage,
+                    *report_id,
+                    *includes,
+                    ask.clone(),
+                )),
+                _ => None,
+            };
+            calls.push(perform(Rc::clone(service), client.clone(), output, digest).boxed_local());
+        }
+        let due = slot.actor.borrow().poll_timeout().unwrap_or(Tick::NEVER);
+        let deadline = due.min(now.after_ms(60_000));
+        let sleep = service.env.sleep_until(deadline).fuse();
+        let woken = slot.wake.changed(mark).fuse();
+        let (mut sleep, mut woken) = (std::pin::pin!(sleep), std::pin::pin!(woken));
+        select_biased! {
+            error = driver => {
+                tracing::warn!("lost NameNode {}: {error}", slot.peer.name);
+                break;
+            }
+            outcome = calls.select_next_some() => {
+                handle_outcome(service, slot, outcome).await;
+                service.answered.notify();
+            }
+            () = woken => {}
+            () = sleep => {}
+        }
+    }
+    // Answers that arrived before the connection was lost may have the reason: a refusal must not be taken for a lost
+    // connection.
+    while let Some(outcome) = calls.next().await {
+        handle_outcome(service, slot, outcome).await;
+    }
+}
+
+async fn perform<E: Env>(
+    service: Rc<BlockPoolService<E>>,
+    client: CallClient<DatanodeProtocol>,
+    output: ActorOutput,
+    digest: Option<LocalBoxFuture<'static, Result<Round, Fault>>>,
+) -> Outcome {
+    match output {
+        ActorOutput::SendVersionRequest => {
+            Outcome::Version(client.call(&Request::VersionRequest).await)
+        }
+        ActorOutput::SendRegister => {
+            let registration = registration(&service);
+            Outcome::Registered(client.call(&Request::Register { registration }).await)
+        }
+        ActorOutput::SendHeartbeat { wants_report } => {
+            let heartbeat = heartbeat(&service, wants_report).await;
+            Outcome::Heartbeat(client.call(&Request::Heartbeat { heartbeat }).await)
+        }
+        ActorOutput::SendIncremental { sequence, changes } => {
+            let report = IncrementalReport {
+                uuid: service.uuid,
+                sequence,
+                changes,
+            };
+            Outcome::Incremental(client.call(&Request::IncrementalReport { report }).await)
+        }
+        ActorOutput::SendReport {
+            storage,
+            report_id,
+            includes,
+        } => {
+            let sent = reports::full(&service, &client, storage, report_id, includes).await;
+            Outcome::Report(storage, sent)
+        }
+        ActorOutput::SendDigest { storage, .. } => {
+            let answer = match digest.expect("asked for with the order to send it").await {
+                Ok(Round::Send(report)) => client.call(&Request::DigestReport { report }).await,
+                Ok(Round::Full) => {
+                    return Outcome::Digest(storage, Ok(Some(DigestAsk::Full)), None);
+                }
+                Err(fault) => Err(CallError::Fault(fault)),
+            };
+            match answer {
+                Ok(Response::Digest { claim, ask, .. }) => {
+                    Outcome::Digest(storage, Ok(ask), Some(claim))
+                }
+                Ok(other) => {
+                    let what = format!("a digest report was answered with {}", other.name());
+                    let fault = Fault::new(FaultClass::BadRequest, what);
+                    Outcome::Digest(storage, Err(CallError::Fault(fault)), None)
+                }
+                Err(error) => Outcome::Digest(storage, Err(error), None),
+            }
+        }
+        ActorOutput::SendBadBlocks { blocks } => {
+            Outcome::BadBlocks(client.call(&Request::ReportBadBlocks { blocks }).await)
+        }
+        ActorOutput::SendTransferFailed { block, target } => {
+            let request = Request::TransferFailed {
+                uuid: service.uuid,
+                block,
+                target,
+            };
+            Outcome::TransferFailed(client.call(&request).await)
+        }
+        ActorOutput::SendErrorReport { message } => {
+            Outcome::ErrorReport(client.call(&Request::ErrorReport { message }).await)
+        }
+    }
+}

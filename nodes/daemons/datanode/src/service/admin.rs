@@ -1,0 +1,181 @@
+//! The calls of operators. The first shard answers them.
+
+use super::{ActorSlot, BlockPoolService, actors};
+use crate::shard::Shard;
+use hadal_env::{Conn, Env};
+use hadal_proto::admin::{self, AdminProtocol, NodeStatus, ReplicaStatus};
+use hadal_proto::{Fault, FaultClass};
+use hadal_quic::CallRequests;
+use hadal_types::{Block, BlockPoolId, HaState, mix};
+use std::rc::Rc;
+
+/// Most replicas in one page of `debug dn-replicas`.
+const REPLICAS_PAGE: usize = 10_000;
+
+pub(crate) async fn serve<E: Env, C: Conn>(
+    service: Rc<BlockPoolService<E>>,
+    mut requests: CallRequests<AdminProtocol, C>,
+) {
+    while let Some((request, responder)) = requests.next().await {
+        responder.answer(answer(&service, request).await);
+    }
+}
+
+/// Serves the admin requests that the Hadoop front end forwards from any shard.
+pub(crate) async fn serve_forwarded<E: Env>(service: Rc<BlockPoolService<E>>) {
+    while let Ok((request, tx)) = service.forwarded_admin.1.recv().await {
+        let owner = Rc::clone(&service);
+        service.env.spawn("datanode admin", async move {
+            drop(tx.try_send(answer(&owner, *request).await));
+        });
+    }
+}
+
+/// The first replicas of a shard with a key above `after`, sorted by key. Returns up to one more than `limit`, which tells the
+/// caller that there are more.
+fn replicas<E: Env>(
+    shard: &Rc<Shard<E>>,
+    after: u64,
+    limit: usize,
+) -> Result<Vec<ReplicaStatus>, Fault> {
+    let store = shard.store()?;
+    let mut all: Vec<ReplicaStatus> = Vec::new();
+    for volume in store.volumes() {
+        let finalized = store.finalized(volume.storage).into_iter();
+        let open = store.open_replicas(volume.storage).into_iter();
+        let ids = finalized
+            .map(|block| block.id)
+            .chain(open.map(|replica| replica.block.id))
+            .filter(|id| after == 0 || mix(*id) > after);
+        for info in ids.filter_map(|id| store.get(id)) {
+            let (file, file_offset) = store.locate(info.block.id).unwrap_or_default();
+            all.push(ReplicaStatus {
+                block: Block {
+                    length: info.visible_length,
+                    ..info.block
+                },
+                state: info.state,
+                storage: info.storage,
+                file: file.display().to_string(),
+                file_offset,
+            });
+        }
+    }
+    all.sort_unstable_by_key(|replica| mix(replica.block.id));
+    all.truncate(limit + 1);
+    Ok(all)
+}
+
+/// The service that has this block pool.
+fn service_of<E: Env>(
+    service: &BlockPoolService<E>,
+    pool: &BlockPoolId,
+) -> Result<Rc<BlockPoolService<E>>, Fault> {
+    let mut all = service.all().into_iter();
+    all.find(|service| service.first.serves(pool))
+        .ok_or_else(|| {
+            let message = format!(
+                "{} does not serve the block pool {pool}",
+                service.config.name
+            );
+            Fault::new(FaultClass::NotFound, message)
+        })
+}
+
+/// The NameNodes of all nameservices.
+fn all_slots<E: Env>(service: &BlockPoolService<E>) -> Vec<Rc<ActorSlot>> {
+    service
+        .all()
+        .iter()
+        .flat_map(|service| service.slots())
+        .collect()
+}
+
+async fn answer<E: Env>(
+    service: &Rc<BlockPoolService<E>>,
+    request: admin::Request,
+) -> Result<admin::Response, Fault> {
+    let now = service.env.now();
+    match request {
+        admin::Request::GetStatus => Ok(admin::Response::Status {
+            status: NodeStatus {
+                name: service.config.name.clone(),
+                state: HaState::Initializing,
+                safe_mode: !service.all().iter().any(|service| service.first.is_open()),
+                info: service
+                    .offer_service
+                    .borrow()
+                    .info()
+                    .cloned()
+                    .unwrap_or_default(),
+                software: service.config.software.clone(),
+                wall_ms: service.env.wall_ms(),
+            },
+        }),
+        admin::Request::Replicas { pool, after, limit } => {
+            let limit = (limit as usize).clamp(1, REPLICAS_PAGE);
+            let of = match pool {
+                None => Rc::clone(service),
+                Some(pool) => service_of(service, &pool)?,
+            };
+            let parts = of.ask_each(move |shard| replicas(shard, after, limit));
+            // All keys of a shard are above those of the shard before it, so the parts are sorted.
+            let mut all = Vec::new();
+            for part in parts.await {
+                all.extend(part?);
+            }
+            let more = all.len() > limit;
+            all.truncate(limit);
+            Ok(admin::Response::Replicas {
+                replicas: all,
+                more,
+            })
+        }
+        admin::Request::TriggerBlockReport => {
+            for slot in all_slots(service) {
+                slot.actor.borrow_mut().full_report_now(now);
+                slot.wake.notify();
+            }
+            Ok(admin::Response::Done)
+        }
+        admin::Request::TriggerBlockReportTo { namenode } => {
+            let slots = all_slots(service).into_iter();
+            for slot in slots.filter(|slot| slot.peer.address == namenode) {
+                slot.actor.borrow_mut().full_report_now(now);
+                slot.wake.notify();
+            }
+            Ok(admin::Response::Done)
+        }
+        admin::Request::RefreshNamenodes => {
+            let mut outcome = Ok(admin::Response::Done);
+            for service in service.all() {
+                if let Err(fault) = actors::refresh(&service) {
+                    outcome = Err(fault);
+                }
+            }
+            outcome
+        }
+        admin::Request::ShutdownDatanode { for_upgrade } => {
+            service.shut_down(for_upgrade)?;
+            Ok(admin::Response::Done)
+        }
+        admin::Request::EvictWriters => {
+            service.evict_writers();
+            Ok(admin::Response::Done)
+        }
+        admin::Request::GetBalancerBandwidth => Ok(admin::Response::BalancerBandwidth {
+            bytes_per_s: service.common.balance.bytes_per_s(),
+        }),
+        admin::Request::TriggerHeartbeat => {
+            for slot in all_slots(service) {
+                slot.actor.borrow_mut().heartbeat_now(now);
+                slot.wake.notify();
+            }
+            Ok(admin::Response::Done)
+        }
+        other => Err(Fault::new(
+            FaultClass::Unsupported,
+            format!("DataNodes do not support {}", other.name()),
+        )),
+    }
+}

@@ -1,0 +1,165 @@
+//! Carries out the commands of NameNodes.
+
+use super::{ActorSlot, BlockPoolService, trash};
+use crate::shard::{Shard, scanner};
+use crate::transfer::{copy, recovery};
+use futures_util::StreamExt;
+use futures_util::lock::Mutex;
+use hadal_blockpool::Admission;
+use hadal_env::Env;
+use hadal_proto::datanode::{Action, ChangeKind, Command};
+use hadal_types::{Block, TxId};
+use std::future::ready;
+use std::rc::Rc;
+use store_replica::{ReplicaStore, StoreError};
+
+/// Deletions of one command that run at once.
+const DELETIONS_AT_ONCE: usize = 32;
+/// Commands that take longer are logged (HDFS: `dfs.datanode.processcommands.threshold`).
+const SLOW_MS: u64 = 2_000;
+
+/// Starts the commands that this NameNode may give, in their order. They run on their own: none waits for another, and the
+/// failure of one does not stop the rest.
+pub(crate) fn run_all<E: Env>(
+    service: &Rc<BlockPoolService<E>>,
+    slot: &ActorSlot,
+    commands: Vec<Command>,
+) {
+    let (began, count) = (service.env.now(), commands.len());
+    for command in commands {
+        let admission = service
+            .offer_service
+            .borrow_mut()
+            .admit(slot.index, &command);
+        match admission {
+            Admission::Run => run(service, slot, command.action),
+            Admission::Repeated => {}
+            Admission::Refuse(reason) => {
+                let name = &slot.peer.name;
+                tracing::warn!(
+                    "ignoring {} from NameNode {name}: {reason}",
+                    command.action.name()
+                );
+            }
+        }
+    }
+    let took_ms = service.env.now().ms_since(began);
+    if took_ms > SLOW_MS {
+        let name = &slot.peer.name;
+        tracing::warn!("it took {took_ms} ms to start {count} commands of NameNode {name}");
+    }
+}
+
+fn run<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot, action: Action) {
+    let now = service.env.now();
+    match action {
+        Action::Invalidate { blocks } => delete(service, blocks, None),
+        Action::SetAside { blocks, upgrade } => delete(service, blocks, Some(upgrade)),
+        Action::EmptyTrash { upgrade } => trash::empty(service, upgrade),
+        Action::Transfer { work } => {
+            for work in work {
+                service.on(service.owner(work.block.id), |shard| {
+                    let copy = copy::copy(Rc::clone(shard), work);
+                    shard.env.spawn("datanode copy", copy);
+                });
+            }
+        }
+        Action::Register => slot.actor.borrow_mut().handle_register_command(now),
+        Action::ReportNow => {
+            for slot in service.slots() {
+                slot.actor.borrow_mut().report_now(now);
+                slot.wake.notify();
+            }
+        }
+        Action::RecoverBlock { work } => {
+            for work in work {
+                service.on(service.owner(work.block.id), |shard| {
+                    recovery::recover(shard, work);
+                });
+            }
+        }
+        Action::BalancerBandwidth { bytes_per_s } => {
+            service.common.balance.set_bytes_per_s(bytes_per_s);
+            let rate = service.common.balance.bytes_per_s();
+            tracing::info!("the balancer may use {rate} bytes per second");
+        }
+        Action::Shutdown => tracing::warn!("Shutdown is not supported in this version"),
+        Action::Verify { blocks } => {
+            for Block { id, .. } in blocks {
+                service.on(service.owner(id), move |shard| scanner::suspect(shard, id));
+            }
+        }
+    }
+}
+
+/// Has the shards delete their replicas, or set them aside for an upgrade.
+fn delete<E: Env>(service: &Rc<BlockPoolService<E>>, blocks: Vec<Block>, upgrade: Option<TxId>) {
+    let mut parts = vec![Vec::new(); service.config.shards.into()];
+    for block in blocks {
+        parts[usize::from(service.owner(block.id))].push(block);
+    }
+    for (shard, blocks) in (0..).zip(parts).filter(|(_, blocks)| !blocks.is_empty()) {
+        service.on(shard, move |shard| {
+            // Before anything else runs: a block report must not list what is about to be deleted.
+            shard.begin_deletion(&blocks);
+            let deletion = invalidate(Rc::clone(shard), blocks, upgrade);
+            shard.env.spawn("datanode invalidate", deletion);
+        });
+    }
+}
+
+/// Deletes replicas. Several are deleted at once, so that they share the flushes of the device. Their files are removed one by
+/// one, because that can keep the device busy for long.
+async fn invalidate<E: Env>(shard: Rc<Shard<E>>, blocks: Vec<Block>, upgrade: Option<TxId>) {
+    let Ok(store) = shard.store() else { return };
+    let (began, count) = (shard.env.now(), blocks.len());
+    let removing = Mutex::new(());
+    let deletions = blocks
+        .into_iter()
+        .map(|block| invalidate_one(&shard, &store, &removing, block, upgrade));
+    futures_util::stream::iter(deletions)
+        .buffer_unordered(DELETIONS_AT_ONCE)
+        .for_each(|()| ready(()))
+        .await;
+    let took_ms = shard.env.now().ms_since(began);
+    if took_ms > SLOW_MS {
+        tracing::warn!("it took {took_ms} ms to delete the {count} replicas of one command");
+    }
+}
+
+async fn invalidate_one<E: Env>(
+    shard: &Rc<Shard<E>>,
+    store: &ReplicaStore<E::Disk>,
+    removing: &Mutex<()>,
+    block: Block,
+    upgrade: Option<TxId>,
+) {
+    let Block {
+        id,
+        generation_stamp: stamp,
+        ..
+    } = block;
+    let deleted = match upgrade {
+        Some(upgrade) => store.set_aside(id, stamp, upgrade).await,
+        None => store.delete(id, stamp).await,
+    };
+    match deleted {
+        Ok(deleted) => {
+            // The deletion is durable now. Only then may a NameNode hear of it: after a crash the replica must not come back.
+            shard
+                .report_change(deleted.storage, deleted.block, ChangeKind::Deleted)
+                .await;
+            let _turn = removing.lock().await;
+            if let Err(error) = store.collect(deleted).await {
+                tracing::warn!("freeing the bytes of {block}: {error}");
+            }
+        }
+        // With a newer stamp it is another version, which was reported.
+        Err(StoreError::NotFound { .. } | StoreError::StaleStamp { .. }) => {}
+        Err(error) => {
+            tracing::warn!("deleting {block}: {error}");
+            shard.suspect_volumes();
+        }
+    }
+    shard.end_deletion(&block);
+}

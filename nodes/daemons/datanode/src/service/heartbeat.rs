@@ -1,0 +1,108 @@
+//! What NameNodes hear regularly: registrations and heartbeats, with the state of the volumes.
+
+use super::BlockPoolService;
+use hadal_env::{Conn, Env, Net};
+use hadal_proto::datanode::{
+    Heartbeat, HttpAddress, ROUND_TRIPS_MAX, Registration, RoundTrip, StorageReport,
+};
+use hadal_types::StorageUuid;
+use store_replica::VolumeStatus;
+
+/// What this DataNode tells a NameNode when it registers.
+pub(crate) fn registration<E: Env>(service: &BlockPoolService<E>) -> Registration {
+    let config = &service.config;
+    Registration {
+        uuid: service.uuid,
+        name: config.name.clone(),
+        address: config.address,
+        http_address: HttpAddress(config.http_address),
+        shards: config.shards,
+        rack: config.rack.clone(),
+        formats: service.env.net().formats(),
+        info: service
+            .offer_service
+            .borrow()
+            .info()
+            .cloned()
+            .expect("the identity is known before the registration"),
+        software: config.software.clone(),
+        storages: storages(service),
+        newest: service.newest(),
+        served_in: service.served_in(),
+    }
+}
+
+fn storages<E: Env>(service: &BlockPoolService<E>) -> Vec<StorageReport> {
+    let Ok(store) = service.store() else {
+        return Vec::new();
+    };
+    // All shards use the same disks and the same network. What the first one measures is enough.
+    let volumes = store.volumes().into_iter();
+    volumes
+        .map(|volume| StorageReport {
+            sync_us: service.first.sync_us(volume.storage),
+            ..report(volume)
+        })
+        .collect()
+}
+
+/// The next heartbeat. It asks for a slot for the reports of these storages.
+pub(crate) async fn heartbeat<E: Env>(
+    service: &BlockPoolService<E>,
+    wants_report: Vec<StorageUuid>,
+) -> Heartbeat {
+    if let Ok(store) = service.store() {
+        store.refresh_space().await;
+    }
+    let storages = storages(service);
+    let failed_volumes = u32::try_from(service.failed_volumes().len()).unwrap_or(u32::MAX);
+    let (newest, served_in) = (service.newest(), service.served_in());
+    let offer_service = service.offer_service.borrow();
+    let acknowledged = offer_service.acknowledged();
+    Heartbeat {
+        uuid: service.uuid,
+        failed_volumes,
+        storages,
+        transfers: service.common.copies.get(),
+        streams: service.common.streams.get(),
+        acknowledged,
+        wants_report,
+        executed: offer_service.executed(acknowledged),
+        newest,
+        served_in,
+        round_trips: round_trips(service),
+        set_aside: service
+            .store()
+            .map(|store| store.trash_upgrades())
+            .unwrap_or_default(),
+    }
+}
+
+/// What the NameNodes hear of a volume.
+pub(crate) fn report(volume: VolumeStatus) -> StorageReport {
+    StorageReport {
+        storage: volume.storage,
+        failed: volume.failed.is_some(),
+        capacity: volume.capacity,
+        used: volume.used,
+        remaining: volume.remaining,
+        pool_used: volume.pool_used,
+        blocks: volume.replicas as u64,
+        sync_us: 0,
+    }
+}
+
+/// How far away some of the connected DataNodes are. Each DataNode begins after its own address, so together they measure all.
+fn round_trips<E: Env>(service: &BlockPoolService<E>) -> Vec<RoundTrip> {
+    let open = service
+        .first
+        .peers
+        .open_after(service.config.address, ROUND_TRIPS_MAX);
+    let measured = open.iter().filter_map(|conn| {
+        Some(RoundTrip {
+            us: u32::try_from(conn.round_trip()?.as_micros()).unwrap_or(u32::MAX),
+            to: conn.peer().name.clone(),
+        })
+    });
+    measured.collect()
+}

@@ -1,0 +1,113 @@
+//! The answer to GetDatanodeInfo: volumes, block pools, NameNodes and load of this DataNode.
+
+use super::BlockPoolService;
+use super::heartbeat::report;
+use hadal_env::Env;
+use hadal_proto::Fault;
+use hadal_proto::transfer::{DatanodeInfo, FailedVolume, PoolInfo, ServedNamenode, VolumeInfo};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Covers all nameservices that have met this DataNode, whichever of their services is asked.
+pub(crate) fn datanode_info<E: Env>(
+    service: &Rc<BlockPoolService<E>>,
+) -> Result<DatanodeInfo, Fault> {
+    let all = service.all();
+    let first = all.iter().find(|service| service.first.is_open());
+    let first = first.unwrap_or(service);
+    // Before the first NameNode has answered there is nothing to tell.
+    first.store()?;
+    let mut volumes: BTreeMap<Option<usize>, VolumeInfo> = BTreeMap::new();
+    let mut failed: BTreeMap<Option<usize>, FailedVolume> = BTreeMap::new();
+    let (mut namenodes, mut pools) = (Vec::new(), Vec::new());
+    for service in &all {
+        for (dir, reason) in service.failed_volumes() {
+            let dir_shown = dir.display().to_string();
+            failed.entry(service.disk_of(&dir)).or_insert(FailedVolume {
+                dir: dir_shown,
+                reason,
+            });
+        }
+        pools.extend(pool(service, &mut volumes));
+        namenodes.extend(served(service));
+    }
+    // A disk that failed for one nameservice may not have failed for the others yet.
+    volumes.retain(|disk, _| !failed.contains_key(disk));
+    Ok(DatanodeInfo {
+        uuid: service.uuid,
+        namespace: first
+            .offer_service
+            .borrow()
+            .info()
+            .cloned()
+            .unwrap_or_default(),
+        software: service.config.software.clone(),
+        uptime_ms: service.env.now().ms_since(service.started),
+        streams: service.common.streams.get(),
+        copies: service.common.copies.get(),
+        volumes: volumes.into_values().collect(),
+        failed: failed.into_values().collect(),
+        namenodes,
+        pools,
+    })
+}
+
+/// What this DataNode holds of a nameservice. Its replicas are counted in `volumes`, which are in the order of the configuration. `None`
+/// if the nameservice has not met this DataNode yet.
+fn pool<E: Env>(
+    service: &BlockPoolService<E>,
+    volumes: &mut BTreeMap<Option<usize>, VolumeInfo>,
+) -> Option<PoolInfo> {
+    let store = service.store().ok()?;
+    let (mut used, mut blocks) = (0, 0);
+    let in_use = store.volumes().into_iter();
+    for volume in in_use.filter(|volume| volume.failed.is_none()) {
+        let (disk, dir) = (
+            service.disk_of(&volume.dir),
+            volume.dir.display().to_string(),
+        );
+        let reserved_for_replicas = volume.reserved;
+        let report = report(volume);
+        used += report.pool_used;
+        blocks += report.blocks;
+        match volumes.get_mut(&disk) {
+            Some(known) => {
+                known.report.pool_used += report.pool_used;
+                known.report.blocks += report.blocks;
+            }
+            None => drop(volumes.insert(
+                disk,
+                VolumeInfo {
+                    dir,
+                    report,
+                    reserved: service.config.store.reserved_bytes,
+                    reserved_for_replicas,
+                },
+            )),
+        }
+    }
+    let offer_service = service.offer_service.borrow();
+    Some(PoolInfo {
+        pool: offer_service.info()?.block_pool_id.clone(),
+        nameservice: service.config.nameservice.clone(),
+        used,
+        blocks,
+    })
+}
+
+/// The NameNodes of a nameservice.
+fn served<E: Env>(service: &BlockPoolService<E>) -> Vec<ServedNamenode> {
+    let offer_service = service.offer_service.borrow();
+    let (active, info) = (offer_service.active(), offer_service.info());
+    let pool = info.map(|info| info.block_pool_id.clone());
+    let pool = pool.unwrap_or_default();
+    let slots = service.slots().into_iter();
+    slots
+        .map(|slot| ServedNamenode {
+            name: slot.peer.name.clone(),
+            pool: pool.clone(),
+            registered: slot.actor.borrow().is_registered(),
+            active: active == Some(slot.index),
+        })
+        .collect()
+}

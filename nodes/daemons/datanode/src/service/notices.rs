@@ -1,0 +1,55 @@
+//! Handles what the shards tell the [`BlockPoolService`].
+
+use super::BlockPoolService;
+use super::info::datanode_info;
+use crate::shard::notice::Notice;
+use hadal_env::Env;
+use hadal_proto::{Fault, FaultClass};
+use std::rc::Rc;
+
+/// Handles notices as they arrive, for ever.
+pub(crate) async fn run<E: Env>(service: Rc<BlockPoolService<E>>) {
+    while let Some(notice) = service.notices.next().await {
+        handle(&service, notice);
+    }
+}
+
+/// Handles the notices that were sent until now.
+pub(crate) fn handle_pending<E: Env>(service: &Rc<BlockPoolService<E>>) {
+    while let Some(notice) = service.notices.try_next() {
+        handle(service, notice);
+    }
+}
+
+fn handle<E: Env>(service: &Rc<BlockPoolService<E>>, notice: Notice) {
+    match notice {
+        Notice::Changed {
+            storage,
+            block,
+            kind,
+            delete_hint,
+        } => service.report_change(storage, block, kind, delete_hint),
+        Notice::Corrupt { storage, block } => service.report_bad(block, storage),
+        Notice::CopyFailed { block, target } => service.report_failed_copy(block, target),
+        Notice::VolumesSuspected => service.volumes_suspected.notify(),
+        Notice::ForActive { request, answer } => {
+            // Whoever asked may have given up waiting for any of these answers.
+            let Some(client) = service.active_client() else {
+                let reason = "no active NameNode is known and connected";
+                return drop(answer.try_send(Err(Fault::new(FaultClass::Retry, reason))));
+            };
+            service.env.spawn("datanode request", async move {
+                let outcome = client.call(&request).await;
+                let outcome = outcome.map_err(|error| match error.fault() {
+                    Some(fault) => fault.clone(),
+                    None => Fault::new(FaultClass::Retry, error.to_string()),
+                });
+                drop(answer.try_send(outcome));
+            });
+        }
+        Notice::Describe { answer } => drop(answer.try_send(datanode_info(service))),
+        Notice::Operate { request, answer } => {
+            drop(service.forwarded_admin.0.try_send((request, answer)));
+        }
+    }
+}

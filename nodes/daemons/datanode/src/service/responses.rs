@@ -1,0 +1,380 @@
+//! Handles the answers of NameNodes to what [`crate::actors`] sent them.
+
+use super::{ActorSlot, BlockPoolService, commands, trash};
+use crate::error::{EXIT_EPOCH_RECORD, EXIT_REFUSED, EXIT_VOLUMES_FAILED, RunError};
+use hadal_blockpool::{Actor, ClaimOutcome, Failure};
+use hadal_env::Env;
+use hadal_proto::datanode::{BlockKey, Claim, DigestAsk, Response, RolledBack};
+use hadal_proto::{Fault, FaultClass};
+use hadal_quic::CallError;
+use hadal_types::{Epoch, FormatVersion, NamespaceInfo, Planted, StorageUuid, Tick};
+use std::rc::Rc;
+use store_replica::StoreError;
+
+/// The result of a call.
+pub(crate) enum Outcome {
+    Version(Result<Response, CallError>),
+    Registered(Result<Response, CallError>),
+    Heartbeat(Result<Response, CallError>),
+    Incremental(Result<Response, CallError>),
+    Report(StorageUuid, Result<(), CallError>),
+    Digest(
+        StorageUuid,
+        Result<Option<DigestAsk>, CallError>,
+        Option<Claim>,
+    ),
+    BadBlocks(Result<Response, CallError>),
+    ErrorReport(Result<Response, CallError>),
+    TransferFailed(Result<Response, CallError>),
+}
+
+/// Handles an answer. If it is a refusal, the NameNode is no longer obeyed.
+pub(crate) async fn handle_outcome<E: Env>(
+    service: &Rc<BlockPoolService<E>>,
+    slot: &Rc<ActorSlot>,
+    outcome: Outcome,
+) {
+    let was_refused = slot.actor.borrow().refusal().is_some();
+    handle_answer(service, slot, outcome).await;
+    if let Some((reason, again)) = slot.actor.borrow().refusal()
+        && !was_refused
+    {
+        let name = &slot.peer.name;
+        let wait_s = again.ms_since(service.env.now()) / 1_000;
+        tracing::error!(
+            "NameNode {name} refuses this DataNode, asking again in {wait_s} s: {reason}"
+        );
+        service
+            .offer_service
+            .borrow_mut()
+            .handle_actor_gone(slot.index);
+    }
+    let served_in = service.served_in();
+    if service.last_served_in.replace(served_in) != served_in && served_in > Epoch(0) {
+        // The active NameNode has registered this DataNode. Another NameNode may have refused it because it knows a copy of its
+        // directories by the same id. The registration now proves which of the two is right, so it can be asked again.
+        let now = service.env.now();
+        let slots = service.slots();
+        for slot in slots.iter().filter(|slot| slot.foreign.borrow().is_none()) {
+            slot.actor.borrow_mut().retry_refused(now);
+            slot.wake.notify();
+        }
+    }
+}
+
+/// Notes in the data directories in which version the namespace is stored. It never becomes older; a standby may be late.
+async fn note_format<E: Env>(service: &BlockPoolService<E>, format: FormatVersion) {
+    if service.format.get() >= Some(format) {
+        return;
+    }
+    let Ok(store) = service.first.store() else {
+        return;
+    };
+    // Set before it is written: other NameNodes say the same at about the same time, and two tasks must not write one file.
+    let before = service.format.replace(Some(format));
+    if let Err(error) = store.set_format(format).await {
+        service.format.set(before);
+        tracing::error!("the version of the namespace is not noted: {error}");
+    }
+}
+
+async fn handle_answer<E: Env>(
+    service: &Rc<BlockPoolService<E>>,
+    slot: &Rc<ActorSlot>,
+    outcome: Outcome,
+) {
+    let now = service.env.now();
+    if matches!(outcome, Outcome::Registered(_))
+        && let Some(reason) = slot.foreign.borrow().as_deref()
+    {
+        // Whatever the answer is: the volumes may not be open.
+        return slot.actor.borrow_mut().handle_refused(now, reason);
+    }
+    match outcome {
+        Outcome::Version(Ok(Response::Version {
+            info,
+            claim,
+            software,
+            rolled_back,
+        })) => handle_version(service, slot, &info, &claim, &software, &rolled_back).await,
+        Outcome::Registered(Ok(Response::Registered { info, keys, format })) => {
+            handle_registered(service, slot, &info, &keys, format).await;
+        }
+        Outcome::Heartbeat(Ok(Response::Heartbeat {
+            claim,
+            commands,
+            report_slot,
+            keys,
+            format,
+        })) => {
+            if !Planted::ForgetNewKeys.is_on() {
+                service.common.keys.learn(now, &keys);
+            }
+            note_format(service, format).await;
+            // The claim first: a new active may send commands with the first heartbeat that it answers.
+            apply_claim(service, slot, &claim).await;
+            slot.actor.borrow_mut().handle_heartbeat(report_slot);
+            commands::run_all(service, slot, commands);
+        }
+        Outcome::Incremental(Ok(Response::Reported {
+            sequence,
+            claim,
+            commands,
+        })) => {
+            apply_claim(service, slot, &claim).await;
+            slot.actor.borrow_mut().handle_incremental(sequence);
+            commands::run_all(service, slot, commands);
+        }
+        Outcome::Digest(storage, Ok(ask), claim) => {
+            if let Some(claim) = claim {
+                apply_claim(service, slot, &claim).await;
+            }
+            let now = service.env.now();
+            slot.actor.borrow_mut().handle_digest(now, storage, ask);
+        }
+        Outcome::Report(storage, Ok(())) => {
+            slot.actor.borrow_mut().handle_report_done(now, storage)
+        }
+        Outcome::BadBlocks(result) => {
+            handle_reported(
+                slot,
+                now,
+                "report of bad blocks",
+                result,
+                Actor::handle_bad_blocks,
+            );
+        }
+        Outcome::ErrorReport(result) => {
+            handle_reported(
+                slot,
+                now,
+                "error report",
+                result,
+                Actor::handle_error_report,
+            );
+        }
+        Outcome::TransferFailed(result) => {
+            handle_reported(
+                slot,
+                now,
+                "report of a failed copy",
+                result,
+                Actor::handle_transfer_failed,
+            );
+        }
+        Outcome::Version(result) => {
+            let error = result.err();
+            log_failure(slot, "version request", error.as_ref());
+            match error.as_ref().and_then(CallError::fault) {
+                Some(fault) if is_refusal(fault) => {
+                    let reason = fault.message.clone();
+                    slot.actor.borrow_mut().handle_refused(now, reason);
+                }
+                _ => slot.actor.borrow_mut().handle_version_failed(now),
+            }
+        }
+        Outcome::Registered(result) => {
+            let error = result.err();
+            log_failure(slot, "registration", error.as_ref());
+            match error.as_ref().and_then(CallError::fault) {
+                Some(fault) => slot.actor.borrow_mut().handle_fault(now, fault),
+                None => slot.actor.borrow_mut().handle_register_failed(now),
+            }
+        }
+        Outcome::Heartbeat(result) | Outcome::Incremental(result) => {
+            call_failed(slot, "report", now, result.err());
+        }
+        Outcome::Report(_, Err(error)) | Outcome::Digest(_, Err(error), _) => {
+            let fault = error.fault().cloned();
+            log_failure(slot, "block report", Some(&error));
+            slot.actor
+                .borrow_mut()
+                .handle_report_failed(now, fault.as_ref());
+        }
+    }
+}
+
+/// The NameNode said who it is. Opens the volumes if it is the first one of this cluster that does.
+async fn handle_version<E: Env>(
+    service: &Rc<BlockPoolService<E>>,
+    slot: &ActorSlot,
+    info: &NamespaceInfo,
+    claim: &Claim,
+    software: &str,
+    rolled_back: &[RolledBack],
+) {
+    let known = service.offer_service.borrow_mut().handle_info(info);
+    if let Err(error) = known {
+        let reason = format!("{error}; {}", service.identity_remedy());
+        slot.foreign.replace(Some(reason));
+        // Either of the two may be the wrong one, so the process stays and asks again. It registers all the same: the NameNode
+        // refuses that, and shows it to the operator.
+        let now = service.env.now();
+        slot.actor.borrow_mut().handle_version(now);
+        return;
+    }
+    slot.foreign.replace(None);
+    // Nothing is created before the volumes are open. So tokens signed from now on are known to be unused.
+    service.common.keys.learn(service.env.now(), &[]);
+    match service.open_store(info).await {
+        Ok(()) if service.first.is_open() => {
+            trash::bring_back(service, rolled_back).await;
+            let now = service.env.now();
+            slot.actor.borrow_mut().handle_version(now);
+            apply_claim(service, slot, claim).await;
+            tracing::info!(
+                "NameNode {} runs {software}, namespace {}",
+                slot.peer.name,
+                info.namespace_id
+            );
+        }
+        // Another actor is opening the volumes. Try again later.
+        Ok(()) => {
+            let now = service.env.now();
+            slot.actor.borrow_mut().handle_version_failed(now);
+        }
+        Err(error) => {
+            let code = match &error {
+                RunError::VolumesFailed { .. }
+                | RunError::Store(StoreError::Disk(_) | StoreError::NoVolume) => {
+                    EXIT_VOLUMES_FAILED
+                }
+                _ => EXIT_REFUSED,
+            };
+            service.env.stop(code, &error.to_string());
+        }
+    }
+}
+
+/// The NameNode accepted the registration.
+async fn handle_registered<E: Env>(
+    service: &BlockPoolService<E>,
+    slot: &ActorSlot,
+    info: &NamespaceInfo,
+    keys: &[BlockKey],
+    format: FormatVersion,
+) {
+    let now = service.env.now();
+    // Checked again: another process may answer at this address than did to the version request.
+    let known = service.offer_service.borrow_mut().handle_info(info);
+    if let Err(error) = known {
+        let reason = format!("{error}; {}", service.identity_remedy());
+        slot.actor.borrow_mut().handle_refused(now, reason);
+        return;
+    }
+    if service.config.block_tokens && keys.is_empty() {
+        tracing::error!(
+            "NameNode {} signs no block tokens, and this DataNode serves no client without: set cluster.block_tokens alike on all hosts",
+            slot.peer.name
+        );
+    }
+    service.common.keys.learn(now, keys);
+    note_format(service, format).await;
+    service.env.serves();
+    slot.actor.borrow_mut().handle_registered(now);
+    tracing::info!("registered with NameNode {}", slot.peer.name);
+}
+
+/// Whether this fault will come again until an operator changes something.
+fn is_refusal(fault: &Fault) -> bool {
+    matches!(
+        fault.class,
+        FaultClass::IncorrectVersion | FaultClass::IdentityMismatch | FaultClass::Forbidden
+    )
+}
+
+/// Tells the actor by `handle` whether a report arrived. A failure is logged, too.
+fn handle_reported(
+    slot: &ActorSlot,
+    now: Tick,
+    what: &str,
+    result: Result<Response, CallError>,
+    handle: impl FnOnce(&mut Actor, Tick, Option<&Failure<'_>>),
+) {
+    let error = result.err();
+    if error.is_some() {
+        log_failure(slot, what, error.as_ref());
+    }
+    let failure = error.as_ref().map(failure_of);
+    handle(&mut slot.actor.borrow_mut(), now, failure.as_ref());
+}
+
+fn failure_of(error: &CallError) -> Failure<'_> {
+    match error {
+        CallError::Fault(fault) => Failure::Fault(fault),
+        CallError::Net(_) | CallError::BadAnswer(_) => Failure::Lost,
+    }
+}
+
+fn call_failed(slot: &ActorSlot, what: &str, now: Tick, error: Option<CallError>) {
+    log_failure(slot, what, error.as_ref());
+    let fault = match error {
+        Some(CallError::Fault(fault)) => fault,
+        _ => Fault::new(FaultClass::Retry, "the connection was lost"),
+    };
+    slot.actor.borrow_mut().handle_fault(now, &fault);
+}
+
+fn log_failure(slot: &ActorSlot, what: &str, error: Option<&CallError>) {
+    let name = &slot.peer.name;
+    match error {
+        Some(error) => tracing::warn!("{what} to NameNode {name} failed: {error}"),
+        None => tracing::warn!("{what} to NameNode {name} got an unexpected answer"),
+    }
+}
+
+/// Applies a claim. A newly acknowledged epoch is on disk when this returns, before any of its commands runs. Otherwise a DataNode
+/// that restarts could obey the deposed NameNode again, and delete replicas on which the new one relies.
+async fn apply_claim<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot, claim: &Claim) {
+    let outcome = service
+        .offer_service
+        .borrow_mut()
+        .handle_claim(slot.index, claim);
+    let name = &slot.peer.name;
+    match outcome {
+        ClaimOutcome::Unchanged => {}
+        ClaimOutcome::Acknowledged { taken_over: false } => {
+            tracing::info!(
+                "acknowledging {name} as active in epoch {} at txid {}",
+                claim.epoch,
+                claim.txid
+            );
+        }
+        ClaimOutcome::Acknowledged { taken_over: true } => {
+            tracing::warn!(
+                "acknowledging {name}, which takes over as active in epoch {} at txid {}",
+                claim.epoch,
+                claim.txid
+            );
+        }
+        ClaimOutcome::Ignored => {
+            tracing::warn!(
+                "ignoring {name}, which claims to be active in epoch {} at txid {}: a newer claim is known",
+                claim.epoch,
+                claim.txid
+            );
+        }
+        ClaimOutcome::Lost => tracing::warn!("{name} is no longer active"),
+    }
+    let Some(epoch) = service.offer_service.borrow().poll_persist() else {
+        return;
+    };
+    // Another actor is writing the record. The epoch is not durable then, commands are refused, and the next heartbeat tries again:
+    // the NameNode repeats its commands.
+    let Some(mut record) = service.epoch_record.borrow_mut().take() else {
+        return;
+    };
+    match record.store(epoch).await {
+        Ok(failed) => {
+            for (dir, reason) in failed {
+                service.fail_volume(&dir, &reason);
+            }
+            service.offer_service.borrow_mut().handle_persisted(epoch);
+        }
+        Err(error) => {
+            service.env.stop(EXIT_EPOCH_RECORD, &error);
+            return;
+        }
+    }
+    *service.epoch_record.borrow_mut() = Some(record);
+}

@@ -1,0 +1,347 @@
+//! The blocks of a nameservice that one thread of a DataNode owns, and serves from the network to the disk. Nothing is shared with
+//! other threads but [`Common`]. [`crate::pools`] finds the right one among those of several nameservices.
+
+pub(crate) mod jobs;
+pub(crate) mod notice;
+pub(crate) mod pools;
+pub(crate) mod scanner;
+pub(crate) mod short_circuit;
+pub(crate) mod timeouts;
+
+use crate::common::background::BackgroundTask;
+use crate::common::eviction::Eviction;
+use crate::common::{Common, Counted};
+use crate::config::{DatanodeConfig, volume_dir};
+use hadal_blockpool::{BlockScanner, RecentMean, WorkClass};
+use hadal_env::{Env, Net, Notify, Runtime};
+use hadal_proto::client::BlockToken;
+use hadal_proto::datanode::ChangeKind;
+use hadal_proto::transfer::WriteBlock;
+use hadal_proto::{Fault, FaultClass};
+use hadal_quic::ConnectionPool;
+use hadal_token::Access;
+use hadal_types::{
+    Block, BlockId, BlockPoolId, DatanodeUuid, GenerationStamp, LeftOut, LogLimit, Planted,
+    Principal, StorageUuid, Tick, shard_of,
+};
+use notice::{Notice, NoticeSender};
+use short_circuit::LocalReads;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use store_replica::{ReplicaStore, VerifyOutcome, VolumeStatus};
+
+pub(crate) type NetConn<E> = <<E as Runtime>::Net as Net>::Conn;
+
+/// Most connections to other DataNodes that a shard keeps. Clients name the addresses, so there can be any number.
+const PEERS_MAX: usize = 1024;
+
+/// The identity of the data that a DataNode serves. It is known once a NameNode answered.
+#[derive(Clone)]
+pub(crate) struct ServedIdentity {
+    pub(crate) datanode: DatanodeUuid,
+    pub(crate) pool: BlockPoolId,
+    /// Tickets for short-circuit reads, if they are allowed.
+    pub(crate) local: Option<LocalReads>,
+}
+
+/// What the tasks of a shard share. They run on one thread, so there are no locks.
+pub(crate) struct Shard<E: Env> {
+    pub(crate) env: E,
+    pub(crate) config: DatanodeConfig,
+    pub(crate) index: u16,
+    pub(crate) common: Arc<Common>,
+    /// To the service of this nameservice, on the first thread.
+    pub(crate) notices: NoticeSender,
+    open: RefCell<Option<(ReplicaStore<E::Disk>, ServedIdentity)>>,
+    /// The number of the disk that has each storage: its place in the configuration, which is the same for all nameservices.
+    disks: RefCell<BTreeMap<StorageUuid, usize>>,
+    pub(crate) eviction: Eviction,
+    /// The block scanner of each volume, while it runs.
+    pub(crate) scanners: RefCell<BTreeMap<StorageUuid, BlockScanner>>,
+    /// A scanner got a suspect.
+    pub(crate) suspected: Notify,
+    /// Replicas that are being deleted, up to these generation stamps: the command was accepted, but has not finished.
+    pub(crate) deletions: RefCell<BTreeMap<BlockId, GenerationStamp>>,
+    pub(crate) peers: ConnectionPool<E>,
+    /// Connections with a longer idle timeout, for [`WriteBlock::tolerates_pauses`].
+    pub(crate) pausing_peers: ConnectionPool<E>,
+    /// How long it takes to close a replica durably, by storage.
+    syncs: RefCell<BTreeMap<StorageUuid, RecentMean>>,
+    log_limit: LogLimit,
+}
+
+fn unknown_namenode() -> Fault {
+    Fault::new(
+        FaultClass::Retry,
+        "this DataNode has not met its NameNode yet; try again",
+    )
+}
+
+impl<E: Env> Shard<E> {
+    pub(crate) fn new(
+        env: E,
+        config: DatanodeConfig,
+        index: u16,
+        common: Arc<Common>,
+        notices: NoticeSender,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            index,
+            eviction: Eviction::new(Arc::clone(&common)),
+            common,
+            notices,
+            open: RefCell::new(None),
+            disks: RefCell::default(),
+            scanners: RefCell::default(),
+            suspected: Notify::new(),
+            deletions: RefCell::default(),
+            peers: ConnectionPool::new(env.clone(), PEERS_MAX),
+            pausing_peers: ConnectionPool::new(env.clone(), PEERS_MAX),
+            syncs: RefCell::default(),
+            log_limit: LogLimit::default(),
+            env,
+            config,
+        })
+    }
+
+    /// Whether there may be a line in the log that clients can cause in a loop, and what that line ends with.
+    pub(crate) fn may_log(&self) -> Option<LeftOut> {
+        self.log_limit.admit(self.env.now())
+    }
+
+    /// The connections over which this pipeline continues.
+    pub(crate) fn peers_for(&self, header: &WriteBlock) -> &ConnectionPool<E> {
+        if header.tolerates_pauses {
+            &self.pausing_peers
+        } else {
+            &self.peers
+        }
+    }
+
+    /// Starts to serve these replicas.
+    pub(crate) fn open(&self, store: ReplicaStore<E::Disk>, identity: ServedIdentity) {
+        let disk_of = |volume: &VolumeStatus| {
+            let mut dirs = self.config.dirs.iter();
+            dirs.position(|dir| volume_dir(dir) == volume.dir)
+        };
+        let volumes = store.volumes().into_iter();
+        let disks = volumes.filter_map(|volume| Some((volume.storage, disk_of(&volume)?)));
+        *self.disks.borrow_mut() = disks.collect();
+        *self.open.borrow_mut() = Some((store, identity));
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.open.borrow().is_some()
+    }
+
+    /// Whether this is the shard for the blocks of this pool.
+    pub(crate) fn serves(&self, pool: &BlockPoolId) -> bool {
+        let open = self.open.borrow();
+        open.as_ref()
+            .is_some_and(|(_, identity)| identity.pool == *pool)
+    }
+
+    /// The replica store, or a fault that asks the caller to try again while it is not open.
+    pub(crate) fn store(&self) -> Result<ReplicaStore<E::Disk>, Fault> {
+        let open = self.open.borrow();
+        let (store, _) = open.as_ref().ok_or_else(unknown_namenode)?;
+        Ok(store.clone())
+    }
+
+    pub(crate) fn identity(&self) -> Result<ServedIdentity, Fault> {
+        let open = self.open.borrow();
+        let (_, identity) = open.as_ref().ok_or_else(unknown_namenode)?;
+        Ok(identity.clone())
+    }
+
+    /// Refuses a request for another block pool, or for a block that another shard owns. The latter happens when the number of
+    /// shards changed since the client got its locations.
+    pub(crate) fn check_block(&self, pool: &BlockPoolId, id: BlockId) -> Result<(), Fault> {
+        let open = self.open.borrow();
+        let (_, identity) = open.as_ref().ok_or_else(unknown_namenode)?;
+        if identity.pool != *pool {
+            let message = format!("block belongs to BP {pool} instead of BP {}", identity.pool);
+            return Err(Fault::new(FaultClass::IdentityMismatch, message));
+        }
+        let (name, shards) = (&self.config.name, self.config.shards);
+        let owner = shard_of(id, shards);
+        if owner != self.index {
+            let message = format!(
+                "{id} belongs to shard {owner} of {name}, which has {shards} now, and not to shard {}: ask the NameNode again",
+                self.index
+            );
+            return Err(Fault::new(FaultClass::WrongShard, message));
+        }
+        Ok(())
+    }
+
+    /// Refuses a caller whose token does not allow this access to this block.
+    pub(crate) async fn check_token(
+        &self,
+        caller: &Principal,
+        token: &BlockToken,
+        block: BlockId,
+        access: Access,
+    ) -> Result<(), Fault> {
+        let (keys, name) = (&self.common.keys, &self.config.name);
+        let asked = (token, block);
+        keys.check(&self.env, name, caller, asked, access).await
+    }
+
+    /// Refuses to create a replica with a token that is old, was used before, or is for other DataNodes.
+    pub(crate) fn admit_new(&self, token: &BlockToken, block: BlockId) -> Result<(), Fault> {
+        let (keys, name) = (&self.common.keys, &self.config.name);
+        keys.admit_new(self.env.now(), name, token, block)
+    }
+
+    /// The deletion of these replicas was accepted: from now on block reports leave them out.
+    pub(crate) fn begin_deletion(&self, blocks: &[Block]) {
+        let mut deletions = self.deletions.borrow_mut();
+        for block in blocks {
+            let stamp = deletions.entry(block.id).or_default();
+            *stamp = block.generation_stamp.max(*stamp);
+        }
+    }
+
+    /// The deletion finished or failed.
+    pub(crate) fn end_deletion(&self, block: &Block) {
+        self.deletions.borrow_mut().remove(&block.id);
+    }
+
+    /// Whether this replica is being deleted. One with a newer stamp is not.
+    pub(crate) fn is_being_deleted(&self, block: &Block) -> bool {
+        let deletions = self.deletions.borrow();
+        let stamp = deletions.get(&block.id);
+        stamp.is_some_and(|stamp| block.generation_stamp <= *stamp)
+    }
+
+    /// Reports to every NameNode that a replica changed.
+    pub(crate) async fn report_change(&self, storage: StorageUuid, block: Block, kind: ChangeKind) {
+        self.report_with_hint(storage, block, kind, DatanodeUuid(0))
+            .await;
+    }
+
+    /// Like [`Self::report_change`], and names the DataNode whose replica should be deleted in exchange.
+    pub(crate) async fn report_with_hint(
+        &self,
+        storage: StorageUuid,
+        block: Block,
+        kind: ChangeKind,
+        delete_hint: DatanodeUuid,
+    ) {
+        if Planted::LoseNotices.is_on() && self.index > 0 {
+            return;
+        }
+        self.notices.send(Notice::Changed {
+            storage,
+            block,
+            kind,
+            delete_hint,
+        });
+        self.notices.wait_for_room(&self.env).await;
+    }
+
+    /// Reports to every NameNode that a replica of this DataNode is corrupt.
+    pub(crate) async fn report_bad(&self, block: Block, storage: StorageUuid) {
+        tracing::warn!("the replica of {block} in {storage} is corrupt");
+        self.notices.send(Notice::Corrupt { storage, block });
+        self.notices.wait_for_room(&self.env).await;
+    }
+
+    /// A replica was closed durably. That began at `began`.
+    pub(crate) fn note_sync(&self, storage: StorageUuid, began: Tick) {
+        let now = self.env.now();
+        let mut syncs = self.syncs.borrow_mut();
+        let mean = syncs.entry(storage).or_default();
+        mean.add(now, now.since(began));
+    }
+
+    /// How long that lately took on average, in microseconds. 0 if it is not known.
+    pub(crate) fn sync_us(&self, storage: StorageUuid) -> u32 {
+        let syncs = self.syncs.borrow();
+        let mean = syncs.get(&storage);
+        mean.and_then(|mean| mean.get(self.env.now())).unwrap_or(0)
+    }
+
+    /// An operation failed in a way that may come from a broken volume: the volumes are checked.
+    pub(crate) fn suspect_volumes(&self) {
+        self.notices.send(Notice::VolumesSuspected);
+    }
+
+    /// Takes a data directory out of use.
+    pub(crate) fn fail_volume(&self, dir: &Path, reason: &str) {
+        if let Ok(store) = self.store() {
+            store.fail_volume(&volume_dir(dir), reason);
+        }
+        self.suspect_volumes();
+    }
+
+    /// Reading a replica failed. Checks all of it, and reports it as corrupt if that fails twice: a single failure may come from
+    /// memory or the bus, and not from the disk.
+    pub(crate) async fn check_replica(&self, id: BlockId) {
+        self.suspect_volumes();
+        let Ok(store) = self.store() else { return };
+        let Some(info) = store.get(id) else { return };
+        for _ in 0..2 {
+            match store.verify(id).await {
+                Ok(VerifyOutcome::Corrupt { .. }) => {}
+                Ok(VerifyOutcome::Ok { .. } | VerifyOutcome::Gone) => return,
+                Err(error) => {
+                    tracing::warn!("cannot check {}: {error}", info.block);
+                    return;
+                }
+            }
+        }
+        self.report_bad(info.block, info.storage).await;
+    }
+
+    /// Begins a task that reads from this storage in the background.
+    pub(crate) fn begin_background(
+        &self,
+        class: WorkClass,
+        storage: StorageUuid,
+    ) -> BackgroundTask<'_> {
+        let disk = self.disks.borrow().get(&storage).copied();
+        self.common.background.begin(class, disk.unwrap_or(0))
+    }
+
+    /// Counts an open block stream for as long as the returned value lives.
+    pub(crate) fn count_stream(&self) -> Result<Counted, Fault> {
+        if self.eviction.is_shutting_down() {
+            return Err(self.eviction.fault(&self.config.name));
+        }
+        let (streams, most) = (&self.common.streams, self.config.streams_max);
+        streams.count_below(most).ok_or_else(|| {
+            let (name, open) = (&self.config.name, streams.get());
+            let message = format!(
+                "{name} has {open} block streams open, the limit of datanode.streams_max is {most}"
+            );
+            Fault::new(FaultClass::Busy, message).with_value(100)
+        })
+    }
+
+    /// Counts one more copy for the balancer for as long as the returned value lives.
+    pub(crate) fn begin_move(&self) -> Result<Counted, Fault> {
+        let most = self.config.balance_moves_max;
+        self.common.moves.count_below(most).ok_or_else(|| {
+            let message = format!(
+                "{} runs {most} copies for the balancer already, the limit of datanode.balance_moves_max",
+                self.config.name
+            );
+            Fault::new(FaultClass::Busy, message).with_value(1_000)
+        })
+    }
+
+    /// Waits as long as the budget demands after a copy for the balancer moved so many bytes.
+    pub(crate) async fn throttle_move(&self, bytes: u64) {
+        let mut left = bytes;
+        while left > 0 {
+            let (part, free_at) = self.common.balance.charge(self.env.now(), left);
+            left -= part;
+            self.env.sleep_until(free_at).await;
+        }
+    }
+}

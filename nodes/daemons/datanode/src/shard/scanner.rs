@@ -1,0 +1,274 @@
+//! The scanners of a DataNode. The block scanner reads every replica once in a period and reports corrupt ones (HDFS's
+//! `VolumeScanner`). The directory scanner compares the directories with the replica map (HDFS's `DirectoryScanner`).
+//!
+//! Both run on the event loop of the shard that owns the replicas, and leave most of the volume's time to clients (`background`).
+
+use super::Shard;
+use futures_util::future::select;
+use hadal_blockpool::scanner::{Cursor, Reading, ScanStep, Verdict};
+use hadal_blockpool::{BlockScanner, ScannerConfig, WorkClass};
+use hadal_env::{Disk, Env};
+use hadal_proto::datanode::ChangeKind;
+use hadal_types::{BlockId, StorageUuid};
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::rc::Rc;
+use store_record::{Contents, Record, RecordError};
+use store_replica::{StoreError, VerifyOutcome};
+
+/// Every replica counts for at least this many bytes: its headers are read, too.
+const LEAST_BYTES: u64 = 4096;
+/// How long the directory scanner pauses between batches of file names.
+const NAMES_PAUSE_MS: u64 = 1;
+/// How many unknown files are named in the log. Of the rest it gives the number.
+const NAMED_MAX: usize = 10;
+
+pub(crate) fn scan_all<E: Env>(shard: &Rc<Shard<E>>) {
+    let Ok(store) = shard.store() else { return };
+    for volume in store.volumes() {
+        // The cursor is kept beside the replica store's own directory.
+        let dir = volume.dir.parent().unwrap_or(&volume.dir).to_owned();
+        let storage = volume.storage;
+        let env = &shard.env;
+        env.spawn(
+            "datanode block scanner",
+            scan_blocks(Rc::clone(shard), storage, dir.clone()),
+        );
+        if shard.config.scanner.directory_interval_ms > 0 {
+            env.spawn(
+                "datanode directory scanner",
+                scan_directories(Rc::clone(shard), storage, dir),
+            );
+        }
+    }
+}
+
+/// Reading this replica failed for somebody: the scanner checks it next. If the scanner of its volume has not started, the replica
+/// is checked at once.
+pub(crate) fn suspect<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) {
+    shard.suspect_volumes();
+    let Some(info) = shard.store().ok().and_then(|store| store.get(id)) else {
+        return;
+    };
+    let now = shard.env.now();
+    match with_scanner(shard, info.storage, |scanner| scanner.suspect(now, id)) {
+        Some(true) => shard.suspected.notify(),
+        Some(false) => {}
+        None => {
+            let on = Rc::clone(shard);
+            let check = async move { on.check_replica(id).await };
+            shard.env.spawn("datanode suspect", check);
+        }
+    }
+}
+
+/// Calls `act` with the block scanner of a volume; `None` if none runs.
+fn with_scanner<E: Env, T>(
+    shard: &Shard<E>,
+    storage: StorageUuid,
+    act: impl FnOnce(&mut BlockScanner) -> T,
+) -> Option<T> {
+    shard.scanners.borrow_mut().get_mut(&storage).map(act)
+}
+
+/// Whether the volume has failed.
+fn has_failed<E: Env>(shard: &Shard<E>, storage: StorageUuid) -> bool {
+    !shard.store().is_ok_and(|store| store.is_usable(storage))
+}
+
+/// Opens the saved cursor. If it is damaged, the scanner just begins a new round.
+async fn open_cursor<D: Disk>(
+    disk: &D,
+    path: &Path,
+) -> Result<(Record<D>, Option<Cursor>), RecordError> {
+    let (record, contents) = Record::open(disk, path).await?;
+    match contents {
+        Contents::Empty => Ok((record, None)),
+        Contents::Present { payload, .. } => Ok((record, Cursor::decode(payload.as_ref()))),
+        Contents::Unreadable => Ok((Record::recreate(disk, path).await?, None)),
+    }
+}
+
+/// Each shard scans its own replicas and has a cursor of its own. With another number of shards it owns other replicas, so the name
+/// differs and a new round begins.
+fn cursor_name<E: Env>(shard: &Shard<E>) -> String {
+    match shard.config.shards {
+        1 => "scanner_cursor".into(),
+        shards => format!("scanner_cursor_{}_of_{shards}", shard.index),
+    }
+}
+
+async fn scan_blocks<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid, dir: PathBuf) {
+    let opened = open_cursor(shard.env.disk(), &dir.join(cursor_name(&shard))).await;
+    let (mut record, saved) = match opened {
+        Ok(opened) => opened,
+        Err(error) => {
+            return shard.fail_volume(&dir, &error.to_string());
+        }
+    };
+    let env = &shard.env;
+    let config: ScannerConfig = ScannerConfig {
+        // Without replicas a round ends at once: the scanner must not spin.
+        period_ms: shard.config.scanner.period_ms.max(1_000),
+        // The configured rate is for the volume, which all shards share.
+        bytes_per_second: shard
+            .config
+            .scanner
+            .bytes_per_second
+            .div_ceil(shard.config.shards.into()),
+        ..shard.config.scanner
+    };
+    let scanner = BlockScanner::new(config, saved, env.now(), env.wall_ms());
+    shard.scanners.borrow_mut().insert(storage, scanner);
+    while !has_failed(&shard, storage) {
+        let mark = shard.suspected.mark();
+        let (now, wall_ms) = (env.now(), env.wall_ms());
+        if let Some(cursor) =
+            with_scanner(&shard, storage, |scanner| scanner.poll_save(now)).flatten()
+            && let Err(error) = record.store(&cursor.encode()).await
+        {
+            shard.fail_volume(&dir, &error.to_string());
+            break;
+        }
+        let step = with_scanner(&shard, storage, |scanner| scanner.poll_step(now, wall_ms));
+        match step.unwrap_or(ScanStep::Wait(now)) {
+            ScanStep::Suspect(id) => check(&shard, storage, id, false).await,
+            ScanStep::After(after) => {
+                let Ok(store) = shard.store() else { break };
+                match store.next_finalized(storage, after) {
+                    Some(info) => {
+                        check(&shard, storage, info.block.id, true).await;
+                        with_scanner(&shard, storage, |scanner| {
+                            scanner.handle_done(info.block.id)
+                        });
+                    }
+                    None => {
+                        let late =
+                            with_scanner(&shard, storage, |scanner| scanner.handle_end(wall_ms));
+                        if let Some(late_ms) = late.flatten() {
+                            tracing::warn!(
+                                "reading every replica in {} took {late_ms} ms longer than datanode.scan_period: raise datanode.scan_rate",
+                                dir.display()
+                            );
+                        }
+                    }
+                }
+            }
+            ScanStep::Wait(until) => {
+                let save_at = with_scanner(&shard, storage, |scanner| scanner.poll_timeout());
+                let until = save_at.map_or(until, |save_at| save_at.min(until));
+                let woken = shard.suspected.changed(mark);
+                select(pin!(woken), pin!(env.sleep_until(until))).await;
+            }
+        }
+    }
+    shard.scanners.borrow_mut().remove(&storage);
+}
+
+/// Checks a replica against its checksums, and reports it if it is bad twice. With `paced` the rate of the scanner applies.
+async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, paced: bool) {
+    let Ok(store) = shard.store() else { return };
+    let reads = shard.begin_background(WorkClass::Scan, storage);
+    let ready = async || reads.turn(&shard.env).await;
+    let done = async |bytes: u64| {
+        let now = shard.env.now();
+        reads.end_turn(now);
+        let next = with_scanner(shard, storage, |scanner| scanner.handle_read(now, bytes));
+        if let Some(next) = next.filter(|_| paced) {
+            shard.env.sleep_until(next).await;
+        }
+    };
+    loop {
+        let Some(info) = store.get(id) else { return };
+        done(LEAST_BYTES).await;
+        let verified = store.verify_paced(id, &ready, &done).await;
+        // It may have ended in the middle of a part.
+        reads.end_turn(shard.env.now());
+        let reading = match verified {
+            Ok(VerifyOutcome::Ok { .. }) => Reading::Sound,
+            Ok(VerifyOutcome::Corrupt { chunk }) => {
+                tracing::warn!("chunk {chunk} of {} does not verify", info.block);
+                Reading::Bad
+            }
+            Ok(VerifyOutcome::Gone) => Reading::Unknown,
+            Err(error) => {
+                tracing::warn!("cannot check {}: {error}", info.block);
+                shard.suspect_volumes();
+                Reading::Unknown
+            }
+        };
+        let verdict = with_scanner(shard, storage, |scanner| scanner.handle_reading(reading));
+        match verdict.unwrap_or(Verdict::Next) {
+            Verdict::Next => return,
+            Verdict::ReadAgain => {}
+            Verdict::Report => {
+                // If the replica was replaced meanwhile, nothing is known of the new one.
+                if store
+                    .get(id)
+                    .is_some_and(|now| now.instance == info.instance)
+                {
+                    shard.report_bad(info.block, info.storage).await;
+                }
+                return;
+            }
+        }
+    }
+}
+
+async fn scan_directories<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid, dir: PathBuf) {
+    let env = &shard.env;
+    let interval_ms = shard.config.scanner.directory_interval_ms;
+    // The first scan comes at a random time, so that the DataNodes of a cluster do not scan together.
+    let mut due = env.now().after_ms(env.random_u64() % interval_ms);
+    loop {
+        env.sleep_until(due).await;
+        due = env.now().after_ms(interval_ms);
+        let Ok(store) = shard.store() else { return };
+        if has_failed(&shard, storage) {
+            return;
+        }
+        let steps = shard.begin_background(WorkClass::Scan, storage);
+        let pause = async |_| {
+            steps.end_turn(env.now());
+            env.sleep_until(env.now().after_ms(NAMES_PAUSE_MS)).await;
+            steps.turn(env).await;
+        };
+        let found = store.compare_directories(storage, pause).await;
+        drop(steps);
+        let found = match found {
+            Ok(found) => found,
+            Err(error @ StoreError::NoStorage(_)) => {
+                return tracing::warn!("{error}");
+            }
+            Err(error) => {
+                tracing::warn!(
+                    "cannot compare {} with the replica map: {error}",
+                    dir.display()
+                );
+                shard.suspect_volumes();
+                continue;
+            }
+        };
+        for block in &found.missing {
+            tracing::warn!("the file of {block} in {} is gone", dir.display());
+            shard
+                .report_change(storage, *block, ChangeKind::Deleted)
+                .await;
+        }
+        for id in &found.short {
+            tracing::warn!("the file of {id} in {} ends early", dir.display());
+            suspect(&shard, *id);
+        }
+        for path in found.extra.iter().take(NAMED_MAX) {
+            tracing::warn!(
+                "{} belongs to no known replica ({} such files): the next start of this DataNode adopts or removes it",
+                path.display(),
+                found.extra.len()
+            );
+        }
+        if let Some(path) = found.lost_extents.first() {
+            let reason = format!("{} is gone", path.display());
+            return shard.fail_volume(&dir, &reason);
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! The calls of the transfer protocol: lengths and checksums for readers, orders to copy, block recovery.
+
+use super::block_checksum::block_checksum;
+use super::{copy, recovery};
+use crate::common::tokens::{only_datanodes, only_operators};
+use crate::error::fault_of;
+use crate::shard::Shard;
+use crate::shard::notice::Notice;
+use crate::shard::pools::Pools;
+use hadal_env::{Conn, Env};
+use hadal_proto::client::BlockToken;
+use hadal_proto::transfer::{Request, Response, TransferProtocol, WriteStage};
+use hadal_proto::{Fault, FaultClass};
+use hadal_quic::CallRequests;
+use hadal_token::Access;
+use hadal_types::{Block, BlockPoolId, GenerationStamp, Principal};
+use std::rc::Rc;
+
+/// What a client needs for a copy to another node of its pipeline. The copy has the generation stamp that the replica has here.
+const COPY: Access = Access::Write(GenerationStamp(0));
+
+pub(crate) async fn serve_transfer<E: Env, C: Conn>(
+    pools: Pools<E>,
+    caller: Principal,
+    mut requests: CallRequests<TransferProtocol, C>,
+) {
+    let caller = Rc::new(caller);
+    while let Some((request, responder)) = requests.next().await {
+        let shard = request.pool().map_or(pools.first(), |pool| pools.of(pool));
+        let (shard, caller) = (Rc::clone(shard), Rc::clone(&caller));
+        let env = shard.env.clone();
+        env.spawn("datanode call", async move {
+            responder.answer(transfer(&shard, &caller, request).await)
+        });
+    }
+}
+
+/// Refuses a request for a block that is not served here, or that the caller's token does not open.
+pub(crate) async fn check<E: Env>(
+    shard: &Shard<E>,
+    caller: &Principal,
+    pool: &BlockPoolId,
+    block: Block,
+    token: &BlockToken,
+    access: Access,
+) -> Result<(), Fault> {
+    shard.check_block(pool, block.id)?;
+    shard.check_token(caller, token, block.id, access).await
+}
+
+pub(crate) fn visible_length<E: Env>(shard: &Shard<E>, block: Block) -> Result<u64, Fault> {
+    let store = shard.store()?;
+    let length = store.visible_length(block.id, block.generation_stamp);
+    length.map_err(|error| {
+        let fault = fault_of(&error);
+        let has_failed_volume = || store.volumes().iter().any(|volume| volume.failed.is_some());
+        if fault.class == FaultClass::NotFound && has_failed_volume() {
+            // A reader takes a block that its whole pipeline does not have for one that is empty.
+            let message = format!("{}: it may have been on a failed volume", fault.message);
+            return Fault::new(FaultClass::DiskFailed, message);
+        }
+        fault
+    })
+}
+
+/// Sends a notice to the service on the first shard, and waits for its answer.
+pub(crate) async fn ask_service<E: Env, T>(
+    shard: &Shard<E>,
+    notice: impl FnOnce(async_channel::Sender<Result<T, Fault>>) -> Notice,
+) -> Result<T, Fault> {
+    let (tx, rx) = async_channel::bounded(1);
+    shard.notices.send(notice(tx));
+    let ends = |_| Fault::new(FaultClass::Retry, "this DataNode is shutting down");
+    rx.recv().await.map_err(ends)?
+}
+
+pub(crate) async fn transfer<E: Env>(
+    shard: &Rc<Shard<E>>,
+    caller: &Principal,
+    request: Request,
+) -> Result<Response, Fault> {
+    let store = shard.store();
+    match request {
+        Request::GetVisibleLength { pool, block, token } => {
+            check(shard, caller, &pool, block, &token, Access::Read).await?;
+            let length = visible_length(shard, block)?;
+            Ok(Response::VisibleLength { length })
+        }
+        Request::GetBlockChecksum {
+            pool,
+            block,
+            kind,
+            token,
+        } => {
+            check(shard, caller, &pool, block, &token, Access::Read).await?;
+            // It reads the whole replica, so it counts as a reader.
+            let _count = shard.count_stream()?;
+            let checksum = block_checksum(shard, block, kind).await?;
+            Ok(Response::Checksum { checksum })
+        }
+        Request::InitReplicaRecovery {
+            pool,
+            block,
+            recovery_id,
+        } => {
+            only_datanodes(caller.role, "InitReplicaRecovery")?;
+            shard.check_block(&pool, block.id)?;
+            let info = recovery::init_replica(shard, block, recovery_id).await?;
+            Ok(Response::ReplicaInfo { info })
+        }
+        Request::UpdateReplica {
+            pool,
+            block,
+            recovery_id,
+            new_length,
+            upgrade,
+        } => {
+            only_datanodes(caller.role, "UpdateReplica")?;
+            shard.check_block(&pool, block.id)?;
+            let updated = recovery::update_replica(shard, block, recovery_id, new_length, upgrade);
+            let storage = updated.await?;
+            Ok(Response::Updated { storage })
+        }
+        Request::OpenLocal { pool, block, token } => {
+            check(shard, caller, &pool, block, &token, Access::Read).await?;
+            let tickets = shard.identity()?.local.ok_or_else(|| {
+                let name = &shard.config.name;
+                let message = format!("{name} hands out no local files (datanode.local_reads)");
+                Fault::new(FaultClass::Unsupported, message)
+            })?;
+            let (now, high) = (shard.env.now(), shard.env.random_u64());
+            let ticket = u128::from(high) << 64 | u128::from(shard.env.random_u64());
+            let local = tickets.open(now, ticket, &store?, block)?;
+            shard.common.background.handle_client(now);
+            Ok(Response::Local { local })
+        }
+        Request::GetDatanodeInfo => {
+            let info = ask_service(shard, |answer| Notice::Describe { answer }).await?;
+            Ok(Response::DatanodeInfo { info })
+        }
+        Request::TransferReplica {
+            pool,
+            block,
+            targets,
+            token,
+        } => {
+            check(shard, caller, &pool, block, &token, COPY).await?;
+            let _count = shard.count_stream()?;
+            let stamp = block.generation_stamp;
+            copy::copy_block(shard, block.id, stamp, WriteStage::TransferRbw, &targets)
+                .await
+                .map_err(|error| error.fault)?;
+            Ok(Response::Done)
+        }
+        Request::ReplaceBlock {
+            pool,
+            block,
+            target,
+            delete_hint,
+        } => {
+            only_operators(caller.role, "ReplaceBlock")?;
+            shard.check_block(&pool, block.id)?;
+            let _stream = shard.count_stream()?;
+            let _move = shard.begin_move()?;
+            let (stamp, stage) = (block.generation_stamp, WriteStage::Replace { delete_hint });
+            copy::copy_block(shard, block.id, stamp, stage, &[target])
+                .await
+                .map_err(|error| error.fault)?;
+            Ok(Response::Done)
+        }
+    }
+}

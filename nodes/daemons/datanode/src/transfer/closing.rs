@@ -1,0 +1,64 @@
+//! Closes a block again after that failed at some node.
+
+use super::downstream::open_downstream;
+use super::upstream::AckSink;
+use crate::error::fault_of;
+use crate::shard::Shard;
+use hadal_blockpool::PipelineError;
+use hadal_env::Env;
+use hadal_proto::datanode::ChangeKind;
+use hadal_proto::frame::Ack;
+use hadal_proto::transfer::{WriteBlock, ack_timeout_ms};
+use hadal_types::{Block, GenerationStamp};
+use std::rc::Rc;
+
+/// Closing the block failed at some node, so the client closes it at all remaining ones again: finalises the replica under the new
+/// generation stamp. No bytes are sent.
+pub(crate) async fn close_recovery<E: Env>(
+    shard: &Rc<Shard<E>>,
+    header: &WriteBlock,
+    old: GenerationStamp,
+    length: u64,
+    acks: &mut impl AckSink,
+) -> Result<(), PipelineError> {
+    let store = shard.store().map_err(PipelineError::here)?;
+    let Block {
+        id,
+        generation_stamp: stamp,
+        ..
+    } = header.block;
+    let known = Block {
+        id,
+        generation_stamp: old,
+        length,
+    };
+    let finish = async {
+        let block = store
+            .recover_close(known, stamp)
+            .await
+            .map_err(|error| PipelineError::here(fault_of(&error)))?;
+        let storage = store.get(id).map(|info| info.storage).unwrap_or_default();
+        shard
+            .report_change(storage, block, ChangeKind::Received)
+            .await;
+        Ok::<_, PipelineError>(())
+    };
+    let downstream = async {
+        let Some(mut next) = open_downstream(shard, header).await? else {
+            return Ok(());
+        };
+        if next.established {
+            return Ok(());
+        }
+        let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
+        match shard.within(timeout_ms, next.acks.next()).await {
+            Some(Ok(Some(ack))) => PipelineError::from_ack(&ack).map_or(Ok(()), Err),
+            Some(Ok(None)) => Err(PipelineError::next("the next node ended the stream")),
+            Some(Err(error)) => Err(PipelineError::next(error.to_string())),
+            None => Err(PipelineError::next("the next node does not acknowledge")),
+        }
+    };
+    let (here, downstream) = futures_util::future::join(finish, downstream).await;
+    here.and(downstream)?;
+    acks.send_ack(&Ack::of_stream(0)).await
+}

@@ -1,0 +1,354 @@
+//! Copies a replica to other DataNodes: for a NameNode (re-replication), for the balancer, or for a client whose pipeline gets a new
+//! node.
+
+use crate::common::background::BackgroundTask;
+use crate::error::fault_of;
+use crate::shard::notice::Notice;
+use crate::shard::{NetConn, Shard};
+use bytes::Bytes;
+use hadal_blockpool::WorkClass;
+use hadal_env::{Conn, Env, Expect};
+use hadal_proto::client::ReplicaTarget;
+use hadal_proto::datanode::TransferWork;
+use hadal_proto::frame::{Ack, FrameKind};
+use hadal_proto::transfer::{TransferProtocol, WriteBlock, WriteStage};
+use hadal_proto::{Fault, FaultClass, Protocol};
+use hadal_quic::{AckReceiver, AppendSender, open_append};
+use hadal_types::{Block, BlockId, ClientId, DatanodeUuid, GenerationStamp, ReplicaState, Role};
+use std::rc::Rc;
+use store_replica::{ReplicaInfo, ReplicaReader, StoreError};
+
+/// Copies for NameNodes that run at once. Further ones wait (HDFS `dfs.namenode.replication.max-streams-hard-limit`).
+const COPIES_MAX: u32 = 16;
+/// How often a copy that waits checks whether it may start.
+const COPY_WAIT_MS: u64 = 20;
+
+/// Why a copy failed.
+enum CopyFailure {
+    /// The replica here is corrupt, or cannot be read.
+    Source(StoreError),
+    /// The first target found the bytes corrupt, although they were correct when they were sent. The replica here is checked again.
+    CorruptAtTarget(Fault),
+    /// The target with this index failed or cannot be reached. `None`: it is not known which.
+    Target(Option<usize>, Fault),
+    /// This node failed, but its replica is not suspect.
+    Here(Fault),
+}
+
+impl CopyFailure {
+    /// The first target cannot be reached, or no longer answers.
+    fn lost(reason: impl Into<String>) -> Self {
+        Self::Target(Some(0), Fault::new(FaultClass::Retry, reason))
+    }
+}
+
+/// Why a copy failed, and the index of the target that is to blame, if one is.
+pub(crate) struct CopyError {
+    pub(crate) fault: Fault,
+    pub(crate) target: Option<usize>,
+}
+
+impl From<Fault> for CopyError {
+    fn from(fault: Fault) -> Self {
+        Self {
+            fault,
+            target: None,
+        }
+    }
+}
+
+/// Re-replication: copies a FINALIZED replica. A failure is reported to the active NameNode.
+pub(crate) async fn copy<E: Env>(shard: Rc<Shard<E>>, work: TransferWork) {
+    let _counted = loop {
+        match shard.common.copies.count_below(COPIES_MAX) {
+            Some(counted) => break counted,
+            None => {
+                let soon = shard.env.now().after_ms(COPY_WAIT_MS);
+                shard.env.sleep_until(soon).await;
+            }
+        }
+    };
+    let Block {
+        id,
+        generation_stamp: stamp,
+        ..
+    } = work.block;
+    if let Err(error) = copy_block(&shard, id, stamp, WriteStage::Copy, &work.targets).await {
+        tracing::warn!("cannot copy {}: {}", work.block, error.fault);
+        let target = error.target.and_then(|index| work.targets.get(index));
+        let target = target.map_or(DatanodeUuid(0), |target| target.datanode);
+        let block = work.block;
+        shard.notices.send(Notice::CopyFailed { block, target });
+    }
+}
+
+/// Copies the visible bytes of a replica to the targets.
+///
+/// For `Copy` and `Replace` the replica must be FINALIZED and have exactly this stamp. For `TransferRbw`, when a node joins the
+/// pipeline of an open replica, it may also have a newer stamp: an earlier recovery may have failed after it raised the stamp
+/// on some nodes, or the writer kept the old stamp when it appended.
+///
+/// If the replica turns out to be corrupt, it is reported to the NameNodes, so that they choose another source.
+pub(crate) async fn copy_block<E: Env>(
+    shard: &Rc<Shard<E>>,
+    id: BlockId,
+    stamp: GenerationStamp,
+    stage: WriteStage,
+    targets: &[ReplicaTarget],
+) -> Result<(), CopyError> {
+    let store = shard.store()?;
+    if stage == WriteStage::TransferRbw {
+        // The new node needs all acknowledged bytes. Some may still be in the buffers of the writer here.
+        store
+            .flush_open(id)
+            .await
+            .map_err(|error| fault_of(&error))?;
+    }
+    let info = store
+        .get(id)
+        .ok_or_else(|| fault_of(&StoreError::NotFound { id }))?;
+    let here = info.block.generation_stamp;
+    if here < stamp || here > stamp && stage != WriteStage::TransferRbw {
+        let message = format!(
+            "the replica here is {}, stamp {stamp} was asked for",
+            info.block
+        );
+        return Err(Fault::new(FaultClass::StaleReplica, message).into());
+    }
+    let fits = match stage {
+        WriteStage::Copy | WriteStage::Replace { .. } => info.state == ReplicaState::Finalized,
+        _ => matches!(info.state, ReplicaState::Finalized | ReplicaState::Rbw),
+    };
+    if !fits {
+        let error = StoreError::NotReadable {
+            id,
+            state: info.state,
+        };
+        return Err(fault_of(&error).into());
+    }
+    let block = Block {
+        length: info.visible_length,
+        ..info.block
+    };
+    match send(shard, block, &info, stage, targets).await {
+        Ok(()) => Ok(()),
+        Err(CopyFailure::Source(error)) => {
+            if matches!(error, StoreError::Corrupt { .. }) {
+                shard.report_bad(info.block, info.storage).await;
+            } else {
+                shard.check_replica(id).await;
+            }
+            Err(fault_of(&error).into())
+        }
+        Err(CopyFailure::CorruptAtTarget(fault)) => {
+            shard.check_replica(id).await;
+            let target = Some(0);
+            Err(CopyError { fault, target })
+        }
+        // The target finished this block, but its report is still on its way to the NameNode, which therefore offered it to the
+        // client. It can join with the replica that it has: the set-up of the pipeline refuses one that lacks bytes.
+        Err(CopyFailure::Target(Some(0), fault))
+            if stage == WriteStage::TransferRbw
+                && targets.len() == 1
+                && fault.class == FaultClass::AlreadyExists =>
+        {
+            tracing::debug!("no copy of {block} is needed: {}", fault.message);
+            Ok(())
+        }
+        Err(CopyFailure::Target(target, fault)) => Err(CopyError { fault, target }),
+        Err(CopyFailure::Here(fault)) => Err(fault.into()),
+    }
+}
+
+/// Sends a replica. An old connection may lead to a process that no longer exists, and breaks then. In that case this tries once
+/// more on a new connection.
+async fn send<E: Env>(
+    shard: &Rc<Shard<E>>,
+    block: Block,
+    source: &ReplicaInfo,
+    stage: WriteStage,
+    targets: &[ReplicaTarget],
+) -> Result<(), CopyFailure> {
+    let first = targets.first().and_then(|it| it.address_for(block.id));
+    let has_open = |shard: &Shard<E>| first.is_some_and(|address| shard.peers.has_open(address));
+    let had_connection = has_open(shard);
+    match send_once(shard, block, source, stage, targets).await {
+        Err(CopyFailure::Target(Some(0), fault))
+            if had_connection && !has_open(shard) && fault.class == FaultClass::Retry =>
+        {
+            tracing::debug!("copying {block} again: {}", fault.message);
+            send_once(shard, block, source, stage, targets).await
+        }
+        outcome => outcome,
+    }
+}
+
+/// Opens the stream to the first target, which forwards the copy to the others.
+async fn open_targets<E: Env>(
+    shard: &Shard<E>,
+    block: Block,
+    source: &ReplicaInfo,
+    stage: WriteStage,
+    first: &ReplicaTarget,
+    others: &[ReplicaTarget],
+) -> Result<(AppendSender<NetConn<E>>, AckReceiver<NetConn<E>>), CopyFailure> {
+    let address = first.address_for(block.id).ok_or_else(|| {
+        let message = format!("{} has the malformed address {}", first.name, first.address);
+        CopyFailure::Target(Some(0), Fault::new(FaultClass::BadRequest, message))
+    })?;
+    let header = WriteBlock {
+        pool: shard.identity().map_err(CopyFailure::Here)?.pool,
+        block: Block { length: 0, ..block },
+        stage,
+        storage: first.storage,
+        targets: others.to_vec(),
+        bytes_per_checksum: source.bytes_per_checksum,
+        writer_crc: source.writer_crc,
+        client: ClientId(0),
+        sync_on_close: true,
+        tolerates_pauses: false,
+        expected_length: block.length,
+        token: Default::default(),
+        trace: None,
+    };
+    let expect = Expect::node(Role::Datanode, first.name.clone());
+    let dial = async {
+        let conn = shard.peers.connect(address, &expect).await?;
+        open_append(&conn, TransferProtocol::ID, &header).await
+    };
+    let opened = shard.within(shard.config.stream_timeout_ms, dial).await;
+    let silent = || CopyFailure::lost(format!("{} does not answer", first.name));
+    let opened = opened.ok_or_else(silent)?;
+    opened.map_err(|error| CopyFailure::lost(error.to_string()))
+}
+
+async fn send_once<E: Env>(
+    shard: &Rc<Shard<E>>,
+    block: Block,
+    source: &ReplicaInfo,
+    stage: WriteStage,
+    targets: &[ReplicaTarget],
+) -> Result<(), CopyFailure> {
+    let (first, others) = targets.split_first().ok_or_else(|| {
+        CopyFailure::Here(Fault::new(FaultClass::BadRequest, "a copy needs a target"))
+    })?;
+    let opened = open_targets(shard, block, source, stage, first, others);
+    let (mut sender, mut acks) = opened.await?;
+    let reader = shard
+        .store()
+        .map_err(CopyFailure::Here)?
+        .open_reader(block.id, block.generation_stamp, 0, block.length)
+        .await
+        .map_err(CopyFailure::Source)?;
+    let class = match stage {
+        WriteStage::Copy => Some(WorkClass::Rereplication),
+        WriteStage::Replace { .. } => Some(WorkClass::Balancing),
+        // A client waits for it.
+        _ => None,
+    };
+    let reads = class.map(|class| shard.begin_background(class, source.storage));
+    let reader = match &reads {
+        Some(_) => reader.without_read_ahead(),
+        None => reader,
+    };
+    let length = block.length;
+    let sent = stream(shard, reads.as_ref(), stage, &mut sender, reader, length).await;
+    drop(reads);
+    let last = match sent {
+        Ok(last) => last,
+        Err(CopyFailure::Source(error)) => {
+            sender.reset(0);
+            return Err(CopyFailure::Source(error));
+        }
+        // The target may have sent the reason before it closed the stream.
+        Err(broken) => return Err(read_fault(shard, &mut acks).await.unwrap_or(broken)),
+    };
+    let lost = |error: hadal_env::NetError| CopyFailure::lost(error.to_string());
+    loop {
+        let ack = shard
+            .within(shard.config.stream_timeout_ms, acks.next())
+            .await;
+        let silent = || CopyFailure::lost(format!("{} does not acknowledge", first.name));
+        match ack.ok_or_else(silent)?.map_err(lost)? {
+            None => return Err(CopyFailure::lost("the target ended the stream")),
+            Some(ack) => {
+                if let Some(broken) = refusal(&ack) {
+                    return Err(broken);
+                }
+                if ack.sequence.is_some_and(|sequence| sequence >= last) {
+                    return Ok(());
+                }
+            }
+        }
+    }
+}
+
+/// Sends all bytes. Returns the sequence of the last frame. With `reads` it waits for its turn before it reads a part.
+async fn stream<E: Env, C: Conn>(
+    shard: &Shard<E>,
+    reads: Option<&BackgroundTask<'_>>,
+    stage: WriteStage,
+    sender: &mut AppendSender<C>,
+    mut reader: ReplicaReader<E::Disk>,
+    length: u64,
+) -> Result<u64, CopyFailure> {
+    let lost = |error: hadal_env::NetError| CopyFailure::lost(error.to_string());
+    while !reader.range().is_empty() {
+        if let Some(reads) = reads {
+            reads.turn(&shard.env).await;
+        }
+        let part = shard.within(shard.work_timeout_ms(), reader.next_verified());
+        let part = part.await;
+        if let Some(reads) = reads {
+            reads.end_turn(shard.env.now());
+        }
+        let part = part.ok_or_else(|| CopyFailure::Here(shard.busy("a copy")))?;
+        let Some(part) = part.map_err(CopyFailure::Source)? else {
+            break;
+        };
+        if matches!(stage, WriteStage::Replace { .. }) {
+            shard.throttle_move(part.data.len() as u64).await;
+        }
+        let mut data = [part.data];
+        let sent = sender.send(FrameKind::Data, 0, part.offset, part.checksums, &mut data);
+        match shard.within(shard.send_timeout_ms(), sent).await {
+            Some(sent) => sent.map_err(lost)?,
+            None => return Err(CopyFailure::lost("the target accepts no data")),
+        };
+    }
+    let last = sender
+        .send(FrameKind::Finish, 0, length, Bytes::new(), &mut [])
+        .await
+        .map_err(lost)?;
+    sender.finish();
+    Ok(last)
+}
+
+/// The fault in an acknowledgement, if it has one. If the first target finds bytes corrupt, the replica here is suspect. If a later
+/// one does, the target before it is.
+fn refusal(ack: &Ack) -> Option<CopyFailure> {
+    let fault = ack.fault.clone()?;
+    if fault.class == FaultClass::Corrupt && ack.bad_node == Some(0) {
+        return Some(CopyFailure::CorruptAtTarget(fault));
+    }
+    Some(CopyFailure::Target(ack.bad_node.map(usize::from), fault))
+}
+
+/// The fault that the target sent before the stream broke, if it sent one.
+async fn read_fault<E: Env, C: Conn>(
+    shard: &Rc<Shard<E>>,
+    acks: &mut AckReceiver<C>,
+) -> Option<CopyFailure> {
+    let read = async {
+        while let Ok(Some(ack)) = acks.next().await {
+            if let Some(broken) = refusal(&ack) {
+                return Some(broken);
+            }
+        }
+        None
+    };
+    shard
+        .within(shard.config.stream_timeout_ms, read)
+        .await
+        .flatten()
+}

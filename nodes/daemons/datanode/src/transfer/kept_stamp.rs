@@ -1,0 +1,101 @@
+//! Takes a new generation stamp for a writer that appends without one, as the Go client and
+//! hdfs-native do. The first node of the pipeline does what Hadoop's Java client does itself, so
+//! the other nodes see an ordinary append, and a replica that misses it is stale by its stamp.
+
+use super::downstream::NextNode;
+use crate::shard::Shard;
+use hadal_blockpool::PipelineError;
+use hadal_env::{Env, pause};
+use hadal_proto::datanode::{Request, Response};
+use hadal_proto::transfer::{WriteBlock, WriteStage, ack_timeout_ms};
+use hadal_proto::{Fault, FaultClass};
+use hadal_types::{Block, Planted};
+
+/// Pause between two attempts to reach the active NameNode.
+const RETRY_MS: u64 = 200;
+
+/// The header with a new stamp, if the writer keeps the old one. [`confirm`] must follow.
+pub(crate) async fn begin<E: Env>(
+    shard: &Shard<E>,
+    header: &WriteBlock,
+) -> Result<Option<WriteBlock>, PipelineError> {
+    let block = header.block;
+    let keeps_stamp = matches!(
+        header.stage,
+        WriteStage::Append { old } | WriteStage::AppendRecovery { old }
+            if old == block.generation_stamp
+    );
+    if !keeps_stamp || Planted::AppendUnderOldStamp.is_on() {
+        return Ok(None);
+    }
+    match call_active(shard, Request::BeginAppend { block }).await? {
+        Response::NewStamp {
+            generation_stamp,
+            token,
+            ..
+        } => Ok(Some(WriteBlock {
+            block: Block {
+                generation_stamp,
+                ..block
+            },
+            token,
+            ..header.clone()
+        })),
+        other => Err(PipelineError::here(Fault::new(
+            FaultClass::BadRequest,
+            format!("the NameNode answered BeginAppend with {}", other.name()),
+        ))),
+    }
+}
+
+/// Waits until the whole pipeline has the stamp of `header`, and has the NameNode record it in place
+/// of that of `kept`. No byte may be acknowledged earlier: until then, a replica that missed the
+/// append could give readers and block recovery the old length.
+pub(crate) async fn confirm<E: Env>(
+    shard: &Shard<E>,
+    kept: Block,
+    header: &WriteBlock,
+    next: Option<&mut NextNode<E>>,
+) -> Result<(), PipelineError> {
+    if let Some(next) = next.filter(|next| !next.established) {
+        let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
+        let ack = match shard.within(timeout_ms, next.acks.next()).await {
+            Some(Ok(Some(ack))) => ack,
+            Some(Err(error)) => return Err(PipelineError::next(error.to_string())),
+            Some(Ok(None)) | None => {
+                return Err(PipelineError::next("the next node does not answer"));
+            }
+        };
+        if let Some(refusal) = PipelineError::from_ack(&ack) {
+            return Err(refusal);
+        }
+        next.established = true;
+    }
+    let here = shard.identity().map_err(PipelineError::here)?.datanode;
+    let others = header.targets.iter().map(|target| target.datanode);
+    let request = Request::ConfirmAppend {
+        block: kept,
+        generation_stamp: header.block.generation_stamp,
+        pipeline: std::iter::once(here).chain(others).collect(),
+    };
+    call_active(shard, request).await.map(drop)
+}
+
+/// Repeats a call through a failover. The Go client does not recover from a failed setup.
+async fn call_active<E: Env>(
+    shard: &Shard<E>,
+    request: Request,
+) -> Result<Response, PipelineError> {
+    let mut last = Fault::new(FaultClass::Retry, "the active NameNode does not answer");
+    let attempts = async {
+        loop {
+            match shard.notices.call_active(request.clone()).await {
+                Err(fault) if fault.is_retriable() => last = fault,
+                outcome => return outcome,
+            }
+            pause(&shard.env, RETRY_MS).await;
+        }
+    };
+    let outcome = shard.within(shard.work_timeout_ms(), attempts).await;
+    outcome.unwrap_or(Err(last)).map_err(PipelineError::here)
+}

@@ -1,0 +1,13 @@
+//! The data path: receives, serves, copies and recovers blocks on the shard that owns them.
+
+pub(crate) mod block_checksum;
+pub(crate) mod calls;
+pub(crate) mod closing;
+pub(crate) mod copy;
+pub(crate) mod downstream;
+pub(crate) mod incoming;
+pub(crate) mod kept_stamp;
+pub(crate) mod read;
+pub(crate) mod receive;
+pub(crate) mod recovery;
+pub(crate) mod upstream;

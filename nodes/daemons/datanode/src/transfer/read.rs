@@ -1,0 +1,195 @@
+//! Serves a read. Checksums and data are sent as they are on the disk; the reader verifies them.
+
+use crate::common::Counted;
+use crate::error::fault_of;
+use crate::shard::{Shard, scanner};
+use bytes::Bytes;
+use hadal_env::{Conn, Env};
+use hadal_proto::frame::FrameKind;
+use hadal_proto::transfer::{ReadBlock, ReadReply};
+use hadal_proto::{Fault, FaultClass, encode};
+use hadal_quic::ReadResponder;
+use hadal_token::Access;
+use hadal_types::{Block, Principal};
+use std::rc::Rc;
+use store_replica::{CachePolicy, CachedPart, ReadPart, ReplicaReader, StoreError};
+
+pub(crate) async fn serve_read<E: Env, C: Conn>(
+    shard: Rc<Shard<E>>,
+    caller: Principal,
+    stream: ReadResponder<C>,
+) {
+    let header: ReadBlock = match stream.header() {
+        Ok(header) => header,
+        Err(error) => {
+            stream
+                .refuse(Fault::new(FaultClass::BadRequest, error.to_string()))
+                .await;
+            return;
+        }
+    };
+    let mut read = match open(&shard, &caller, &header, CachePolicy::ShortReads).await {
+        Ok(opened) => opened,
+        Err(fault) => {
+            stream.refuse(fault).await;
+            return;
+        }
+    };
+    let mut sender = match stream.accept(&read.reply).await {
+        Ok(sender) => sender,
+        Err(error) => {
+            tracing::debug!("the reader of {} left: {error}", header.block);
+            return;
+        }
+    };
+    loop {
+        let (kind, offset, aux, data) = match read.next().await {
+            Ok(Some(part)) => (FrameKind::Data, part.offset, part.checksums, part.data),
+            Ok(None) => (
+                FrameKind::Finish,
+                read.reply.end,
+                Bytes::new(),
+                Bytes::new(),
+            ),
+            Err(fault) => (
+                FrameKind::Abort,
+                0,
+                encode(&fault, sender.version()),
+                Bytes::new(),
+            ),
+        };
+        let mut data = [data];
+        let payload = match kind {
+            FrameKind::Data => &mut data[..],
+            _ => &mut [],
+        };
+        let sent = sender.send(kind, 0, offset, aux, payload);
+        match shard.within(shard.send_timeout_ms(), sent).await {
+            Some(Ok(_)) if kind == FrameKind::Data => {}
+            Some(Ok(_)) => return sender.finish(),
+            Some(Err(error)) => {
+                tracing::debug!("the reader of {} left: {error}", header.block);
+                return;
+            }
+            // Dropping the sender resets the stream and frees its buffers.
+            None => {
+                if let Some(left_out) = shard.may_log() {
+                    let (block, waited_ms) = (header.block, shard.send_timeout_ms());
+                    tracing::info!(
+                        "a reader of {block} accepted no data for {waited_ms} ms: closing its stream{left_out}"
+                    );
+                }
+                return;
+            }
+        }
+    }
+}
+
+/// A range of a replica that is being read. It counts against `datanode.streams_max`.
+pub struct BlockRead<E: Env> {
+    /// What will be read.
+    pub reply: ReadReply,
+    shard: Rc<Shard<E>>,
+    block: Block,
+    reader: ReplicaReader<E::Disk>,
+    _counted: Counted,
+    _span: tracing::Span,
+}
+
+impl<E: Env> BlockRead<E> {
+    /// The next part, in memory; `None` at the end. The client verifies it.
+    ///
+    /// # Errors
+    /// The replica is damaged or has changed, or the disk does not answer in time.
+    pub async fn next(&mut self) -> Result<Option<ReadPart>, Fault> {
+        step(&self.shard, self.block, self.reader.next()).await
+    }
+
+    /// Frees the buffer of the part that was read ahead.
+    pub fn rest(&mut self) {
+        self.reader.rest();
+    }
+
+    /// The next part, if it can be sent from the page cache. After `None`, call [`Self::next`].
+    ///
+    /// # Errors
+    /// As [`Self::next`].
+    pub async fn next_cached(&mut self) -> Result<Option<CachedPart<E::Disk>>, Fault> {
+        step(&self.shard, self.block, self.reader.next_cached()).await
+    }
+
+    /// Whether all parts were returned.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.reader.range().is_empty()
+    }
+}
+
+/// Limits the time of a read from the store, and has the scanner check a replica that fails.
+pub(crate) async fn step<E: Env, T>(
+    shard: &Rc<Shard<E>>,
+    block: Block,
+    read: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, Fault> {
+    shard.common.background.handle_client(shard.env.now());
+    let outcome = shard.within(shard.work_timeout_ms(), read).await;
+    outcome.ok_or_else(|| shard.busy(block))?.map_err(|error| {
+        if matches!(error, StoreError::Corrupt { .. } | StoreError::Disk(_)) {
+            if let Some(left_out) = shard.may_log() {
+                tracing::warn!("reading {block}: {error}{left_out}");
+            }
+            scanner::suspect(shard, block.id);
+        }
+        fault_of(&error)
+    })
+}
+
+pub(crate) async fn open<E: Env>(
+    shard: &Rc<Shard<E>>,
+    caller: &Principal,
+    header: &ReadBlock,
+    policy: CachePolicy,
+) -> Result<BlockRead<E>, Fault> {
+    let span = hadal_trace::span!(header.trace, "read block", node = shard.config.name, block = %header.block.id, offset = header.offset);
+    let store = shard.store()?;
+    let id = header.block.id;
+    shard.check_block(&header.pool, id)?;
+    shard
+        .check_token(caller, &header.token, id, Access::Read)
+        .await?;
+    // Only after the token, so that unauthorized readers do not use up stream slots.
+    let count = shard.count_stream()?;
+    let info = store.get(id).ok_or_else(|| {
+        Fault::new(
+            FaultClass::NotFound,
+            format!("{id}: no replica of it on {}", shard.config.name),
+        )
+    })?;
+    let visible = info.visible_length;
+    let length = header.length.min(visible.saturating_sub(header.offset));
+    let reader = store.open_reader_with(
+        id,
+        header.block.generation_stamp,
+        header.offset,
+        length,
+        policy,
+    );
+    let reader = step(shard, header.block, reader).await?;
+    let chunk = u64::from(info.bytes_per_checksum);
+    let reply = ReadReply {
+        bytes_per_checksum: info.bytes_per_checksum,
+        start: header.offset / chunk * chunk,
+        end: (header.offset + length)
+            .next_multiple_of(chunk)
+            .min(visible),
+        visible_length: visible,
+    };
+    Ok(BlockRead {
+        reply,
+        shard: Rc::clone(shard),
+        block: header.block,
+        reader,
+        _counted: count,
+        _span: span,
+    })
+}

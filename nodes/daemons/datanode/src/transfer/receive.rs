@@ -1,0 +1,495 @@
+//! Receives a block: forwards each frame to the next node of the pipeline, verifies and writes it, and acknowledges it once this
+//! node and all downstream have it. [`BlockReceiver`] decides all that.
+
+// A stream has three tasks, which end together: `frame_loop` takes frames and sends acknowledgements upstream, `ack_loop` takes the
+// acknowledgements of the next node, and `evicted` waits for an order to leave the pipeline. They meet in `Progress`.
+
+use super::closing::close_recovery;
+use super::downstream::{NextNode, forget_downstream, open_downstream};
+use super::incoming::{
+    discard_copy, earlier_attempt, is_copy, join_pipeline, keep_for_recovery, open_in_time,
+};
+use super::kept_stamp;
+use super::upstream::{AckSink, FrameSource};
+use crate::common::Counted;
+use crate::common::tokens::only_datanodes;
+use crate::error::fault_of;
+use crate::shard::timeouts::{IDLE_MS, LAST_WORD_MS};
+use crate::shard::{NetConn, Shard};
+use futures_util::future::{Either, select};
+use futures_util::{FutureExt, select_biased};
+use hadal_blockpool::receiver::{Downstream, Durability, Work};
+use hadal_blockpool::{BlockReceiver, PipelineError};
+use hadal_env::{Conn, Disk, Env, Notify, until};
+use hadal_proto::datanode::ChangeKind;
+use hadal_proto::frame::Ack;
+use hadal_proto::transfer::{WriteBlock, WriteStage, ack_timeout_ms};
+use hadal_proto::{Fault, FaultClass};
+use hadal_quic::{AckReceiver, AppendReceiver, AppendSender};
+use hadal_token::Access;
+use hadal_types::{Block, DatanodeUuid, Planted, Principal};
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::rc::Rc;
+use store_replica::ReplicaWriter;
+use tracing::Instrument;
+
+/// What the tasks of a stream share.
+struct Progress {
+    receiver: RefCell<BlockReceiver>,
+    /// The next node acknowledged something.
+    changed: Notify,
+}
+
+/// Serves a stream on which a client, or the DataNode before this one, writes a block.
+pub(crate) async fn receive<E: Env, C: Conn>(
+    shard: Rc<Shard<E>>,
+    caller: Principal,
+    stream: AppendReceiver<C>,
+) {
+    let header: Result<WriteBlock, _> = stream.header();
+    let (frames, mut acks) = stream.into_parts();
+    match header {
+        Ok(header) => receive_from(&shard, &caller, &header, frames, &mut acks).await,
+        Err(error) => {
+            let fault = Fault::new(FaultClass::BadRequest, error.to_string());
+            report(&mut acks, PipelineError::here(fault)).await;
+        }
+    }
+    acks.finish();
+}
+
+/// Receives a block from any kind of writer. If that fails, the last acknowledgment says why, and
+/// which node is to blame.
+pub(crate) async fn receive_from<E: Env>(
+    shard: &Rc<Shard<E>>,
+    caller: &Principal,
+    header: &WriteBlock,
+    frames: impl FrameSource,
+    acks: &mut impl AckSink,
+) {
+    let _writer = shard.common.writers.count();
+    let span = tracing::debug_span!("write", client = %header.client, block = %header.block);
+    let traced = hadal_trace::span!(header.trace, "write block", node = shard.config.name, block = %header.block.id, otel.status_description = tracing::field::Empty);
+    // The next node's span becomes a child of this one.
+    let header = &WriteBlock {
+        trace: hadal_trace::context_of(&traced).or(header.trace),
+        ..header.clone()
+    };
+    let outcome = receive_block(shard, caller, header, frames, acks)
+        .inspect(|outcome| match outcome {
+            Ok(()) => tracing::debug!("finished"),
+            Err(broken) => tracing::debug!("{}", broken.fault),
+        })
+        .instrument(span);
+    let Err(broken) = outcome.await else { return };
+    traced.record("otel.status_description", &broken.fault.message);
+    match broken.fault.class {
+        // This node's own refusals say nothing about the connection.
+        FaultClass::Retry => forget_downstream(shard, header),
+        FaultClass::DiskFailed => shard.suspect_volumes(),
+        _ => {}
+    }
+    report(acks, broken).await;
+}
+
+async fn report(acks: &mut impl AckSink, PipelineError { bad_node, fault }: PipelineError) {
+    let ack = Ack {
+        bad_node,
+        ..Ack::of_stream(0).with_fault(fault)
+    };
+    // This fails only if the writer is gone.
+    drop(acks.send_ack(&ack).await);
+}
+
+async fn receive_block<E: Env>(
+    shard: &Rc<Shard<E>>,
+    caller: &Principal,
+    header: &WriteBlock,
+    mut frames: impl FrameSource,
+    acks: &mut impl AckSink,
+) -> Result<(), PipelineError> {
+    let mark = shard.eviction.mark();
+    let _counted = admit(shard, caller, header)
+        .await
+        .map_err(PipelineError::here)?;
+    if let WriteStage::CloseRecovery { old, length } = header.stage {
+        return close_recovery(shard, header, old, length, acks).await;
+    }
+    let renewed = kept_stamp::begin(shard, header).await?;
+    let kept = renewed.is_some().then_some(header.block);
+    let header = renewed.as_ref().unwrap_or(header);
+    let (mut writer, downstream) = set_up(shard, header, kept, &mut frames).await?;
+    let next_node = match &downstream {
+        None => Downstream::None,
+        Some(next) if next.established => Downstream::Ready,
+        Some(_) => Downstream::Opening,
+    };
+    let (syncs, slow_ms) = (header.sync_on_close, shard.config.slow_write_ms);
+    let progress = Progress {
+        receiver: RefCell::new(BlockReceiver::new(header.block, next_node, syncs, slow_ms)),
+        changed: Notify::new(),
+    };
+    let next_address = downstream.as_ref().map(|next| next.address);
+    let (mut sender, acks_of_next) = downstream.map(|next| (next.sender, next.acks)).unzip();
+    let mut next_acks = acks_of_next.zip(next_address);
+    let streamed = {
+        let frame_loop = pin!(frame_loop(
+            shard,
+            header,
+            &mut frames,
+            acks,
+            &mut sender,
+            &mut writer,
+            &progress
+        ));
+        let ack_loop = pin!(ack_loop(shard, header, &mut next_acks, &progress));
+        let evicted = pin!(evicted(shard, header, mark));
+        match select(select(frame_loop, ack_loop), evicted).await {
+            Either::Left((Either::Left((outcome, _)), _)) => outcome,
+            Either::Left((Either::Right((broken, _)), _)) | Either::Right((broken, _)) => {
+                Err(broken)
+            }
+        }
+    };
+    if let Err(broken) = streamed {
+        if let Some(sender) = &mut sender {
+            sender.reset(0);
+        }
+        keep_for_recovery(shard, header, writer).await;
+        return Err(broken);
+    }
+    // Every node downstream has the bytes, and finalises its replica while this one does.
+    let durably = progress.receiver.borrow().syncs_at_end();
+    finalise(shard, header, writer, durably).await?;
+    progress.receiver.borrow_mut().handle_finalised();
+    loop {
+        let mark = progress.changed.mark();
+        send_acks::<E::Disk>(acks, &progress, None).await?;
+        if progress.receiver.borrow().is_complete() {
+            return Ok(());
+        }
+        let ack_loop = pin!(ack_loop(shard, header, &mut next_acks, &progress));
+        match select(pin!(progress.changed.changed(mark)), ack_loop).await {
+            Either::Left(_) => {}
+            Either::Right((broken, _)) => return Err(broken),
+        }
+    }
+}
+
+/// Checks whether the caller may write this block. The returned values count the stream for as long as they live.
+async fn admit<E: Env>(
+    shard: &Shard<E>,
+    caller: &Principal,
+    header: &WriteBlock,
+) -> Result<(Counted, Option<Counted>), Fault> {
+    shard.check_block(&header.pool, header.block.id)?;
+    if is_copy(header) {
+        only_datanodes(caller.role, "a copy of a replica")?;
+    } else {
+        let (token, id) = (&header.token, header.block.id);
+        let access = Access::Write(header.block.generation_stamp);
+        shard.check_token(caller, token, id, access).await?;
+        if header.stage == WriteStage::Create && earlier_attempt(shard, header.block).is_none() {
+            shard.admit_new(token, id)?;
+        }
+    }
+    let stream = shard.count_stream()?;
+    let copy = match header.stage {
+        WriteStage::Replace { .. } => Some(shard.begin_move()?),
+        _ => None,
+    };
+    Ok((stream, copy))
+}
+
+/// Opens the replica, and the stream to the next node, if there is one. `kept` is the block as the
+/// writer names it, if this node took the generation stamp in `header` on the writer's behalf.
+async fn set_up<E: Env>(
+    shard: &Rc<Shard<E>>,
+    header: &WriteBlock,
+    kept: Option<Block>,
+    frames: &mut impl FrameSource,
+) -> Result<(ReplicaWriter<E::Disk>, Option<NextNode<E>>), PipelineError> {
+    let (writer, downstream) = {
+        // Side by side: the next node is set up while this one opens its replica.
+        let open = pin!(open_in_time(shard, header));
+        let dial = pin!(async {
+            let dial = pin!(open_downstream(shard, header));
+            if !header.tolerates_pauses {
+                return dial.await;
+            }
+            // Such a writer sends no frame yet. It ends the stream if it finds the next node dead.
+            match select(dial, pin!(frames.next_frame())).await {
+                Either::Left((downstream, _)) => downstream,
+                Either::Right(_) => Err(PipelineError::upstream("the writer gave up the setup")),
+            }
+        });
+        match select(open, dial).await {
+            Either::Left((writer, dial)) => (writer?, dial.await),
+            Either::Right((downstream, open)) => (open.await?, downstream),
+        }
+    };
+    let downstream = match (downstream, kept) {
+        (Ok(mut next), Some(kept)) => {
+            let confirmed = kept_stamp::confirm(shard, kept, header, next.as_mut()).await;
+            confirmed.map(|()| next)
+        }
+        (downstream, _) => downstream,
+    };
+    let downstream = match downstream {
+        Ok(downstream) => downstream,
+        Err(broken) => {
+            keep_for_recovery(shard, header, writer).await;
+            return Err(broken);
+        }
+    };
+    if !is_copy(header) {
+        let info = writer.info();
+        shard
+            .report_change(info.storage, info.block, ChangeKind::Receiving)
+            .await;
+    }
+    Ok((writer, downstream))
+}
+
+/// All bytes are here: finalises the replica and reports it. A copy for a pipeline becomes an open replica instead.
+async fn finalise<E: Env>(
+    shard: &Rc<Shard<E>>,
+    header: &WriteBlock,
+    writer: ReplicaWriter<E::Disk>,
+    durably: bool,
+) -> Result<(), PipelineError> {
+    let storage = writer.info().storage;
+    let (finished, kind) = if header.stage == WriteStage::TransferRbw {
+        (
+            join_pipeline(shard, header, writer).await,
+            ChangeKind::Receiving,
+        )
+    } else {
+        let began = shard.env.now();
+        let finished = writer.finish(durably).await;
+        if durably && finished.is_ok() {
+            shard.note_sync(storage, began);
+        }
+        (finished, ChangeKind::Received)
+    };
+    let block = match finished {
+        Ok(block) => block,
+        Err(error) => {
+            if let Some(left_out) = shard.may_log() {
+                tracing::warn!("cannot finalise {}: {error}{left_out}", header.block);
+            }
+            if is_copy(header) {
+                discard_copy(shard, header).await;
+            }
+            return Err(PipelineError::here(fault_of(&error)));
+        }
+    };
+    let delete_hint = match header.stage {
+        WriteStage::Replace { delete_hint } => delete_hint,
+        _ => DatanodeUuid(0),
+    };
+    shard
+        .report_with_hint(storage, block, kind, delete_hint)
+        .await;
+    Ok(())
+}
+
+/// Returns when the writer, who began before `mark`, is evicted from this node. Copies between DataNodes are not evicted.
+async fn evicted<E: Env>(shard: &Shard<E>, header: &WriteBlock, mark: u64) -> PipelineError {
+    if is_copy(header) {
+        return std::future::pending().await;
+    }
+    shard.eviction.ordered_since(mark).await;
+    PipelineError::here(shard.eviction.fault(&shard.config.name))
+}
+
+/// Takes frames until the end of the block, and sends the acknowledgements that become due. Returns once the replica may be
+/// finalised, which the caller does.
+async fn frame_loop<E: Env>(
+    shard: &Rc<Shard<E>>,
+    header: &WriteBlock,
+    frames: &mut impl FrameSource,
+    acks: &mut impl AckSink,
+    downstream: &mut Option<AppendSender<NetConn<E>>>,
+    writer: &mut ReplicaWriter<E::Disk>,
+    progress: &Progress,
+) -> Result<(), PipelineError> {
+    loop {
+        let mark = progress.changed.mark();
+        send_acks(acks, progress, Some(writer)).await?;
+        if progress.receiver.borrow().may_finalise() {
+            return Ok(());
+        }
+        if progress.receiver.borrow().has_all_frames() {
+            progress.changed.changed(mark).await;
+            continue;
+        }
+        let wait_ms = if progress.receiver.borrow().is_resting() {
+            shard.config.stream_timeout_ms
+        } else {
+            IDLE_MS.min(shard.config.stream_timeout_ms)
+        };
+        let deadline = shard.env.now().after_ms(wait_ms);
+        let mut frame = {
+            let mut timeout = pin!(shard.env.sleep_until(deadline).fuse());
+            let mut changed = pin!(progress.changed.changed(mark).fuse());
+            let mut next = pin!(frames.next_frame().fuse());
+            select_biased! {
+                () = changed => continue,
+                frame = next => frame?,
+                () = timeout => {
+                    rest(shard, writer, progress).await?;
+                    continue;
+                }
+            }
+        };
+        let (head, length) = (frame.head, writer.info().block.length);
+        let arrived = shard.env.now();
+        let work = progress
+            .receiver
+            .borrow_mut()
+            .handle_frame(arrived, &head, length)?;
+        if !is_copy(header) {
+            shard.common.background.handle_client(arrived);
+        }
+        // Forwarded before it is written here, so that all nodes write at the same time. The next node verifies it itself.
+        if let Some(downstream) = downstream {
+            frame.join_small_pieces();
+            let mut pieces = frame.payload.clone();
+            let sending = downstream.send(
+                head.kind,
+                head.flags,
+                head.offset,
+                frame.aux.clone(),
+                &mut pieces,
+            );
+            if let Err(error) = sending.await {
+                // A node that takes no more frames says why, and which node is to blame. `ack_loop` reads that, and its outcome
+                // ends this loop, too.
+                let last_word = shard.env.now().after_ms(LAST_WORD_MS);
+                shard.env.sleep_until(last_word).await;
+                return Err(PipelineError::next(error.to_string()));
+            }
+        }
+        let began = shard.env.now();
+        let durability = match work {
+            Work::Write(durability) => {
+                // `aux` has the checksums. The replica store verifies the bytes against them before it takes them.
+                let write = writer.write(head.offset, &frame.payload, &frame.aux);
+                let written = shard.within(shard.work_timeout_ms(), write).await;
+                written
+                    .ok_or_else(|| PipelineError::here(shard.busy(header.block)))?
+                    .map_err(|error| PipelineError::here(fault_of(&error)))?;
+                if matches!(header.stage, WriteStage::Replace { .. }) {
+                    shard.throttle_move(u64::from(head.payload_length)).await;
+                }
+                durability
+            }
+            Work::Flush(durability) => durability,
+            Work::End => {
+                if let Some(downstream) = downstream {
+                    downstream.finish();
+                }
+                continue;
+            }
+            Work::Fail(broken) => return Err(broken),
+        };
+        let kept = match durability {
+            Durability::Received => Ok(()),
+            Durability::Flushed => writer.flush().await.map(drop),
+            Durability::Synced => writer.sync().await.map(drop),
+        };
+        kept.map_err(|error| PipelineError::here(fault_of(&error)))?;
+        if Planted::ShowUnacked.is_on() {
+            writer.set_visible_length(u64::MAX);
+        }
+        let took_ms = shard.env.now().ms_since(began);
+        progress
+            .receiver
+            .borrow_mut()
+            .handle_done(head.sequence, took_ms);
+    }
+}
+
+/// No frame came for a while. Frees the buffers of the replica for other streams.
+async fn rest<E: Env>(
+    shard: &Rc<Shard<E>>,
+    writer: &mut ReplicaWriter<E::Disk>,
+    progress: &Progress,
+) -> Result<(), PipelineError> {
+    if !writer.is_current() {
+        let reason = "a recovery or another writer took the replica over";
+        return Err(PipelineError::upstream(reason));
+    }
+    let frees_buffers = progress.receiver.borrow_mut().handle_silence();
+    if frees_buffers && !Planted::SkipHflush.is_on() {
+        let flushed = shard.within(shard.work_timeout_ms(), writer.rest());
+        let flushed = flushed.await.unwrap_or(Ok(()));
+        flushed.map_err(|error| PipelineError::here(fault_of(&error)))?;
+    }
+    Ok(())
+}
+
+/// Sends the acknowledgements that are due. Their bytes become visible to readers first.
+async fn send_acks<D: Disk>(
+    acks: &mut impl AckSink,
+    progress: &Progress,
+    writer: Option<&ReplicaWriter<D>>,
+) -> Result<(), PipelineError> {
+    loop {
+        let due = progress.receiver.borrow_mut().poll_ack();
+        let Some(ack) = due else { return Ok(()) };
+        if let Some(writer) = writer.filter(|_| ack.sequence.is_some()) {
+            let chunk = u64::from(writer.info().bytes_per_checksum);
+            writer.set_visible_length(if Planted::HideTail.is_on() {
+                ack.offset / chunk * chunk
+            } else {
+                ack.offset
+            });
+        }
+        acks.send_ack(&ack).await?;
+    }
+}
+
+/// Takes the acknowledgements of the next node. Returns only when the stream breaks.
+async fn ack_loop<E: Env>(
+    shard: &Rc<Shard<E>>,
+    header: &WriteBlock,
+    acks: &mut Option<(AckReceiver<NetConn<E>>, SocketAddr)>,
+    progress: &Progress,
+) -> PipelineError {
+    let Some((acks, address)) = acks else {
+        return std::future::pending().await;
+    };
+    let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
+    let deadline = |now| progress.receiver.borrow().ack_deadline(now, timeout_ms);
+    loop {
+        let give_up = deadline(shard.env.now());
+        let Some(ack) = until(&shard.env, give_up, acks.next()).await else {
+            let now = shard.env.now();
+            // The timer started later than this wait: nothing was outstanding when the wait began.
+            if deadline(now) > now {
+                continue;
+            }
+            return PipelineError::next("the next node does not acknowledge");
+        };
+        let handled = match &ack {
+            Ok(Some(ack)) => progress
+                .receiver
+                .borrow_mut()
+                .handle_ack(shard.env.now(), ack),
+            Ok(None) => progress.receiver.borrow().handle_end_of_acks(),
+            Err(error) => Err(PipelineError::next(error.to_string())),
+        };
+        if let Err(broken) = handled {
+            return broken;
+        }
+        if let Ok(None) = ack {
+            return std::future::pending().await;
+        }
+        shard.peers_for(header).note_answer(*address);
+        progress.changed.notify();
+    }
+}

@@ -1,0 +1,286 @@
+//! What the data directories hold at the start.
+
+pub(crate) mod known;
+pub(crate) mod restart_meta;
+
+use crate::config::{DatanodeConfig, volume_dir};
+use crate::error::RunError;
+use hadal_env::Disk;
+use hadal_types::{DatanodeUuid, Epoch, NamespaceInfo};
+use known::{KnownVolumes, Missing};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use store_record::{Contents, Record};
+use store_replica::{DiskSpace, VolumeIdentity, read_identity};
+
+/// The record of the highest acknowledged epoch. Every data directory has a copy, so it survives as long as one volume does.
+/// Without it, a restarted DataNode could obey a deposed NameNode.
+pub(crate) struct EpochRecord<D: Disk> {
+    records: Vec<(PathBuf, Record<D>)>,
+}
+
+impl<D: Disk> EpochRecord<D> {
+    /// Makes the epoch durable in every directory. Returns the directories in which that failed, with the reason: the caller must
+    /// take them out of use. Fails with the last error if no directory is left.
+    pub(crate) async fn store(&mut self, epoch: Epoch) -> Result<Vec<(PathBuf, String)>, String> {
+        let mut failed = Vec::new();
+        let mut kept = Vec::new();
+        for (dir, mut record) in std::mem::take(&mut self.records) {
+            match record.store(&epoch.0.to_le_bytes()).await {
+                Ok(()) => kept.push((dir, record)),
+                Err(error) => failed.push((dir, error.to_string())),
+            }
+        }
+        self.records = kept;
+        match failed.last() {
+            Some((_, error)) if self.records.is_empty() => Err(error.clone()),
+            _ => Ok(failed),
+        }
+    }
+}
+
+/// What the data directories hold. This is known before any NameNode is asked.
+pub(crate) struct Found<D: Disk> {
+    pub(crate) locks: Vec<D::Lock>,
+    /// Directories that can be used.
+    pub(crate) dirs: Vec<PathBuf>,
+    /// The account of space on the disk of each of them.
+    pub(crate) spaces: Vec<DiskSpace>,
+    /// Directories that cannot.
+    pub(crate) failed: Vec<(PathBuf, String)>,
+    pub(crate) datanode: Option<DatanodeUuid>,
+    pub(crate) namespace: Option<NamespaceInfo>,
+    pub(crate) epoch: Epoch,
+    pub(crate) record: EpochRecord<D>,
+    /// The volumes that this DataNode should have.
+    pub(crate) known: KnownVolumes,
+}
+
+struct Opened<D: Disk> {
+    lock: D::Lock,
+    identity: Option<VolumeIdentity>,
+    record: Record<D>,
+    contents: Contents,
+}
+
+async fn open<D: Disk>(disk: &D, dir: &Path) -> Result<Opened<D>, RunError> {
+    disk.create_dir_all(dir).await?;
+    let lock = match disk.lock(&dir.join("node.lock")).await {
+        Err(error) if error.is_locked() => {
+            return Err(RunError::Locked {
+                dir: dir.display().to_string(),
+            });
+        }
+        other => other?,
+    };
+    let identity = read_identity(disk, &volume_dir(dir)).await?;
+    let (record, contents) = Record::open(disk, &dir.join("acknowledged_epoch")).await?;
+    Ok(Opened {
+        lock,
+        identity,
+        record,
+        contents,
+    })
+}
+
+/// Whether the disk of a directory failed. Other errors are mistakes of the operator, such as a directory that belongs to another
+/// DataNode.
+fn is_disk_failure(error: &RunError) -> bool {
+    use store_record::RecordError;
+    use store_replica::StoreError;
+    matches!(
+        error,
+        RunError::Disk(_)
+            | RunError::Store(StoreError::Disk(_))
+            | RunError::Record(RecordError::Disk(_))
+    )
+}
+
+/// Opens the data directories of every nameservice, for each of which `configs` and the result have an entry. A directory that cannot be
+/// used counts as a failed volume.
+///
+/// # Errors
+/// Too many failed volumes, or a directory that is in use, damaged or of another DataNode.
+pub(crate) async fn find<D: Disk>(
+    disk: &D,
+    configs: &[&DatanodeConfig],
+) -> Result<Vec<Found<D>>, RunError> {
+    let mut remembered = Vec::new();
+    for config in configs {
+        remembered.push(KnownVolumes::find(disk, config).await);
+    }
+    share_missing(disk, configs, &mut remembered).await;
+    let disks = configs.first().map_or(0, |config| config.dirs.len());
+    let spaces: Vec<DiskSpace> = (0..disks).map(|_| DiskSpace::default()).collect();
+    let mut all: Vec<Found<D>> = Vec::new();
+    for (config, (known, missing)) in configs.iter().zip(remembered) {
+        let found = open_all(disk, config, known, &missing, &spaces).await?;
+        let other = all.iter().find_map(|other| other.datanode);
+        if let (Some(one), Some(other)) = (found.datanode, other)
+            && one != other
+        {
+            return Err(RunError::Config(format!(
+                "the data of {} belong to the DataNode {one}, those of other nameservices to {other}: datanode.dirs must name directories of one DataNode",
+                config.nameservice
+            )));
+        }
+        all.push(found);
+    }
+    Ok(all)
+}
+
+/// A disk that is missing for one nameservice is missing for all that have no volume there. Otherwise a new nameservice would begin in
+/// the empty mount point.
+async fn share_missing<D: Disk>(
+    disk: &D,
+    configs: &[&DatanodeConfig],
+    remembered: &mut [(KnownVolumes, Vec<Missing>)],
+) {
+    let mut gone: BTreeMap<usize, String> = BTreeMap::new();
+    for (config, (_, missing)) in configs.iter().zip(&*remembered) {
+        for missing in missing {
+            if let Some(number) = config.dirs.iter().position(|dir| *dir == missing.dir) {
+                gone.entry(number).or_insert_with(|| missing.reason.clone());
+            }
+        }
+    }
+    for (config, (_, missing)) in configs.iter().zip(remembered) {
+        for (number, reason) in &gone {
+            let Some(dir) = config.dirs.get(*number) else {
+                continue;
+            };
+            let is_empty = matches!(read_identity(disk, &volume_dir(dir)).await, Ok(None));
+            if is_empty && !missing.iter().any(|missing| missing.dir == *dir) {
+                missing.push(Missing {
+                    dir: dir.clone(),
+                    reason: reason.clone(),
+                });
+            }
+        }
+    }
+}
+
+/// Opens the data directories of one nameservice.
+async fn open_all<D: Disk>(
+    disk: &D,
+    config: &DatanodeConfig,
+    known: KnownVolumes,
+    missing: &[Missing],
+    spaces: &[DiskSpace],
+) -> Result<Found<D>, RunError> {
+    let mut found = Found {
+        known,
+        locks: Vec::new(),
+        dirs: Vec::new(),
+        spaces: Vec::new(),
+        failed: Vec::new(),
+        datanode: None,
+        namespace: None,
+        epoch: Epoch(0),
+        record: EpochRecord {
+            records: Vec::new(),
+        },
+    };
+    let mut damaged = Vec::new();
+    let mut has_epoch = false;
+    let mut owner: Option<(PathBuf, VolumeIdentity)> = None;
+    for (dir, space) in config.dirs.iter().zip(spaces) {
+        // Its disk is probably not mounted. What is written there now would be hidden once it is.
+        if let Some(missing) = missing.iter().find(|missing| missing.dir == *dir) {
+            found.failed.push((dir.clone(), missing.reason.clone()));
+            continue;
+        }
+        let opened = match open(disk, dir).await {
+            Ok(opened) => opened,
+            Err(error) if is_disk_failure(&error) => {
+                found.failed.push((dir.clone(), error.to_string()));
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        let epoch = match &opened.contents {
+            Contents::Present { payload, .. } => <[u8; 8]>::try_from(payload.as_ref()).ok(),
+            Contents::Empty | Contents::Unreadable => None,
+        };
+        match epoch {
+            Some(epoch) => {
+                has_epoch = true;
+                found.epoch = found.epoch.max(Epoch(u64::from_le_bytes(epoch)));
+            }
+            // This DataNode has obeyed nobody yet.
+            None if opened.contents == Contents::Empty => {}
+            None => damaged.push((dir.clone(), opened.record.path().to_owned())),
+        }
+        if let Some(identity) = opened.identity {
+            match &owner {
+                Some((first, known)) => check_same_owner(first, known, dir, &identity)?,
+                None => owner = Some((dir.clone(), identity)),
+            }
+        }
+        found.locks.push(opened.lock);
+        found.dirs.push(dir.clone());
+        found.spaces.push(space.clone());
+        found.record.records.push((dir.clone(), opened.record));
+    }
+    if let Some((_, path)) = damaged.first().filter(|_| !has_epoch) {
+        // It is unknown whom this DataNode obeyed, so starting would not be safe.
+        let path = path.display().to_string();
+        return Err(RunError::Damaged { path });
+    }
+    for (dir, path) in damaged {
+        // The epoch is always written to all directories in use, so any intact copy has the highest one.
+        tracing::warn!("{} is damaged and is written again", path.display());
+        found.record.records.retain(|(other, _)| *other != dir);
+        let mut record = Record::recreate(disk, &path).await?;
+        record.store(&found.epoch.0.to_le_bytes()).await?;
+        found.record.records.push((dir, record));
+    }
+    check_tolerated(config, &found.failed)?;
+    if let Some((_, identity)) = owner {
+        found.datanode = Some(identity.datanode);
+        found.namespace = Some(identity.namespace);
+    }
+    Ok(found)
+}
+
+fn check_same_owner(
+    first: &Path,
+    known: &VolumeIdentity,
+    dir: &Path,
+    here: &VolumeIdentity,
+) -> Result<(), RunError> {
+    let (a, b) = (&known.namespace, &here.namespace);
+    let same = known.datanode == here.datanode
+        && (&a.cluster_id, &a.block_pool_id, a.namespace_id)
+            == (&b.cluster_id, &b.block_pool_id, b.namespace_id);
+    if same {
+        return Ok(());
+    }
+    Err(RunError::Config(format!(
+        "{} holds data of {} in cluster {}, {} of {} in cluster {}: datanode.dirs must name directories of one DataNode",
+        first.display(),
+        known.datanode,
+        a.cluster_id,
+        dir.display(),
+        here.datanode,
+        b.cluster_id
+    )))
+}
+
+/// Fails when more volumes failed than are tolerated, or all of them.
+pub(crate) fn check_tolerated(
+    config: &DatanodeConfig,
+    failed: &[(PathBuf, String)],
+) -> Result<(), RunError> {
+    let tolerated = config.failed_volumes_tolerated as usize;
+    if failed.is_empty() || (failed.len() <= tolerated && failed.len() < config.dirs.len()) {
+        return Ok(());
+    }
+    let each = |(dir, error): &(PathBuf, String)| format!("{}: {error}", dir.display());
+    Err(RunError::VolumesFailed {
+        failed: failed.len(),
+        volumes: config.dirs.len(),
+        tolerated,
+        why: failed.iter().map(each).collect::<Vec<_>>().join("; "),
+    })
+}
