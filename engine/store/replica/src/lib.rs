@@ -6,64 +6,41 @@
 //! `engine/store/README.md` says what survives a crash, and why.
 #![forbid(unsafe_code)]
 
-mod body;
-mod candidate;
-mod counters;
-mod create;
-mod directory;
 mod error;
-mod extent;
-mod format;
-mod gather;
-mod geometry;
-mod group_sync;
-mod identity;
 mod info;
-mod inspect;
-mod lend;
-mod load;
-mod loans;
-mod map;
+mod layout;
 mod offline;
-mod operations;
 mod options;
-mod placement;
-mod reader;
 mod recovery;
-mod replica_file;
-mod replica_names;
-mod scanner;
-mod shared;
-mod slot_lease;
-mod slots;
+mod replica;
 mod space;
-mod split;
-mod startup;
 mod store;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
-mod trash;
-mod trashed;
-mod unreadable;
 mod volume;
-mod writer;
 
-pub use directory::DirectoryFindings;
 pub use error::StoreError;
-pub use geometry::Geometry;
-pub use identity::{VolumeIdentity, read as read_identity};
 pub use info::{
     CorruptReplica, Deleted, LocalReplicaFile, ReadPart, RecoveryInfo, ReplicaInfo, StartupReport,
     StoreCounters, VerifyOutcome, VolumeStatus,
 };
-pub use loans::{Borrower, LentData, Loan, Recall};
+pub use layout::geometry::Geometry;
+pub use layout::identity::VolumeIdentity;
+pub use layout::identity::read as read_identity;
 pub use offline::{StoredReplica, compute_checksums, verify_file};
 pub use options::{CreateSpec, StoreIdentity, StoreOptions, VolumeSpec};
-pub use reader::{CachePolicy, CachedPart, ReplicaReader};
-pub use replica_names::meta_path;
+pub use replica::names::meta_path;
 pub use space::DiskSpace;
-pub use split::StorePart;
 pub use store::ReplicaStore;
-pub use writer::ReplicaWriter;
+pub use store::directory::DirectoryFindings;
+pub use store::reader::CachePolicy;
+pub use store::reader::CachedPart;
+pub use store::reader::ReplicaReader;
+pub use store::split::StorePart;
+pub use store::writer::ReplicaWriter;
+pub use volume::loans::Borrower;
+pub use volume::loans::LentData;
+pub use volume::loans::Loan;
+pub use volume::loans::Recall;

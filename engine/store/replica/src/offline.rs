@@ -1,13 +1,13 @@
 //! Reads replicas from the files of a data directory, without a DataNode: `hadal debug verifyMeta` and `computeMeta`. Changes nothing
 //! in the directory.
 
-use crate::extent::parse_extent_name;
-use crate::format::{
+use crate::layout::format::{
     FILE_HEADER, FileHeader, Found, SlotHeader, SlotPlace, StoredState, TailRecord,
     decode_checksums, encode_checksums, verified,
 };
-use crate::geometry::{Geometry, PAGE, SlotClass, TAIL_SLOTS};
-use crate::replica_names::{META_SUFFIX, meta_path};
+use crate::layout::geometry::{Geometry, PAGE, SlotClass, TAIL_SLOTS};
+use crate::replica::names::{META_SUFFIX, meta_path};
+use crate::volume::extent::parse_extent_name;
 use crate::{StoreError, VerifyOutcome};
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::{Block, ReplicaState, StorageUuid};

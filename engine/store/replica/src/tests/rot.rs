@@ -122,7 +122,8 @@ fn a_cut_file_is_never_a_shorter_replica() {
     block_on(async {
         let data = content(1, 40_000);
         let disk = with_replica(files_only(), &data, 512).await;
-        let geometry = crate::geometry::Geometry::new(512, files_only().group_bytes).unwrap();
+        let geometry =
+            crate::layout::geometry::Geometry::new(512, files_only().group_bytes).unwrap();
         // The meta file ends with padding, and the data file with a copy of the tail record.
         let is_needed = |path: &PathBuf, at: usize| match path.extension() {
             Some(_) => (at as u64) < geometry.checksums_end(40_000),

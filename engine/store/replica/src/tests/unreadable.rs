@@ -1,8 +1,8 @@
 //! Sectors that cannot be read at a start cost only the replica they belong to.
 
 use super::*;
+use crate::recovery::unreadable::UNREADABLE_MAX;
 use crate::testing::{Keep, block_on};
-use crate::unreadable::UNREADABLE_MAX;
 use std::path::{Path, PathBuf};
 
 fn file_of(n: u64) -> PathBuf {

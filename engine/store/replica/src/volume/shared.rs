@@ -1,9 +1,9 @@
 //! What all shards that use a volume share: whether it has failed, its account of space, the order of its writes, and its
 //! free slots.
 
-use crate::geometry::SlotClass;
+use super::trashed::Trashed;
+use crate::layout::geometry::SlotClass;
 use crate::space::{DiskSpace, subtract};
-use crate::trashed::Trashed;
 use hadal_types::{BlockId, TxId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;

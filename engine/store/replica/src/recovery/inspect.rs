@@ -1,13 +1,13 @@
 //! Reads the files of a replica at start, and collects the evidence for the table in `recovery`.
 
+use super::table::{Data, Evidence, Header, Home};
 use crate::StoreError;
-use crate::format::{
+use crate::layout::format::{
     FILE_HEADER, FileHeader, Found, StoredState, TailRecord, decode_checksums, verified,
 };
-use crate::geometry::{Geometry, PAGE, TAIL_SLOTS};
-use crate::recovery::{Data, Evidence, Header, Home};
-use crate::replica_file::{ReplicaFile, TailRef};
-use crate::replica_names::meta_path;
+use crate::layout::geometry::{Geometry, PAGE, TAIL_SLOTS};
+use crate::replica::file::{ReplicaFile, TailRef};
+use crate::replica::names::meta_path;
 use crate::volume::Volume;
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::BlockId;

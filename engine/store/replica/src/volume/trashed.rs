@@ -1,7 +1,7 @@
 //! The record of a replica that is kept in the trash during a rolling upgrade.
 
-use crate::extent::Extent;
-use crate::geometry::SlotClass;
+use super::extent::Extent;
+use crate::layout::geometry::SlotClass;
 use hadal_env::Disk;
 use hadal_types::{BlockId, TxId};
 

@@ -1,7 +1,7 @@
 //! Writing one open replica.
 
-use crate::body::Body;
-use crate::map::Replica;
+use crate::replica::Replica;
+use crate::replica::body::Body;
 use crate::{ReplicaInfo, ReplicaStore, StoreError};
 use bytes::Bytes;
 use futures_util::lock::MutexGuard;

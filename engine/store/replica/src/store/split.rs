@@ -1,11 +1,11 @@
 //! Divides a store among the shards of a DataNode. One shard opens and recovers the volumes, and hands the others what it
 //! found of their replicas. So the number of shards may change at every start, and no data move.
 
-use crate::counters::Counters;
-use crate::geometry::{Geometry, SlotClass};
-use crate::map::{Location, Meta, Replica};
-use crate::replica_file::{FileFacts, ReplicaFile};
-use crate::slot_lease::SlotLease;
+use crate::layout::geometry::{Geometry, SlotClass};
+use crate::replica::file::{FileFacts, ReplicaFile};
+use crate::replica::{Location, Meta, Replica};
+use crate::volume::counters::Counters;
+use crate::volume::slot_lease::SlotLease;
 use crate::volume::{Volume, VolumeParts};
 use crate::{ReplicaStore, StoreError, StoreOptions};
 use hadal_env::Disk;

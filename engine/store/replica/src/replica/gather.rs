@@ -3,12 +3,12 @@
 //! Disk writes belong to the body, not to the call that began them. So when a caller drops its call, the next call still
 //! waits for those writes.
 
+use super::body::{Body, CompletedWrite, WriteKind};
+use super::file::{Access, ReplicaFile};
+use super::{Location, Replica};
 use crate::StoreError;
-use crate::body::{Body, CompletedWrite, WriteKind};
-use crate::format::extend;
-use crate::geometry::{Geometry, SlotClass};
-use crate::map::{Location, Replica};
-use crate::replica_file::{Access, ReplicaFile};
+use crate::layout::format::extend;
+use crate::layout::geometry::{Geometry, SlotClass};
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};

@@ -1,11 +1,11 @@
 //! Reading a replica in parts, one part ahead.
 
-use crate::format::{Found, SlotHeader, verified};
-use crate::geometry::{PAGE, round_up};
-use crate::load::read_tail;
-use crate::map::{Location, Replica};
-use crate::replica_file::{Access, Handles, ReplicaFile};
-use crate::slot_lease::SlotLease;
+use crate::layout::format::{Found, SlotHeader, verified};
+use crate::layout::geometry::{PAGE, round_up};
+use crate::replica::file::{Access, Handles, ReplicaFile};
+use crate::replica::load::read_tail;
+use crate::replica::{Location, Replica};
+use crate::volume::slot_lease::SlotLease;
 use crate::{ReadPart, ReplicaStore, StoreError};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, ready};

@@ -1,12 +1,12 @@
 //! Opens and syncs extents, and leases their slots to small replicas. Extents are always read and
 //! written through the page cache.
 
+use super::extent::Extent;
+use super::group_sync::GroupSync;
+use super::{EXTENTS, Volume};
 use crate::StoreError;
-use crate::extent::Extent;
-use crate::format::{SlotHeader, SlotPlace};
-use crate::geometry::{PAGE, SLOT_FIXED, SlotClass};
-use crate::group_sync::GroupSync;
-use crate::volume::{EXTENTS, Volume};
+use crate::layout::format::{SlotHeader, SlotPlace};
+use crate::layout::geometry::{PAGE, SLOT_FIXED, SlotClass};
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::{BlockId, TxId};
 use std::cell::{Cell, RefCell};

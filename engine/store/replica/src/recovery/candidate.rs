@@ -1,9 +1,9 @@
 //! One version of a block found on a volume at startup, and what recovery decides about it.
 
-use crate::extent::Extent;
-use crate::geometry::Geometry;
-use crate::inspect::FileFound;
-use crate::recovery::{Data, Decision, Header, decide};
+use super::inspect::FileFound;
+use super::table::{Data, Decision, Header, decide};
+use crate::layout::geometry::Geometry;
+use crate::volume::extent::Extent;
 use hadal_env::Disk;
 use hadal_types::{Block, GenerationStamp};
 use std::rc::Rc;

@@ -1,7 +1,7 @@
 //! Extents: preallocated files of equally sized slots, which hold small replicas.
 
-use crate::geometry::SlotClass;
-use crate::group_sync::GroupSync;
+use super::group_sync::GroupSync;
+use crate::layout::geometry::SlotClass;
 use hadal_env::Disk;
 use std::cell::RefCell;
 

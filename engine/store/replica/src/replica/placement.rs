@@ -1,12 +1,12 @@
 //! Writes gathered bytes to the replica's own files or to a slot, and makes them durable.
 
+use super::body::{Body, WriteKind};
+use super::file::{Access, ReplicaFile, TailRef};
+use super::{Location, Replica};
 use crate::StoreError;
-use crate::body::{Body, WriteKind};
-use crate::format::{FileHeader, SlotHeader, StoredState, TailRecord, encode_checksums};
-use crate::geometry::{PAGE, SlotClass};
-use crate::map::{Location, Replica};
-use crate::replica_file::{Access, ReplicaFile, TailRef};
-use crate::slot_lease::take_slot;
+use crate::layout::format::{FileHeader, SlotHeader, StoredState, TailRecord, encode_checksums};
+use crate::layout::geometry::{PAGE, SlotClass};
+use crate::volume::slot_lease::take_slot;
 use futures_util::stream::StreamExt;
 use hadal_env::{Disk, File};
 use hadal_types::{GenerationStamp, ReplicaState};

@@ -1,12 +1,12 @@
 //! Lends finalized replicas to short-circuit readers.
 
-use crate::format::verified;
-use crate::geometry::PAGE;
-use crate::load::read_tail;
-use crate::loans::{Borrower, LentData, Loan};
-use crate::map::Location;
-use crate::reader::read_slot;
-use crate::replica_file::{Access, ReplicaFile};
+use super::reader::read_slot;
+use crate::layout::format::verified;
+use crate::layout::geometry::PAGE;
+use crate::replica::Location;
+use crate::replica::file::{Access, ReplicaFile};
+use crate::replica::load::read_tail;
+use crate::volume::loans::{Borrower, LentData, Loan};
 use crate::{ReplicaStore, StoreError};
 use bytes::Bytes;
 use hadal_env::{Disk, File};

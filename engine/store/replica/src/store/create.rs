@@ -1,8 +1,8 @@
 //! Creates replicas.
 
-use crate::body::Body;
-use crate::geometry::Geometry;
-use crate::map::{Location, Meta};
+use crate::layout::geometry::Geometry;
+use crate::replica::body::Body;
+use crate::replica::{Location, Meta};
 use crate::volume::Volume;
 use crate::{CreateSpec, ReplicaStore, ReplicaWriter, StoreError};
 use hadal_env::Disk;

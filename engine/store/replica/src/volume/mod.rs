@@ -1,16 +1,24 @@
 //! One data directory as a shard uses it.
 
-use crate::counters::Counters;
-use crate::extent::Extent;
-use crate::geometry::{PAGE, SlotClass};
-use crate::group_sync::GroupSync;
-use crate::identity::{self, VolumeIdentity};
-use crate::loans::Loans;
-use crate::shared::Shared;
+pub(crate) mod counters;
+pub(crate) mod extent;
+pub(crate) mod group_sync;
+pub(crate) mod loans;
+pub(crate) mod shared;
+pub(crate) mod slot_lease;
+pub(crate) mod trashed;
+
+use crate::layout::geometry::{PAGE, SlotClass};
+use crate::layout::identity::{self, VolumeIdentity};
 use crate::{StoreError, StoreIdentity, StoreOptions, VolumeSpec, VolumeStatus};
+use counters::Counters;
+use extent::Extent;
 use futures_util::lock::Mutex;
+use group_sync::GroupSync;
 use hadal_env::{Disk, DiskError, DiskOp, File};
 use hadal_types::{BlockId, DigestKey, DigestTree, FormatVersion, StorageUuid};
+use loans::Loans;
+use shared::Shared;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;

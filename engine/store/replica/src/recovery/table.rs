@@ -1,6 +1,6 @@
 //! Decides what each replica is after a restart: one table, in which every input matches exactly one row.
 
-use crate::format::StoredState;
+use crate::layout::format::StoredState;
 use hadal_types::GenerationStamp;
 
 /// Where it was found.

@@ -1,12 +1,12 @@
 //! What a start finds in the slots of extents.
 
-use crate::candidate::{Candidate, Place};
-use crate::extent::{Extent, parse_extent_name};
-use crate::format::{Found, SlotHeader, StoredState, verified};
-use crate::geometry::{Geometry, PAGE};
-use crate::recovery::{Data, Decision, Evidence, Header, Home, decide};
-use crate::slot_lease::extent_path;
-use crate::unreadable::Unreadable;
+use super::candidate::{Candidate, Place};
+use super::table::{Data, Decision, Evidence, Header, Home, decide};
+use super::unreadable::Unreadable;
+use crate::layout::format::{Found, SlotHeader, StoredState, verified};
+use crate::layout::geometry::{Geometry, PAGE};
+use crate::volume::extent::{Extent, parse_extent_name};
+use crate::volume::slot_lease::extent_path;
 use crate::volume::{EXTENTS, Volume};
 use crate::{StartupReport, StoreError};
 use futures_util::stream::{self, StreamExt};

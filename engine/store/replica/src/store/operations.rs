@@ -8,9 +8,9 @@
 //!
 //! An operation that is refused changes nothing.
 
-use crate::body::Body;
-use crate::map::Replica;
-use crate::writer::{Held, abandon_writer};
+use super::writer::{Held, abandon_writer};
+use crate::replica::Replica;
+use crate::replica::body::Body;
 use crate::{RecoveryInfo, ReplicaStore, ReplicaWriter, StoreError};
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, Planted, ReplicaState};

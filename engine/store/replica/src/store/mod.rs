@@ -1,12 +1,23 @@
 //! The store: its map and volumes, making and removing replicas.
 
-use crate::body::Body;
-use crate::counters::Counters;
-use crate::geometry::{Geometry, PAGE};
-use crate::map::{Location, Meta, MetaCell, Replica, ReplicaMap};
-use crate::replica_names::{self, meta_path};
-use crate::slot_lease::extent_path;
+pub(crate) mod create;
+pub(crate) mod directory;
+pub(crate) mod lend;
+pub(crate) mod operations;
+pub(crate) mod reader;
+pub(crate) mod scanner;
+pub(crate) mod split;
+pub(crate) mod startup;
+pub(crate) mod trash;
+pub(crate) mod writer;
+
+use crate::layout::geometry::{Geometry, PAGE};
+use crate::replica::body::Body;
+use crate::replica::names::{self, meta_path};
+use crate::replica::{Location, Meta, MetaCell, Replica, ReplicaMap};
 use crate::volume::Volume;
+use crate::volume::counters::Counters;
+use crate::volume::slot_lease::extent_path;
 use crate::{
     Deleted, LocalReplicaFile, ReplicaInfo, StoreCounters, StoreError, StoreOptions, VolumeStatus,
 };
@@ -362,7 +373,7 @@ impl<D: Disk> ReplicaStore<D> {
                 replica.id.0,
                 volume.next_sequence()
             ));
-            replica_names::rename(volume, &file.path, &gone).await?;
+            names::rename(volume, &file.path, &gone).await?;
             path = Some(gone);
             volume.sync_replicas_dir().await?;
             file_bytes = file.bytes();
@@ -404,7 +415,7 @@ impl<D: Disk> ReplicaStore<D> {
             .find(|volume| volume.storage == deleted.storage);
         let volume = volume.ok_or(StoreError::NoStorage(deleted.storage))?;
         volume.alive()?;
-        replica_names::remove(volume, &path).await
+        names::remove(volume, &path).await
     }
 }
 

@@ -3,19 +3,19 @@
 //! The previous process may have been killed, and its last writes may still be in the page cache only. Whatever this start
 //! builds on is therefore synced first; else a power failure later could take it away.
 
-use crate::candidate::{Candidate, Place, classify_file};
-use crate::counters::Counters;
-use crate::extent::Extent;
-use crate::format::Found;
-use crate::inspect::{self, FileFound};
-use crate::map::{Location, Meta, Replica};
-use crate::recovery::{Decision, Header, Version, choose};
-use crate::replica_names::{self, META_SUFFIX, length_in, meta_path};
-use crate::slot_lease::SlotLease;
-use crate::slots::{SlotVerdict, classify_slot, scan_extents};
-use crate::trashed::Trashed;
-use crate::unreadable::Unreadable;
+use crate::layout::format::Found;
+use crate::recovery::candidate::{Candidate, Place, classify_file};
+use crate::recovery::inspect::{self, FileFound};
+use crate::recovery::slots::{SlotVerdict, classify_slot, scan_extents};
+use crate::recovery::table::{Decision, Header, Version, choose};
+use crate::recovery::unreadable::Unreadable;
+use crate::replica::names::{self, META_SUFFIX, length_in, meta_path};
+use crate::replica::{Location, Meta, Replica};
 use crate::volume::Volume;
+use crate::volume::counters::Counters;
+use crate::volume::extent::Extent;
+use crate::volume::slot_lease::SlotLease;
+use crate::volume::trashed::Trashed;
 use crate::{
     CorruptReplica, ReplicaStore, StartupReport, StoreError, StoreIdentity, StoreOptions,
     VolumeSpec,
@@ -202,7 +202,7 @@ impl<D: Disk> ReplicaStore<D> {
                 Place::File(file) => {
                     let name = format!("bad_{}_{}", id.0, volume.next_sequence());
                     let path = volume.replicas_dir().join(name);
-                    replica_names::rename(volume, &file.path, &path).await?;
+                    names::rename(volume, &file.path, &path).await?;
                     corrupt.kept = Some(path);
                 }
             }
@@ -302,7 +302,7 @@ async fn remove<D: Disk>(volume: &Rc<Volume<D>>, home: Place<D>) -> Result<(), S
     match home {
         Place::Slot(extent, slot) => SlotLease::found(volume, &extent, slot).detach().await,
         Place::File(file) => {
-            replica_names::remove(volume, &file.path).await?;
+            names::remove(volume, &file.path).await?;
             volume.sync_replicas_dir().await
         }
     }
@@ -316,7 +316,7 @@ async fn list_files<D: Disk>(
 ) -> Result<Vec<FileFound>, StoreError> {
     let dir = volume.replicas_dir();
     let mut ids = Vec::new();
-    let listing = replica_names::reunite(volume).await?;
+    let listing = names::reunite(volume).await?;
     for entry in &listing {
         let id = entry
             .name

@@ -1,7 +1,7 @@
 //! The three records of the store on disk. Little-endian; every record names its block, so that a
 //! misdirected write is noticed, and ends in a CRC32C.
 
-use crate::geometry::{Geometry, SLOT_FIXED};
+use super::geometry::{Geometry, SLOT_FIXED};
 use hadal_types::{
     Block, BlockId, CrcType, GenerationStamp, StorageUuid, TxId, WriterCrc, chunk_salt,
 };

@@ -1,8 +1,8 @@
 //! For the directory scanner (HDFS `DirectoryScanner`): compares the files on disk with the replica map.
 
-use crate::map::{Location, Replica};
-use crate::replica_names::{length_in, meta_path};
-use crate::slot_lease::extent_path;
+use crate::replica::names::{length_in, meta_path};
+use crate::replica::{Location, Replica};
+use crate::volume::slot_lease::extent_path;
 use crate::volume::{EXTENTS, Volume};
 use crate::{ReplicaStore, StoreError};
 use hadal_env::{DirEntry, Disk};

@@ -1,12 +1,19 @@
 //! The replicas in memory, sorted by `mix(id)`: the order of block reports.
 
-use crate::body::Body;
-use crate::geometry::Geometry;
-use crate::loans::Recall;
-use crate::replica_file::ReplicaFile;
-use crate::slot_lease::SlotLease;
+pub(crate) mod body;
+pub(crate) mod file;
+pub(crate) mod gather;
+pub(crate) mod load;
+pub(crate) mod names;
+pub(crate) mod placement;
+
+use crate::layout::geometry::Geometry;
 use crate::volume::Volume;
+use crate::volume::loans::Recall;
+use crate::volume::slot_lease::SlotLease;
 use crate::{ReplicaInfo, StoreError};
+use body::Body;
+use file::ReplicaFile;
 use futures_util::lock::Mutex;
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, mix};

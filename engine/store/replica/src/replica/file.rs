@@ -5,10 +5,10 @@
 //! flush. So no page is written both ways, and a reader only has to avoid the other kind of access
 //! until the next sync: see [`ReplicaFile::required_access`].
 
+use super::names::{self, meta_path};
 use crate::StoreError;
-use crate::format::{FileHeader, StoredState, decode_checksums};
-use crate::geometry::{Geometry, PAGE, TAIL_SLOTS};
-use crate::replica_names::{self, meta_path};
+use crate::layout::format::{FileHeader, StoredState, decode_checksums};
+use crate::layout::geometry::{Geometry, PAGE, TAIL_SLOTS};
 use crate::volume::Volume;
 use futures_util::future::join;
 use hadal_env::{Disk, File, OpenOptions};
@@ -113,7 +113,7 @@ impl<D: Disk> ReplicaFile<D> {
             let (data, has_old_data) = create(file.path.clone()).await?;
             if has_old_meta || has_old_data {
                 // Leftovers are never reused: a short-circuit reader may still have them open.
-                replica_names::remove(volume, &file.path).await?;
+                names::remove(volume, &file.path).await?;
                 volume.sync_replicas_dir().await?;
                 continue;
             }

@@ -1,9 +1,9 @@
 //! The buffers and pending writes of an open replica. `gather` fills them, and `placement` writes
 //! them to disk.
 
-use crate::geometry::Geometry;
-use crate::replica_file::{Access, Handles, ReplicaFile, TailRef};
-use crate::slot_lease::SlotLease;
+use super::file::{Access, Handles, ReplicaFile, TailRef};
+use crate::layout::geometry::Geometry;
+use crate::volume::slot_lease::SlotLease;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use hadal_env::{Disk, DiskError};

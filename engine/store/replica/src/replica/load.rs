@@ -1,12 +1,12 @@
 //! Opening a replica on disk for writing.
 
+use super::body::Body;
+use super::file::{Access, ReplicaFile, TailRef};
+use super::{Location, Replica};
 use crate::StoreError;
-use crate::body::Body;
-use crate::format::{Found, SlotHeader, TailRecord, verified};
-use crate::geometry::PAGE;
-use crate::map::{Location, Replica};
-use crate::replica_file::{Access, ReplicaFile, TailRef};
-use crate::slot_lease::SlotLease;
+use crate::layout::format::{Found, SlotHeader, TailRecord, verified};
+use crate::layout::geometry::PAGE;
+use crate::volume::slot_lease::SlotLease;
 use hadal_env::Disk;
 use std::rc::Rc;
 

@@ -4,20 +4,21 @@
 //! The file of such a replica is renamed to `trash_<upgrade>_<block>_<sequence>`, and the header of a slot names the upgrade. An upgrade
 //! is named by the txid of the edit that began it.
 
-use crate::body::Body;
-use crate::candidate::{Candidate, Place, classify_file};
-use crate::format::StoredState;
-use crate::geometry::PAGE;
-use crate::map::{Location, Replica};
-use crate::recovery::Decision;
-use crate::replica_file::{Access, ReplicaFile};
-use crate::replica_names::{self, meta_path};
-use crate::slot_lease::SlotLease;
-use crate::slots::{SlotFound, SlotVerdict, classify_slot, read_headers};
-use crate::trashed::{TrashPlace, Trashed, file_name};
-use crate::unreadable::Unreadable;
+use crate::layout::format::StoredState;
+use crate::layout::geometry::PAGE;
+use crate::recovery::candidate::{Candidate, Place, classify_file};
+use crate::recovery::inspect;
+use crate::recovery::slots::{SlotFound, SlotVerdict, classify_slot, read_headers};
+use crate::recovery::table::Decision;
+use crate::recovery::unreadable::Unreadable;
+use crate::replica::body::Body;
+use crate::replica::file::{Access, ReplicaFile};
+use crate::replica::names::{self, meta_path};
+use crate::replica::{Location, Replica};
 use crate::volume::Volume;
-use crate::{Deleted, ReplicaStore, StartupReport, StoreError, inspect};
+use crate::volume::slot_lease::SlotLease;
+use crate::volume::trashed::{TrashPlace, Trashed, file_name};
+use crate::{Deleted, ReplicaStore, StartupReport, StoreError};
 use futures_util::stream::{self, StreamExt};
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, TxId};
@@ -257,7 +258,7 @@ impl<D: Disk> ReplicaStore<D> {
             }
             Place::File(file) => {
                 let path = volume.replica_path(id);
-                replica_names::rename(volume, &file.path, &path).await?;
+                names::rename(volume, &file.path, &path).await?;
                 file.path = path;
             }
         }
@@ -302,7 +303,7 @@ async fn move_to_trash<D: Disk>(
             Body::free_stale(replica).await?;
             let sequence = volume.next_sequence();
             let path = file_path(volume, upgrade, replica.id, sequence);
-            if !replica_names::rename(volume, &file.path, &path).await? {
+            if !names::rename(volume, &file.path, &path).await? {
                 // An earlier call was dropped after its rename. The next start lists the file.
                 return Ok(false);
             }
@@ -363,12 +364,12 @@ async fn copy_file<D: Disk>(file: &ReplicaFile<D>, upgrade: TxId) -> Result<(), 
         Ok(lengths) => lengths,
         Err(error) => {
             // On a full disk the bytes are needed. Any other failure is in `error` already.
-            let _ = replica_names::remove(volume, &unfinished).await;
+            let _ = names::remove(volume, &unfinished).await;
             return Err(error);
         }
     };
     let path = file_path(volume, upgrade, file.id, sequence);
-    replica_names::rename(volume, &unfinished, &path).await?;
+    names::rename(volume, &unfinished, &path).await?;
     volume.sync_replicas_dir().await?;
     let trashed = Trashed::file(upgrade, file.id, sequence, data, meta);
     volume.shared.took(trashed.bytes);
@@ -490,7 +491,7 @@ async fn remove<D: Disk>(volume: &Rc<Volume<D>>, trashed: Trashed) -> Result<(),
         }
         TrashPlace::File { sequence, .. } => {
             let path = file_path(volume, trashed.upgrade, trashed.id, sequence);
-            replica_names::remove(volume, &path).await?;
+            names::remove(volume, &path).await?;
             volume.shared.free_bytes(trashed.bytes);
             Ok(())
         }
