@@ -1,25 +1,27 @@
 //! The command line: what clap knows, and which module runs it.
 
+use crate::admin::balancer::{self, BalancerArgs};
 use crate::admin::debug::Debug;
 use crate::admin::dfsadmin::Dfsadmin;
+use crate::admin::fsck;
+use crate::admin::fsck::FsckArgs;
 use crate::admin::haadmin::Haadmin;
-use crate::balancer::{self, BalancerArgs};
-use crate::client_config::ClientConfigArgs;
-use crate::console::Console;
-use crate::demo::{self, DemoArgs};
+use crate::common::console::Console;
+use crate::common::exit::USAGE;
+use crate::common::global::Global;
+use crate::common::unsupported;
+use crate::dev::demo::{self, DemoArgs};
 use crate::dev::{self, UpArgs};
-use crate::doctor::DoctorArgs;
-use crate::exit::USAGE;
-use crate::files::verbs::DfsArgs;
-use crate::fsck::FsckArgs;
-use crate::getconf::GetconfArgs;
-use crate::global::Global;
-use crate::oev::OevArgs;
-use crate::oiv::OivArgs;
-use crate::tls::Tls;
-use crate::{
-    admin, client_config, doctor, files, fsck, getconf, oev, oiv, pages, tls, unsupported,
-};
+use crate::setup::client_config::ClientConfigArgs;
+use crate::setup::doctor::DoctorArgs;
+use crate::setup::getconf::GetconfArgs;
+use crate::setup::tls::Tls;
+use crate::setup::{client_config, doctor, getconf, tls};
+use crate::shell::syntax::DfsArgs;
+use crate::viewers::oev::OevArgs;
+use crate::viewers::oiv::OivArgs;
+use crate::viewers::{oev, oiv};
+use crate::{admin, pages, shell};
 use anyhow::Result;
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use hadal_launcher::FormatArgs;
@@ -291,9 +293,9 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
     let _exporter = hadal_trace::init_logging(level, service);
     match command {
         Command::Dfs(args) => {
-            hadal_trace::span!(None, "hadal dfs").in_scope(|| files::run(&global, console, args))
+            hadal_trace::span!(None, "hadal dfs").in_scope(|| shell::run(&global, console, args))
         }
-        Command::Dfsadmin(Dfsadmin::Help { command }) => Ok(admin::dfsadmin_help::run(
+        Command::Dfsadmin(Dfsadmin::Help { command }) => Ok(admin::dfsadmin::help::run(
             &console,
             Cli::command(),
             command.as_deref(),

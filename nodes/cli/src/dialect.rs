@@ -1,7 +1,7 @@
 //! Converts Hadoop's command lines into what clap parses: `fsck / -files` becomes `fsck / --files`.
 
-use crate::files::verbs;
-use crate::unsupported;
+use crate::common::unsupported;
+use crate::shell::syntax;
 use clap::Command;
 
 /// A command line that is refused before clap sees it. The text goes to standard error, and the exit code is 255.
@@ -156,8 +156,8 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
             out.extend(rest.next());
         }
     };
-    let Some(verb) = asked.strip_prefix('-').and_then(verbs::find) else {
-        let hint = match verbs::find(&asked) {
+    let Some(verb) = asked.strip_prefix('-').and_then(syntax::find) else {
+        let hint = match syntax::find(&asked) {
             Some(_) => format!("Did you mean -{asked}?  This command begins with a dash.\n"),
             None => String::new(),
         };
@@ -169,7 +169,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
     if matches!(verb.name, "help" | "usage") {
         // The verb that help is asked for may have its dash.
         let bare = |arg: String| match arg.strip_prefix('-') {
-            Some(name) if verbs::find(name).is_some() => name.to_owned(),
+            Some(name) if syntax::find(name).is_some() => name.to_owned(),
             _ => arg,
         };
         out.extend(rest.map(bare));
@@ -232,13 +232,13 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
 }
 
 /// The letters after `-p` of `cp`, as in `-ptop`, which say what to preserve. A bare `-p` is an ordinary flag.
-fn preserved<'a>(verb: &verbs::Verb, word: &'a str) -> Option<&'a str> {
+fn preserved<'a>(verb: &syntax::Verb, word: &'a str) -> Option<&'a str> {
     let letters = word.strip_prefix('p').filter(|_| verb.name == "cp")?;
     (!letters.is_empty() && letters.chars().all(|c| "topax".contains(c))).then_some(letters)
 }
 
 /// Several letters in one option (`-Rh`), or a letter with its value (`-t16`).
-fn is_cluster(verb: &verbs::Verb, word: &str) -> bool {
+fn is_cluster(verb: &syntax::Verb, word: &str) -> bool {
     let known = |letter: char, names: &[&str]| {
         let mut buffer = [0; 4];
         names.contains(&&*letter.encode_utf8(&mut buffer))

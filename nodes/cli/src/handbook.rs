@@ -2,7 +2,7 @@
 //! commands is complete. `tests/harness/tests/clusters/handbook.rs` runs the commands that need no more than a development cluster.
 
 use crate::cli::Cli;
-use crate::files::verbs::VERBS;
+use crate::shell::syntax::VERBS;
 use clap::{Arg, Command, CommandFactory};
 use expect_test::expect_file;
 use hadal_config::Config;

@@ -2,39 +2,21 @@
 //! development cluster.
 
 mod admin;
-mod balancer;
 mod cli;
-mod client_config;
-mod console;
-mod demo;
+mod common;
 mod dev;
 mod dialect;
-mod doctor;
-mod exit;
-mod files;
-mod fsck;
-mod getconf;
-mod global;
 #[cfg(test)]
 mod handbook;
-mod humanize;
-mod oev;
-mod oiv;
-mod operator;
 #[cfg(test)]
 mod packaging;
 mod pages;
-mod paths;
-mod session;
-mod settings;
-mod signals;
-mod tls;
-mod unsupported;
-mod uri;
-mod viewer;
+mod setup;
+mod shell;
+mod viewers;
 
 use clap::{CommandFactory, Parser};
-use exit::{FAILED, USAGE, told};
+use common::exit::{FAILED, USAGE, told};
 use std::ffi::OsString;
 
 /// Runs the command that the process's arguments name, and returns its exit code.
@@ -44,7 +26,7 @@ pub fn run() -> i32 {
         Ok(cli) => match cli::run(cli) {
             Ok(code) => code,
             Err(error) => {
-                console::complain(&format!("hadal: {}", told(&error)));
+                common::console::complain(&format!("hadal: {}", told(&error)));
                 FAILED
             }
         },

@@ -1,6 +1,6 @@
 //! `hadal completions`, `hadal man`.
 
-use crate::console::Console;
+use crate::common::console::Console;
 use anyhow::{Context, Result};
 use clap::Command;
 use std::path::Path;

@@ -4,7 +4,7 @@ use super::layout::Layout;
 use super::process::{log_tail, pid_of, signal_and_wait, spawn};
 use super::shape::UpArgs;
 use super::status;
-use crate::session;
+use crate::common::session;
 use anyhow::{Context, Result, anyhow, bail};
 use hadal_types::Role;
 use nix::sys::signal::Signal;

@@ -2,7 +2,7 @@
 
 use super::layout::{Layout, NodeId};
 use super::process::pid_of;
-use crate::session;
+use crate::common::session;
 use anyhow::Result;
 use futures_util::future::join_all;
 use hadal_client::Dfs;

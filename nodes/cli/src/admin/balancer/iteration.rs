@@ -1,0 +1,260 @@
+//! One iteration: asks for blocks, starts copies, waits for them.
+
+use crate::common::operator::{Operator, unexpected};
+use anyhow::{Result, bail};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use hadal_balancer::{Candidate, Dispatch, Limits, Move, Plan};
+use hadal_client::{ClientError, FaultClass};
+use hadal_proto::admin::{BlocksPage, DatanodeStatus, Request, Response};
+use hadal_proto::client::ReplicaTarget;
+use hadal_types::{BlockId, DatanodeUuid};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Blocks requested at once.
+const PAGE: u32 = 1_000;
+/// How often and after which pause a copy is tried again that was refused because the DataNode was busy.
+const BUSY_TRIES: u32 = 20;
+const BUSY_WAIT: Duration = Duration::from_millis(500);
+
+/// Pages read per DataNode to find out whether smaller blocks could be moved.
+const SMALL_PAGES_MAX: usize = 20;
+
+/// What an iteration did.
+#[derive(Default)]
+pub(super) struct Outcome {
+    pub(super) moves: u64,
+    pub(super) failed: u64,
+    pub(super) bytes_moved: u64,
+    /// Bytes of the smallest block moved.
+    pub(super) smallest: u64,
+    /// Blocks that are too large for the difference between the DataNodes.
+    pub(super) too_large: u64,
+    /// Every block of every source was looked at.
+    pub(super) saw_all: bool,
+}
+
+/// The DataNodes as an iteration sees them.
+struct Nodes {
+    racks: BTreeMap<DatanodeUuid, String>,
+    holders: BTreeMap<DatanodeUuid, ReplicaTarget>,
+}
+
+impl Nodes {
+    /// The blocks of a page, with the DataNodes that could copy each.
+    fn candidates<'a>(&'a self, page: &'a BlocksPage) -> impl Iterator<Item = Candidate> + 'a {
+        page.blocks.iter().map(|held| Candidate {
+            block: held.block,
+            holders: held
+                .holders
+                .iter()
+                .filter_map(|at| page.holders.get(*at as usize))
+                .map(|holder| holder.datanode)
+                .filter(|holder| self.holders.contains_key(holder))
+                .collect(),
+        })
+    }
+}
+
+/// What is kept between iterations.
+pub(super) struct Mover<'a> {
+    operator: &'a Operator,
+    /// Where the next page of each source's blocks begins.
+    cursors: BTreeMap<DatanodeUuid, Option<u64>>,
+    /// Blocks moved in the last iteration.
+    moved: BTreeSet<BlockId>,
+}
+
+/// A DataNode as a target. It chooses the storage itself.
+fn target_of(node: &DatanodeStatus) -> ReplicaTarget {
+    let good = node.storages.iter().find(|storage| !storage.failed);
+    ReplicaTarget {
+        datanode: node.uuid,
+        storage: good.map(|storage| storage.storage).unwrap_or_default(),
+        name: node.name.clone(),
+        address: node.address,
+        shards: node.shards,
+        rack: node.rack.clone(),
+    }
+}
+
+impl<'a> Mover<'a> {
+    pub(super) fn new(operator: &'a Operator) -> Self {
+        Self {
+            operator,
+            cursors: BTreeMap::new(),
+            moved: BTreeSet::new(),
+        }
+    }
+
+    fn limits(&self) -> Limits {
+        let settings = &self.operator.config.balancer;
+        Limits {
+            moves_per_node: settings.moves_per_datanode,
+            moves_max: settings.moves_max,
+        }
+    }
+
+    /// All DataNodes, even those that take no part: they hold replicas, too, and their racks count.
+    async fn nodes(&self) -> Result<Nodes> {
+        let (_, all) = self.operator.datanodes().await?;
+        let racks = all.iter().map(|node| (node.uuid, node.rack.clone()));
+        Ok(Nodes {
+            racks: racks.collect(),
+            holders: all
+                .iter()
+                .map(|node| (node.uuid, target_of(node)))
+                .collect(),
+        })
+    }
+
+    /// Moves blocks for a plan's tasks until they are done, no suitable block is left, or the time is over.
+    pub(super) async fn iterate(&mut self, plan: &Plan) -> Result<Outcome> {
+        let settings = &self.operator.config.balancer;
+        let nodes = self.nodes().await?;
+        let moved_before = std::mem::take(&mut self.moved);
+        let mut sources = plan.tasks.iter().map(|task| task.source);
+        let from_start = moved_before.is_empty()
+            && sources.all(|source| self.cursors.get(&source).copied().flatten().is_none());
+        let mut smallest = u64::MAX;
+        let racks = nodes.racks.clone();
+        let mut dispatch = Dispatch::new(plan, racks, moved_before.clone(), self.limits());
+        let (mut pages, mut copies) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let over = tokio::time::sleep(Duration::from_millis(settings.max_iteration_time.0));
+        let mut over = std::pin::pin!(over);
+        let mut in_time = true;
+        loop {
+            while let Some(source) = dispatch.poll_source() {
+                let after = self.cursors.get(&source).copied().flatten();
+                pages.push(self.page(source, after, settings.min_block_size.0));
+            }
+            while let Some(next) = dispatch.poll_move() {
+                let Some(target) = nodes.holders.get(&next.target) else {
+                    // This DataNode was removed since the plan was made.
+                    dispatch.handle_done(next.block.id, false);
+                    continue;
+                };
+                let proxy = &nodes.holders[&next.proxy];
+                copies.push(copy(self.operator, next, proxy, target));
+            }
+            if dispatch.is_finished() || pages.is_empty() && copies.is_empty() {
+                break;
+            }
+            tokio::select! {
+                Some(page) = pages.next(), if !pages.is_empty() => {
+                    let (source, page): (DatanodeUuid, BlocksPage) = page?;
+                    self.cursors.insert(source, page.next);
+                    let blocks = nodes.candidates(&page);
+                    dispatch.handle_blocks(source, blocks, page.next.is_some());
+                }
+                Some((next, outcome)) = copies.next(), if !copies.is_empty() => {
+                    if let Err(error) = &outcome {
+                        let Move { block, .. } = next;
+                        tracing::warn!("moving {block}: {error}");
+                    }
+                    if outcome.is_ok() {
+                        smallest = smallest.min(next.block.length);
+                    }
+                    dispatch.handle_done(next.block.id, outcome.is_ok());
+                }
+                () = &mut over, if in_time => {
+                    in_time = false;
+                    dispatch.stop();
+                }
+            }
+        }
+        let outcome = Outcome {
+            moves: dispatch.moves,
+            failed: dispatch.failed,
+            bytes_moved: dispatch.bytes_moved,
+            smallest,
+            too_large: dispatch.too_large,
+            saw_all: from_start && in_time,
+        };
+        self.moved = dispatch.into_moved();
+        self.moved.retain(|block| !moved_before.contains(block));
+        Ok(outcome)
+    }
+
+    /// Why further iterations would move nothing either, if that is certain after this outcome.
+    pub(super) async fn why_stuck(&self, plan: &Plan, outcome: &Outcome) -> Result<Option<String>> {
+        if outcome.moves > 0 || outcome.failed > 0 || !outcome.saw_all {
+            return Ok(None);
+        }
+        if self.small_ones_could_move(plan).await? {
+            let least = self.operator.config.balancer.min_block_size;
+            return Ok(Some(format!(
+                "No block can be moved: all that would make the DataNodes more even are smaller than balancer.min_block_size, {least}. Exiting..."
+            )));
+        }
+        let too_large =
+            "No block can be moved: each is too large to make the DataNodes more even. Exiting...";
+        Ok((outcome.too_large > 0).then(|| too_large.to_owned()))
+    }
+
+    /// Whether blocks below `balancer.min_block_size` could be moved for a plan's tasks.
+    async fn small_ones_could_move(&self, plan: &Plan) -> Result<bool> {
+        if self.operator.config.balancer.min_block_size.0 <= 1 {
+            return Ok(false);
+        }
+        let nodes = self.nodes().await?;
+        let racks = nodes.racks.clone();
+        let mut dispatch = Dispatch::new(plan, racks, BTreeSet::new(), self.limits());
+        let mut seen: BTreeMap<DatanodeUuid, (usize, Option<u64>)> = BTreeMap::new();
+        while let Some(source) = dispatch.poll_source() {
+            let (pages, after) = seen.get(&source).copied().unwrap_or_default();
+            let (_, page) = self.page(source, after, 1).await?;
+            let more = page.next.is_some() && pages + 1 < SMALL_PAGES_MAX;
+            dispatch.handle_blocks(source, nodes.candidates(&page), more);
+            if dispatch.poll_move().is_some() {
+                return Ok(true);
+            }
+            seen.insert(source, (pages + 1, page.next));
+        }
+        Ok(false)
+    }
+
+    /// The next page of a source's blocks, without those below `min_bytes`.
+    fn page(
+        &self,
+        source: DatanodeUuid,
+        after: Option<u64>,
+        min_bytes: u64,
+    ) -> impl Future<Output = Result<(DatanodeUuid, BlocksPage)>> + use<'a> {
+        let operator = self.operator;
+        let request = Request::GetBlocks {
+            datanode: source,
+            after,
+            min_bytes: min_bytes.max(1),
+            limit: PAGE,
+        };
+        async move {
+            match operator.ask_active(&request).await? {
+                Response::Blocks { page } => Ok((source, page)),
+                other => bail!(unexpected(&other)),
+            }
+        }
+    }
+}
+
+async fn copy(
+    operator: &Operator,
+    next: Move,
+    proxy: &ReplicaTarget,
+    target: &ReplicaTarget,
+) -> (Move, Result<(), ClientError>) {
+    let mut tries = 0;
+    loop {
+        let copied = operator
+            .dfs
+            .replace_block(next.block, proxy, target, next.source);
+        match copied.await {
+            Err(error) if error.class() == Some(FaultClass::Busy) && tries < BUSY_TRIES => {
+                tries += 1;
+                tokio::time::sleep(BUSY_WAIT).await;
+            }
+            outcome => return (next, outcome),
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! `debug verifyMeta` and `computeMeta`: replicas in the files of a data directory, without a cluster. The name of a meta file follows
+//! from that of its data file, so either of `-meta` and `-block` is enough.
+
+use crate::common::console::Console;
+use anyhow::{Context, Result, bail};
+use hadal_shard::{ShardOptions, run_on_this_thread};
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use store_replica::{StoredReplica, VerifyOutcome, compute_checksums, verify_file};
+
+/// Verifies every replica in a file. The exit code is 1 if one is damaged.
+pub(crate) fn verify(console: &Console, file: Option<PathBuf>) -> Result<i32> {
+    let Some(file) = file else {
+        console.error("You must specify a file with -meta or -block: `hadal debug dn-replicas' tells where replicas are");
+        return Ok(1);
+    };
+    let path = file.clone();
+    let options = ShardOptions::new("verifyMeta");
+    let read = run_on_this_thread(options, |shard| async move {
+        verify_file(shard.disk(), &path).await
+    })?;
+    let shown = file.display();
+    let replicas = read.with_context(|| format!("cannot verify {shown}"))?;
+    let damaged = replicas.iter().filter(|it| !is_good(it)).count();
+    if console.json {
+        console.json(&json!(replicas.iter().map(row).collect::<Vec<_>>()));
+    } else {
+        if let Some(first) = replicas.iter().find(|it| it.bytes_per_checksum > 0) {
+            console.line(format!(
+                "Checksum type: DataChecksum(type=CRC32C, chunkSize={})",
+                first.bytes_per_checksum
+            ));
+        }
+        for replica in replicas.iter().filter(|it| !is_good(it)) {
+            console.line(complaint(replica));
+        }
+        let count = replicas.len();
+        match damaged {
+            0 => console.line(format!(
+                "Checksum verification succeeded on block file {shown}: {count} replica(s)"
+            )),
+            _ => console.line(format!(
+                "Checksum verification failed on block file {shown}: {damaged} of {count} replica(s)"
+            )),
+        }
+    }
+    console.flush();
+    Ok(i32::from(damaged > 0))
+}
+
+/// Writes a new meta file for a replica. The exit codes for wrong arguments are HDFS's.
+pub(crate) fn compute(
+    console: &Console,
+    block: Option<PathBuf>,
+    out: Option<PathBuf>,
+) -> Result<i32> {
+    let Some(block) = block else {
+        console.error("You must specify a block file with -block");
+        return Ok(2);
+    };
+    if !block.is_file() {
+        let shown = block.display();
+        console.error(format!(
+            "Block file <{shown}> does not exist or is not a file"
+        ));
+        return Ok(3);
+    }
+    let Some(out) = out else {
+        console.error("You must specify a output file with -out");
+        return Ok(4);
+    };
+    if out.exists() {
+        console.error("output file already exists!");
+        return Ok(5);
+    }
+    let (from, to) = (block.clone(), absolute(&out)?);
+    let options = ShardOptions::new("computeMeta");
+    let copied = run_on_this_thread(options, |shard| async move {
+        compute_checksums(shard.disk(), &from, &to).await
+    })?;
+    let (from, to) = (block.display(), out.display());
+    let copied = copied.with_context(|| format!("cannot compute checksums for {from}"))?;
+    let Some(copied) = copied else {
+        bail!(
+            "{from} has no meta file with a readable header; small replicas share files, and have none"
+        );
+    };
+    console.line(format!(
+        "Checksum calculation succeeded on block file {from} saved metadata of {copied} to meta file {to}"
+    ));
+    console.flush();
+    Ok(0)
+}
+
+fn absolute(path: &Path) -> Result<PathBuf> {
+    std::path::absolute(path).with_context(|| format!("cannot use {}", path.display()))
+}
+
+fn is_good(replica: &StoredReplica) -> bool {
+    matches!(replica.outcome, VerifyOutcome::Ok { .. })
+}
+
+fn name(replica: &StoredReplica) -> String {
+    match replica.block {
+        Some(block) => block.to_string(),
+        None => "a replica without a readable header".into(),
+    }
+}
+
+fn complaint(replica: &StoredReplica) -> String {
+    let (name, at) = (name(replica), replica.offset);
+    match replica.outcome {
+        VerifyOutcome::Corrupt { chunk } if replica.bytes_per_checksum > 0 => {
+            let byte = chunk * u64::from(replica.bytes_per_checksum);
+            format!("{name} at byte {at}: the data from byte {byte} on do not match their checksum")
+        }
+        _ => format!("{name} at byte {at}: its header is damaged"),
+    }
+}
+
+fn row(replica: &StoredReplica) -> serde_json::Value {
+    json!({
+        "block": replica.block.map(|block| block.id.0),
+        "generation_stamp": replica.block.map(|block| block.generation_stamp.0),
+        "length": replica.block.map(|block| block.length),
+        "offset": replica.offset,
+        "bytes_per_checksum": replica.bytes_per_checksum,
+        "good": is_good(replica),
+    })
+}

@@ -1,0 +1,172 @@
+//! The verbs of `dfsadmin` that ask or order a single DataNode.
+
+use crate::common::humanize::described;
+use crate::common::operator::{Operator, unexpected};
+use anyhow::{Context, Result};
+use hadal_client::ClientError;
+use hadal_proto::admin::{Request, Response};
+use hadal_proto::transfer::DatanodeInfo;
+use hadal_types::Role;
+use serde_json::json;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+/// A DataNode that is told to end takes less time.
+const ENDS_WITHIN: Duration = Duration::from_secs(20);
+/// A node that answers nothing for this long has ended. A busy one may be silent for some seconds.
+const SILENCE: Duration = Duration::from_secs(5);
+/// Pause between two checks whether it has.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// Sends a DataNode a request that is answered with `Done`.
+async fn order(operator: &Operator, id: &str, request: &Request) -> Result<(String, SocketAddr)> {
+    let (name, address) = operator.datanode(id).await?;
+    let answer = operator.ask(Role::Datanode, &name, address, request);
+    match answer.await? {
+        Response::Done => Ok((name, address)),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// `dfsadmin -shutdownDatanode`. Returns when the DataNode has ended; with exit code 1 if it does not.
+pub(crate) async fn shut_down(operator: &Operator, id: &str, for_upgrade: bool) -> Result<i32> {
+    let request = Request::ShutdownDatanode { for_upgrade };
+    let (name, address) = order(operator, id, &request).await?;
+    let words = format!("Submitted a shutdown request to datanode {name}");
+    operator.console.line(words);
+    Ok(i32::from(!await_end(operator, &name, address).await))
+}
+
+/// Waits until a DataNode that was told to end answers no more, and says whether it has ended. Whoever starts it again before that
+/// starts nothing.
+async fn await_end(operator: &Operator, name: &str, address: SocketAddr) -> bool {
+    let deadline = Instant::now() + ENDS_WITHIN;
+    let mut uptime_ms = 0;
+    while Instant::now() < deadline {
+        let asked = operator.dfs.datanode_info(address, Some(name));
+        match tokio::time::timeout(SILENCE, asked).await {
+            // Somebody has started it again already.
+            Ok(Ok(info)) if info.uptime_ms < uptime_ms => return true,
+            Ok(Ok(info)) => uptime_ms = info.uptime_ms,
+            // A fault is an answer, too.
+            Ok(Err(ClientError::Fault(_))) => {}
+            Ok(Err(_)) | Err(_) => return true,
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    let seconds = ENDS_WITHIN.as_secs();
+    let console = &operator.console;
+    console.remark(format!("{name} still answers after {seconds} s"));
+    false
+}
+
+/// `dfsadmin -evictWriters`.
+pub(crate) async fn evict_writers(operator: &Operator, id: &str) -> Result<i32> {
+    let (name, _) = order(operator, id, &Request::EvictWriters).await?;
+    let words = format!("Requested writer eviction to datanode {name}");
+    operator.console.line(words);
+    Ok(0)
+}
+
+/// `dfsadmin -triggerBlockReport`.
+pub(crate) async fn trigger_report(operator: &Operator, id: &str) -> Result<i32> {
+    let (name, _) = order(operator, id, &Request::TriggerBlockReport).await?;
+    let words = format!("Triggering a full block report on {name}.");
+    operator.console.line(words);
+    Ok(0)
+}
+
+/// `dfsadmin -refreshNamenodes`.
+pub(crate) async fn refresh_namenodes(operator: &Operator, id: &str) -> Result<i32> {
+    let (name, _) = order(operator, id, &Request::RefreshNamenodes).await?;
+    let words = format!("Refreshed the NameNodes of {name}.");
+    operator.console.line(words);
+    Ok(0)
+}
+
+/// `dfsadmin -getBalancerBandwidth`.
+pub(crate) async fn bandwidth(operator: &Operator, id: &str) -> Result<i32> {
+    let (name, address) = operator.datanode(id).await?;
+    let request = Request::GetBalancerBandwidth;
+    let answer = operator.ask(Role::Datanode, &name, address, &request);
+    match answer.await? {
+        Response::BalancerBandwidth { bytes_per_s } => {
+            let console = &operator.console;
+            if console.json {
+                console.json(&json!({ "datanode": name, "bytes_per_s": bytes_per_s }));
+            } else {
+                console.line(format!(
+                    "Balancer bandwidth is {bytes_per_s} bytes per second."
+                ));
+            }
+            Ok(0)
+        }
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// What a DataNode says of itself. With its address, no NameNode is needed.
+async fn ask(operator: &Operator, id: &str) -> Result<DatanodeInfo> {
+    let (name, address) = match id.parse() {
+        Ok(address) => (None, address),
+        Err(_) => {
+            let (name, address) = operator.datanode(id).await?;
+            (Some(name), address)
+        }
+    };
+    let info = operator.dfs.datanode_info(address, name.as_deref()).await;
+    info.context("Datanode unreachable")
+}
+
+/// `dfsadmin -getVolumeReport`.
+pub(crate) async fn volumes(operator: &Operator, id: &str) -> Result<i32> {
+    let info = ask(operator, id).await?;
+    let console = &operator.console;
+    if console.json {
+        let volumes = info.volumes.iter().map(|volume| {
+            let report = &volume.report;
+            json!({
+                "directory": volume.dir,
+                "storage": report.storage.to_string(),
+                "used": report.used,
+                "remaining": report.remaining,
+                "blocks": report.blocks,
+            })
+        });
+        console.json(&json!(volumes.collect::<Vec<_>>()));
+        return Ok(0);
+    }
+    console.line(format!("Active Volumes : {}", info.volumes.len()));
+    for volume in &info.volumes {
+        let report = &volume.report;
+        console.line(format!("\nDirectory: {}", volume.dir));
+        console.line("StorageType: DISK");
+        console.line(format!("Capacity Used: {}", described(report.used)));
+        console.line(format!("Capacity Left: {}", described(report.remaining)));
+        console.line(format!("Blocks: {}", report.blocks));
+    }
+    for failed in &info.failed {
+        let (dir, reason) = (&failed.dir, &failed.reason);
+        console.line(format!("\nFailed: {dir}: {reason}"));
+    }
+    Ok(0)
+}
+
+/// `dfsadmin -getDatanodeInfo`.
+pub(crate) async fn info(operator: &Operator, id: &str) -> Result<i32> {
+    let info = ask(operator, id).await?;
+    let (uptime_s, software) = (info.uptime_ms / 1_000, info.software);
+    if operator.console.json {
+        operator.console.json(&json!({
+            "datanode": info.uuid.to_string(),
+            "uptime_s": uptime_s,
+            "software": software,
+            "streams": info.streams,
+        }));
+    } else {
+        operator
+            .console
+            .line(format!("Uptime: {uptime_s}, Software version: {software}"));
+    }
+    Ok(0)
+}

@@ -1,0 +1,79 @@
+//! `dfsadmin -fetchImage DIR`: the active NameNode's newest image as a local file.
+
+use crate::common::operator::Operator;
+use crate::common::session;
+use crate::common::signals::Signals;
+use anyhow::{Context, Result, bail};
+use hadal_namenode::{NamenodePeer, fetch_image};
+use hadal_shard::{ShardOptions, run_on_this_thread};
+use serde_json::json;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
+
+/// Fetches the image, verified in transit and on disk, under the name that it has at the NameNode.
+pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
+    let active = operator.active().await?;
+    let from = NamenodePeer {
+        name: active.id.clone(),
+        address: active.address,
+    };
+    let identity = session::identity(&operator.config)?;
+    let transport = hadal_launcher::transport(&operator.config.cluster);
+    std::fs::create_dir_all(dir)
+        .with_context(|| format!("cannot make the directory {}", dir.display()))?;
+    // Use a directory of its own until the image is complete: another command may fetch the same image to the same
+    // place.
+    let staging = tempfile::Builder::new()
+        .prefix(".fetchImage.")
+        .tempdir_in(dir)
+        .with_context(|| format!("cannot write to {}", dir.display()))?;
+    let into = staging.path().to_owned();
+    // A shard needs a thread of its own.
+    let fetching = std::thread::spawn(move || {
+        run_on_this_thread(ShardOptions::new("fetch-image"), |shard| async move {
+            let any: IpAddr = if from.address.is_ipv6() {
+                Ipv6Addr::UNSPECIFIED.into()
+            } else {
+                Ipv4Addr::UNSPECIFIED.into()
+            };
+            let net =
+                hadal_launcher::endpoint(SocketAddr::new(any, 0), &identity, &transport, false)?;
+            let env = shard.env(net);
+            anyhow::Ok(fetch_image(&env, &into, &from, 0).await?)
+        })
+    });
+    let mut signals = Signals::listen()?;
+    let fetched = tokio::select! {
+        fetched = tokio::task::spawn_blocking(move || fetching.join()) => fetched?,
+        code = signals.next() => return Ok(code),
+    };
+    let fetched =
+        fetched.map_err(|_| anyhow::anyhow!("the thread that fetches the image panicked"))???;
+    let Some(image) = fetched.image else {
+        bail!(
+            "{} has no image yet: make one with `hadal dfsadmin -safemode enter' and `-saveNamespace'",
+            active.id
+        );
+    };
+    let name = hadal_namenode::image_name(image.txid);
+    let path = dir.join(&name);
+    std::fs::rename(staging.path().join(&name), &path)
+        .with_context(|| format!("cannot make {}", path.display()))?;
+    if operator.console.json {
+        operator.console.json(&json!({
+            "image": path.display().to_string(),
+            "txid": image.txid.0,
+            "bytes": image.length,
+            "namenode": active.id,
+        }));
+    } else {
+        operator.console.line(format!(
+            "{}: {} bytes of {}, at txid {}",
+            path.display(),
+            image.length,
+            active.id,
+            image.txid
+        ));
+    }
+    Ok(0)
+}

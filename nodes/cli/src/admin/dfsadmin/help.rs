@@ -1,0 +1,79 @@
+//! `dfsadmin -help`.
+//!
+//! Hadoop's test suite matches the help of five commands line by line, so those use HDFS's wording,
+//! down to a typo and a trailing space. A last paragraph translates its setting names.
+
+use crate::common::console::Console;
+use crate::common::unsupported::{is_missing, missing};
+
+const REPORT: &str = "\
+-report [-live] [-dead] [-decommissioning] [-enteringmaintenance] [-inmaintenance] [-slownodes]:
+\tReports basic filesystem information and statistics.
+\tThe options select which DataNodes are listed.";
+
+const SAFEMODE: &str = "\
+-safemode <enter|leave|get|wait|forceExit>:  Safe mode maintenance command.
+\tSafe mode is a Namenode state in which it
+\t\t1.  does not accept changes to the name space (read-only)
+\t\t2.  does not replicate or delete blocks.
+\tSafe mode is entered automatically at Namenode startup, and
+\tleaves safe mode automatically when the configured minimum
+\tpercentage of blocks satisfies the minimum replication
+\tcondition.  Safe mode can also be entered manually, but then
+\tit can only be turned off manually as well.
+
+\tforceExit also leaves it when the metadata is older than what the DataNodes hold.
+\tThe newer data is then lost.";
+
+const REFRESH_NODES: &str = "\
+-refreshNodes:  Updates the namenode with the set of datanodes allowed to connect to the namenode.
+\tNamenode re-reads datanode hostnames from the file defined by
+\tdfs.hosts, dfs.hosts.exclude configuration parameters.
+\tHosts defined in dfs.hosts are the datanodes that are part of
+\tthe cluster. If there are entries in dfs.hosts, only the hosts
+\tin it are allowed to register with the namenode.
+\tEntries in dfs.hosts.exclude are datanodes that need to be
+\tdecommissioned. Datanodes complete decommissioning when\x20
+\tall the replicas from them are replicated to other datanodes.
+\tDecommissioned nodes are not automatically shutdown and
+\tare not chosen for writing new replicas.
+
+\tIn Hadal, these settings are namenode.hosts and namenode.hosts_exclude.
+\tThe file named by namenode.hosts_maintenance is read again as well.";
+
+const METASAVE: &str = "\
+-metasave <filename>:  Save Namenode's primary data structures
+\tto <filename> in the directory specified by hadoop.log.dir property.
+\t<filename> is overwritten if it exists.
+\t<filename> will contain one line for each of the following
+\t\t1. Datanodes heart beating with Namenode
+\t\t2. Blocks waiting to be replicated
+\t\t3. Blocks currrently being replicated
+\t\t4. Blocks waiting to be deleted
+
+\tIn Hadal, that directory is audit.dir.";
+
+const HELP: &str = "\
+-help [cmd]:  Displays help for the given command or all commands if none
+\tis specified.";
+
+/// Prints the help of `command`. Like DFSAdmin, lists all commands if it is absent or unknown.
+pub(crate) fn run(console: &Console, mut root: clap::Command, command: Option<&str>) -> i32 {
+    let name = command.unwrap_or_default().trim_start_matches('-');
+    match name {
+        "report" => console.line(REPORT),
+        "safemode" => console.line(SAFEMODE),
+        "refreshNodes" => console.line(REFRESH_NODES),
+        "metasave" => console.line(METASAVE),
+        "help" => console.line(HELP),
+        _ if is_missing("dfsadmin", name) => return missing(console, &format!("dfsadmin -{name}")),
+        _ => {
+            root.build();
+            let all = root.find_subcommand("dfsadmin").expect("it is a command");
+            let mut chosen = all.find_subcommand(name).unwrap_or(all).clone();
+            console.text(&chosen.render_help().to_string());
+        }
+    }
+    console.flush();
+    0
+}

@@ -1,0 +1,563 @@
+//! `hadal dfsadmin`.
+
+pub(crate) mod datanode;
+pub(crate) mod fetch_image;
+pub(crate) mod help;
+pub(crate) mod report;
+pub(crate) mod rolling_upgrade;
+
+use crate::common::console::Console;
+use crate::common::exit::USAGE;
+use crate::common::global::Global;
+use crate::common::operator::{self, Operator, WAIT, name_unsupported, unexpected, when_ready};
+use crate::common::unsupported::missing;
+use crate::common::uri;
+use anyhow::Result;
+use clap::{Subcommand, ValueEnum};
+use hadal_client::FaultClass;
+use hadal_proto::admin::{DatanodeState, Request, Response, SafeModeAction};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Verbs of `dfsadmin`.
+#[derive(Subcommand, Clone, Debug)]
+pub(crate) enum Dfsadmin {
+    /// Show the cluster and its DataNodes
+    Report {
+        /// Only live DataNodes
+        #[arg(long)]
+        live: bool,
+        /// Only dead DataNodes
+        #[arg(long)]
+        dead: bool,
+        /// Only DataNodes being decommissioned
+        #[arg(long)]
+        decommissioning: bool,
+        /// Only DataNodes about to be in maintenance
+        #[arg(long = "enteringmaintenance")]
+        entering_maintenance: bool,
+        /// Only DataNodes in maintenance
+        #[arg(long = "inmaintenance")]
+        in_maintenance: bool,
+        /// Only DataNodes whose network or disks are much slower than those of the others
+        #[arg(long = "slownodes")]
+        slow: bool,
+    },
+    /// Enter, leave, ask for or wait for the end of safe mode; forceExit gives up newer metadata
+    Safemode {
+        /// What to do
+        #[arg(ignore_case = true)]
+        action: SafemodeAction,
+    },
+    /// Write an image now (in safe mode only)
+    #[command(alias = "saveNamespace")]
+    SaveNamespace {
+        /// Only if the last image is old
+        #[arg(long = "beforeShutdown", hide = true)]
+        before_shutdown: bool,
+    },
+    /// Finish the edit segment and start another
+    #[command(alias = "rollEdits")]
+    RollEdits,
+    /// Replace the software of the nodes one after the other, with a way back until `finalize'
+    #[command(alias = "rollingUpgrade")]
+    RollingUpgrade {
+        /// Ask how far it is, begin, or give up the way back
+        #[arg(ignore_case = true, default_value = "query")]
+        action: rolling_upgrade::Action,
+    },
+    /// Read the include and exclude files again
+    #[command(alias = "refreshNodes")]
+    RefreshNodes,
+    /// Read again who is in which group
+    #[command(alias = "refreshUserToGroupsMappings")]
+    RefreshUserToGroupsMappings,
+    /// Show racks and their DataNodes
+    #[command(alias = "printTopology")]
+    PrintTopology,
+    /// Make a DataNode send a full block report
+    #[command(alias = "triggerBlockReport")]
+    TriggerBlockReport {
+        /// Only what changed
+        #[arg(long)]
+        incremental: bool,
+        /// To this NameNode only (not in this version)
+        #[arg(long, hide = true, value_name = "ADDRESS")]
+        namenode: Option<String>,
+        /// Node id or address of the DataNode
+        id: String,
+    },
+    /// Make a DataNode read its list of NameNodes again
+    #[command(alias = "refreshNamenodes")]
+    RefreshNamenodes {
+        /// Node id or address of the DataNode
+        id: String,
+    },
+    /// Let every live DataNode spend so many bytes per second on balancing, until it is restarted
+    #[command(alias = "setBalancerBandwidth")]
+    SetBalancerBandwidth {
+        /// Bytes per second, as in 10m or 104857600
+        bandwidth: hadal_config::Size,
+    },
+    /// What a DataNode may spend on balancing
+    #[command(alias = "getBalancerBandwidth")]
+    GetBalancerBandwidth {
+        /// Node id or address of the DataNode
+        id: String,
+    },
+    /// End a DataNode, and wait until it has; with `upgrade' its writers are told that it comes back
+    #[command(alias = "shutdownDatanode")]
+    ShutdownDatanode {
+        /// Node id or address of the DataNode
+        id: String,
+        /// It comes back soon
+        upgrade: Option<UpgradeWord>,
+    },
+    /// Have all who write through a DataNode go on without it
+    #[command(alias = "evictWriters")]
+    EvictWriters {
+        /// Node id or address of the DataNode
+        id: String,
+    },
+    /// Uptime and version of a DataNode; fails if it does not answer
+    #[command(alias = "getDatanodeInfo")]
+    GetDatanodeInfo {
+        /// Address or node id of the DataNode
+        id: String,
+    },
+    /// Show the volumes of a DataNode
+    #[command(alias = "getVolumeReport")]
+    GetVolumeReport {
+        /// Address or node id of the DataNode
+        id: String,
+    },
+    /// Write what is known of blocks and DataNodes to a file in the log directory of the active NameNode
+    Metasave {
+        /// Name of the file; one that is there is replaced
+        #[arg(value_name = "FILENAME")]
+        file: String,
+    },
+    /// Fetch the newest image of the active NameNode
+    #[command(alias = "fetchImage")]
+    FetchImage {
+        /// Local directory for it
+        dir: PathBuf,
+    },
+    /// List files open for write
+    #[command(alias = "listOpenFiles")]
+    ListOpenFiles {
+        /// Only below this path
+        #[arg(long, default_value = "/")]
+        path: String,
+        /// Only those that hold up a decommission
+        #[arg(long = "blockingDecommission")]
+        blocking_decommission: bool,
+    },
+    /// Show help for one command, or list all
+    Help {
+        /// The command
+        #[arg(allow_hyphen_values = true)]
+        command: Option<String>,
+    },
+    /// Verbs known by name only
+    #[command(external_subcommand)]
+    Other(Vec<String>),
+}
+
+impl Dfsadmin {
+    /// Hadoop's spelling, which prefixes error messages.
+    fn name(&self) -> &str {
+        match self {
+            Self::Report { .. } => "report",
+            Self::Safemode { .. } => "safemode",
+            Self::SaveNamespace { .. } => "saveNamespace",
+            Self::RollEdits => "rollEdits",
+            Self::RollingUpgrade { .. } => "rollingUpgrade",
+            Self::RefreshNodes => "refreshNodes",
+            Self::RefreshUserToGroupsMappings => "refreshUserToGroupsMappings",
+            Self::PrintTopology => "printTopology",
+            Self::TriggerBlockReport { .. } => "triggerBlockReport",
+            Self::RefreshNamenodes { .. } => "refreshNamenodes",
+            Self::SetBalancerBandwidth { .. } => "setBalancerBandwidth",
+            Self::GetBalancerBandwidth { .. } => "getBalancerBandwidth",
+            Self::ShutdownDatanode { .. } => "shutdownDatanode",
+            Self::EvictWriters { .. } => "evictWriters",
+            Self::GetDatanodeInfo { .. } => "getDatanodeInfo",
+            Self::GetVolumeReport { .. } => "getVolumeReport",
+            Self::Metasave { .. } => "metasave",
+            Self::FetchImage { .. } => "fetchImage",
+            Self::ListOpenFiles { .. } => "listOpenFiles",
+            Self::Help { .. } => "help",
+            Self::Other(words) => &words[0],
+        }
+    }
+}
+
+/// The second word of `-shutdownDatanode`.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum UpgradeWord {
+    /// It comes back soon
+    Upgrade,
+}
+
+/// What to do about safe mode.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SafemodeAction {
+    /// Enter it
+    Enter,
+    /// Leave it
+    Leave,
+    /// Ask
+    Get,
+    /// Return when it is off
+    Wait,
+    /// Leave it although blocks are missing or the metadata were set back: newer ones are given up
+    #[value(name = "forceExit", alias = "force-exit")]
+    ForceExit,
+}
+
+/// Runs a verb.
+pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Result<i32> {
+    let not_there = match &verb {
+        Dfsadmin::Other(words) => Some(words[0].clone()),
+        Dfsadmin::TriggerBlockReport {
+            incremental: true, ..
+        } => Some("triggerBlockReport -incremental".into()),
+        Dfsadmin::TriggerBlockReport {
+            namenode: Some(_), ..
+        } => Some("triggerBlockReport -namenode".into()),
+        Dfsadmin::SaveNamespace {
+            before_shutdown: true,
+        } => Some("saveNamespace -beforeShutdown".into()),
+        _ => None,
+    };
+    if let Some(words) = not_there {
+        return Ok(missing(&console, &format!("dfsadmin -{words}")));
+    }
+    let settings = global.settings()?;
+    operator::run(global, console, async |operator| {
+        let operator = narrowed(&operator, settings.default_fs());
+        let name = verb.name().to_owned();
+        execute(&operator, verb).await.or_else(|error| {
+            let message = crate::common::exit::told(&name_unsupported(error));
+            operator.console.error(format!("{name}: {message}"));
+            // DFSAdmin exits with -1 after any failure.
+            Ok(USAGE)
+        })
+    })
+}
+
+/// As in HDFS, `-fs` with the address of a NameNode limits the command to that NameNode.
+fn narrowed(operator: &Operator, default_fs: Option<&str>) -> Operator {
+    let mut config = operator.config.clone();
+    if let Some(only) = default_fs.and_then(|it| uri::namenode_of(it, &operator.config.cluster)) {
+        config.cluster.namenodes = vec![only.clone()];
+    }
+    Operator {
+        dfs: operator.dfs.clone(),
+        config,
+        user: operator.user.clone(),
+        console: Arc::clone(&operator.console),
+    }
+}
+
+async fn execute(operator: &Operator, verb: Dfsadmin) -> Result<i32> {
+    match verb {
+        Dfsadmin::Report {
+            live,
+            dead,
+            decommissioning,
+            entering_maintenance,
+            in_maintenance,
+            slow,
+        } => {
+            let wanted = report::Wanted {
+                live,
+                dead,
+                decommissioning,
+                entering_maintenance,
+                in_maintenance,
+                slow,
+            };
+            report::run(operator, wanted).await
+        }
+        Dfsadmin::Safemode { action } => safemode(operator, action).await,
+        Dfsadmin::SaveNamespace { .. } => {
+            let txid = at_txid(operator, &Request::SaveNamespace).await?;
+            done(operator, "image_txid", txid, "Save namespace successful");
+            Ok(0)
+        }
+        Dfsadmin::RollEdits => {
+            let txid = at_txid(operator, &Request::RollEdits).await?;
+            let words =
+                format!("Successfully rolled edit logs.\nNew segment starts at txid {txid}");
+            done(operator, "segment_txid", txid, &words);
+            Ok(0)
+        }
+        Dfsadmin::RollingUpgrade { action } => rolling_upgrade::run(operator, action).await,
+        Dfsadmin::RefreshNodes => refresh(operator, &Request::RefreshNodes, "Refresh nodes").await,
+        Dfsadmin::RefreshUserToGroupsMappings => {
+            let request = Request::RefreshUserToGroupsMappings;
+            refresh(operator, &request, "Refresh user to groups mapping").await
+        }
+        Dfsadmin::PrintTopology => topology(operator).await,
+        Dfsadmin::TriggerBlockReport { id, .. } => datanode::trigger_report(operator, &id).await,
+        Dfsadmin::RefreshNamenodes { id } => datanode::refresh_namenodes(operator, &id).await,
+        Dfsadmin::SetBalancerBandwidth { bandwidth } => set_bandwidth(operator, bandwidth.0).await,
+        Dfsadmin::GetBalancerBandwidth { id } => datanode::bandwidth(operator, &id).await,
+        Dfsadmin::ShutdownDatanode { id, upgrade } => {
+            datanode::shut_down(operator, &id, upgrade.is_some()).await
+        }
+        Dfsadmin::EvictWriters { id } => datanode::evict_writers(operator, &id).await,
+        Dfsadmin::GetDatanodeInfo { id } => datanode::info(operator, &id).await,
+        Dfsadmin::GetVolumeReport { id } => datanode::volumes(operator, &id).await,
+        Dfsadmin::Metasave { file } => metasave(operator, &file).await,
+        Dfsadmin::FetchImage { dir } => fetch_image::run(operator, &dir).await,
+        Dfsadmin::ListOpenFiles {
+            path,
+            blocking_decommission,
+        } => open_files(operator, &path, blocking_decommission).await,
+        Dfsadmin::Help { .. } | Dfsadmin::Other(_) => unreachable!("answered without a cluster"),
+    }
+}
+
+/// Asks every NameNode, as HDFS does. Standbys refuse.
+async fn metasave(operator: &Operator, file: &str) -> Result<i32> {
+    let console = &operator.console;
+    let request = Request::MetaSave {
+        file: file.to_owned(),
+    };
+    let (mut saved, mut failed) = (Vec::new(), Vec::new());
+    let members = &operator.config.cluster.namenodes;
+    for member in members {
+        let namenode = match members.len() {
+            1 => format!("namenode hdfs://{}", member.address),
+            _ => format!("namenode {}/{}", member.id, member.address),
+        };
+        match operator.ask_namenode(member, &request).await {
+            Ok(Response::Saved { path }) if console.json => {
+                saved.push(json!({ "namenode": member.id, "path": path }));
+            }
+            Ok(Response::Saved { path }) => {
+                console.line(format!(
+                    "Created metasave file {file} in the log directory of {namenode}"
+                ));
+                console.remark(path);
+            }
+            Ok(other) => return Err(unexpected(&other)),
+            Err(error) if error.class() == Some(FaultClass::Standby) && members.len() > 1 => {
+                if !console.json {
+                    console
+                        .line("Skip Standby NameNode, since it cannot perform metasave operation");
+                }
+            }
+            Err(error) => failed.push(format!(
+                "Created metasave file {file} in the log directory of {namenode} failed: {error}"
+            )),
+        }
+    }
+    if console.json {
+        console.json(&json!(saved));
+    }
+    if failed.is_empty() {
+        return Ok(0);
+    }
+    anyhow::bail!("{}", failed.join("\n"))
+}
+
+/// Makes every NameNode read its files again, so that a standby that takes over uses them, too.
+async fn refresh(operator: &Operator, request: &Request, what: &str) -> Result<i32> {
+    let mut failed = Vec::new();
+    let members = &operator.config.cluster.namenodes;
+    for member in members {
+        match operator.ask_namenode(member, request).await {
+            Ok(_) if members.len() == 1 => operator.console.line(format!("{what} successful")),
+            Ok(_) => operator
+                .console
+                .line(format!("{what} successful for {}", member.address)),
+            Err(error) => failed.push(format!("{what} failed for {}: {error}", member.id)),
+        }
+    }
+    if failed.is_empty() {
+        return Ok(0);
+    }
+    anyhow::bail!("{}", failed.join("\n"))
+}
+
+async fn at_txid(operator: &Operator, request: &Request) -> Result<u64> {
+    match when_ready(operator, request).await? {
+        Response::AtTxid { txid } => Ok(txid.0),
+        other => Err(unexpected(&other)),
+    }
+}
+
+fn done(operator: &Operator, key: &str, txid: u64, words: &str) {
+    if operator.console.json {
+        operator.console.json(&json!({ key: txid }));
+    } else {
+        operator.console.line(words);
+    }
+}
+
+/// The active NameNode answers once the decision is durable. The standbys learn of it a little later: this is how
+/// long to wait for them.
+const FORCED_WITHIN: Duration = Duration::from_secs(10);
+
+async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {
+    let members = &operator.config.cluster.namenodes;
+    let forced = Instant::now();
+    if action == SafemodeAction::ForceExit {
+        let action = SafeModeAction::ForceExit;
+        let request = Request::SafeMode { action };
+        operator.ask_active(&request).await?;
+    }
+    let several = members.len() > 1;
+    let request = Request::SafeMode {
+        action: match action {
+            SafemodeAction::Enter => SafeModeAction::Enter,
+            SafemodeAction::Leave | SafemodeAction::ForceExit => SafeModeAction::Leave,
+            SafemodeAction::Get | SafemodeAction::Wait => SafeModeAction::Get,
+        },
+    };
+    let mut rows = Vec::new();
+    let mut code = 0;
+    for member in members {
+        let answer = loop {
+            match operator.ask_namenode(member, &request).await {
+                Ok(Response::SafeMode { on: true, .. }) if action == SafemodeAction::Wait => {
+                    tokio::time::sleep(WAIT).await;
+                }
+                Ok(Response::SafeMode { on: true, .. })
+                    if action == SafemodeAction::ForceExit && forced.elapsed() < FORCED_WITHIN =>
+                {
+                    tokio::time::sleep(WAIT).await;
+                }
+                Ok(Response::SafeMode { on, message }) => break Some((on, message)),
+                Ok(other) => return Err(unexpected(&other)),
+                // Ask the others all the same.
+                Err(error) if several => {
+                    operator
+                        .console
+                        .error(format!("safemode: {}: {error}", member.id));
+                    code = USAGE;
+                    break None;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        };
+        let Some((on, message)) = answer else {
+            continue;
+        };
+        let word = if on { "ON" } else { "OFF" };
+        if operator.console.json {
+            rows.push(json!({ "namenode": member.id, "safe_mode": on, "message": message }));
+        } else if several {
+            operator.console.line(format!(
+                "Safe mode is {word} in {}/{}",
+                member.id, member.address
+            ));
+        } else {
+            operator.console.line(format!("Safe mode is {word}"));
+        }
+        let is_refused = on && matches!(action, SafemodeAction::Leave | SafemodeAction::ForceExit);
+        code = code.max(i32::from(is_refused));
+        let explains = is_refused || action == SafemodeAction::Get;
+        if on && explains && !operator.console.json {
+            for line in message.lines() {
+                operator.console.remark(line);
+            }
+        }
+    }
+    if operator.console.json {
+        operator.console.json(&json!(rows));
+    }
+    Ok(code)
+}
+
+async fn topology(operator: &Operator) -> Result<i32> {
+    let (_, nodes) = operator.datanodes().await?;
+    let mut racks: BTreeMap<&str, Vec<(SocketAddr, &str, &str)>> = BTreeMap::new();
+    for node in &nodes {
+        let state = match node.state {
+            DatanodeState::Live | DatanodeState::Stale | DatanodeState::Dead => "In Service",
+            DatanodeState::Decommissioning => "Decommission In Progress",
+            DatanodeState::Decommissioned => "Decommissioned",
+            DatanodeState::EnteringMaintenance => "Entering Maintenance",
+            DatanodeState::InMaintenance | DatanodeState::DeadInMaintenance => "In Maintenance",
+            // It is not part of the cluster.
+            DatanodeState::Refused => continue,
+        };
+        let rack = racks.entry(&node.rack).or_default();
+        rack.push((node.address, &node.name, state));
+    }
+    if operator.console.json {
+        let racks = racks.iter().map(|(rack, nodes)| {
+            let nodes: Vec<_> = nodes
+                .iter()
+                .map(|(address, name, state)| json!({ "address": address, "name": name, "admin_state": state }))
+                .collect();
+            json!({ "rack": rack, "datanodes": nodes })
+        });
+        operator.console.json(&json!(racks.collect::<Vec<_>>()));
+        return Ok(0);
+    }
+    for (rack, nodes) in racks {
+        operator.console.line(format!("Rack: {rack}"));
+        for (address, name, state) in nodes {
+            operator
+                .console
+                .line(format!("   {address} ({name}) {state}"));
+        }
+        operator.console.line("");
+    }
+    Ok(0)
+}
+
+async fn set_bandwidth(operator: &Operator, bytes_per_s: u64) -> Result<i32> {
+    let request = Request::SetBalancerBandwidth { bytes_per_s };
+    match operator.ask_active(&request).await? {
+        Response::Done => {
+            operator
+                .console
+                .line(format!("Balancer bandwidth is set to {bytes_per_s}"));
+            Ok(0)
+        }
+        other => Err(unexpected(&other)),
+    }
+}
+
+async fn open_files(operator: &Operator, path: &str, blocking: bool) -> Result<i32> {
+    let path = operator.path(path)?;
+    let files = if blocking {
+        operator.dfs.list_files_blocking_decommission(&path).await?
+    } else {
+        operator.dfs.list_open_files(&path).await?
+    };
+    if operator.console.json {
+        let files: Vec<_> = files
+            .iter()
+            .map(|file| {
+                json!({
+                    "inode": file.inode.0,
+                    "path": file.path,
+                    "holder": file.holder.to_string(),
+                })
+            })
+            .collect();
+        operator.console.json(&json!(files));
+        return Ok(0);
+    }
+    operator
+        .console
+        .line(format!("{:<48}\t{}", "Client Name", "Open File Path"));
+    for file in files {
+        operator
+            .console
+            .entry(&format!("{:<48}\t{}", file.holder.to_string(), file.path));
+    }
+    Ok(0)
+}

@@ -1,0 +1,142 @@
+//! `fsck -blockId`: which file a block belongs to, and where its replicas are.
+
+use super::check::{FileCheck, Leaving};
+use crate::common::operator::{Operator, unexpected};
+use anyhow::Result;
+use hadal_client::FaultClass;
+use hadal_proto::admin::{Request, Response};
+use hadal_types::BlockId;
+use serde_json::{Value, json};
+
+/// The id in `blk_1073741825`; a generation stamp may follow.
+fn parse(word: &str) -> Option<BlockId> {
+    let digits = word.strip_prefix("blk_")?;
+    let id = digits.split('_').next()?;
+    id.parse().ok().map(BlockId)
+}
+
+/// Prints what is known of each block. The exit code is that of the last replica's state, as in HDFS.
+pub(super) async fn run(operator: &Operator, words: &[String], leaving: &Leaving) -> Result<i32> {
+    let console = &operator.console;
+    let (mut code, mut rows) = (0, Vec::new());
+    for word in words {
+        let Some(id) = parse(word) else {
+            console.error(format!("Incorrect blockId format: {word}"));
+            continue;
+        };
+        let (row, lines, state) = match find(operator, id, leaving).await? {
+            Some(file) => described(&file, id, leaving),
+            None => (Value::Null, vec![format!("Block {word} does not exist")], 0),
+        };
+        code = state;
+        rows.push(json!({ "block": id.0, "found": row }));
+        if !console.json {
+            console.line("");
+            lines.iter().for_each(|line| console.entry(line));
+        }
+    }
+    if console.json {
+        console.json(&json!(rows));
+    }
+    Ok(code)
+}
+
+/// The file with that block.
+async fn find(operator: &Operator, block: BlockId, leaving: &Leaving) -> Result<Option<FileCheck>> {
+    let (active, request) = (operator.active().await?, Request::FindBlock { block });
+    let path = match operator.ask_namenode(active, &request).await {
+        Ok(Response::BlockOf { path }) => path,
+        Ok(other) => return Err(unexpected(&other)),
+        Err(error) if error.class() == Some(FaultClass::NotFound) => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+    let status = operator.dfs.file_status(&path).await?;
+    let located = operator.dfs.locations(&path, 0, u64::MAX).await?;
+    Ok(Some(FileCheck::new(path, &status, located, leaving)))
+}
+
+/// A block of a file for programs, for people, and the exit code.
+fn described(file: &FileCheck, id: BlockId, leaving: &Leaving) -> (Value, Vec<String>, i32) {
+    let mut blocks = file.blocks.iter();
+    let Some(block) = blocks.find(|block| block.located.block.id == id) else {
+        let lines = vec![format!("Block {id} does not exist")];
+        return (Value::Null, lines, 0);
+    };
+    let (replicas, located) = (block.replicas, &block.located);
+    let excess = replicas.live.saturating_sub(file.replication);
+    let mut lines = vec![
+        format!("Block Id: {id}"),
+        format!("Block belongs to: {}", file.path),
+        format!("No. of Expected Replica: {}", file.replication),
+        format!("No. of live Replica: {}", replicas.live),
+        format!("No. of excess Replica: {excess}"),
+        format!("No. of decommissioned Replica: {}", replicas.decommissioned),
+        format!(
+            "No. of decommissioning Replica: {}",
+            replicas.decommissioning
+        ),
+        format!("No. of corrupted Replica: {}", located.corrupt_replicas),
+    ];
+    let mut code = i32::from(located.locations.is_empty());
+    for node in &located.locations {
+        let state = match &*node.name {
+            _ if located.corrupt => ("CORRUPT", 1),
+            name if leaving.decommissioned.contains(name) => ("DECOMMISSIONED", 2),
+            name if leaving.decommissioning.contains(name) => ("DECOMMISSIONING", 3),
+            _ => ("HEALTHY", 0),
+        };
+        code = state.1;
+        lines.push(format!(
+            "Block replica on datanode/rack: {}{} is {}",
+            node.name, node.rack, state.0
+        ));
+    }
+    let nodes: Vec<&str> = located.locations.iter().map(|node| &*node.name).collect();
+    let row = json!({
+        "path": file.path,
+        "replication": file.replication,
+        "live": replicas.live,
+        "corrupt_replicas": located.corrupt_replicas,
+        "datanodes": nodes,
+    });
+    (row, lines, code)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::fsck::check::tests::file;
+
+    #[test]
+    fn a_block_is_named_as_in_logs() {
+        assert_eq!(parse("blk_12"), Some(BlockId(12)));
+        assert_eq!(parse("blk_12_1001"), Some(BlockId(12)));
+        for bad in ["12", "blk_", "blk_x", ""] {
+            assert_eq!(parse(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn the_last_replica_decides_about_the_exit_code() {
+        let leaving = Leaving {
+            decommissioned: [String::from("dn8")].into(),
+            decommissioning: [String::from("dn9"), String::from("dn10")].into(),
+        };
+        for (replicas, code, last) in [
+            (3, 0, "dn2/default-rack is HEALTHY"),
+            (9, 2, "DECOMMISSIONED"),
+            (10, 3, "DECOMMISSIONING"),
+        ] {
+            let (_, lines, found) =
+                described(&file("/f", &[replicas], false), BlockId(1), &leaving);
+            assert_eq!(found, code);
+            assert!(
+                lines.last().is_some_and(|line| line.ends_with(last)),
+                "{lines:?}"
+            );
+            assert!(lines.contains(&"Block belongs to: /f".to_owned()));
+        }
+        let lost = file("/f", &[0], false);
+        assert_eq!(described(&lost, BlockId(1), &leaving).2, 1);
+    }
+}

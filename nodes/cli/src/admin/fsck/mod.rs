@@ -1,0 +1,341 @@
+//! `hadal fsck`: which files below a path are whole, in HDFS's words.
+
+mod args;
+mod block;
+mod check;
+mod remains;
+mod report;
+
+pub(crate) use args::FsckArgs;
+
+use crate::common::console::{Console, printable};
+use crate::common::exit::USAGE;
+use crate::common::global::Global;
+use crate::common::humanize::{now_ms, report_time};
+use crate::common::operator::{self, Operator};
+use crate::common::paths::join;
+use crate::common::unsupported;
+use anyhow::{Result, anyhow};
+use check::{FileCheck, Leaving, Tally};
+use futures_util::{StreamExt, stream};
+use hadal_client::{FaultClass, FileStatus, inode_path};
+use hadal_proto::admin::{
+    self as operators, DatanodeState, DatanodeStatus, SET_BACK, SafeModeAction,
+};
+use hadal_proto::client::{Request, Response};
+use indicatif::ProgressBar;
+use serde_json::json;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Files checked at once.
+const QUESTIONS: usize = 32;
+
+/// Runs the command.
+pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Result<i32> {
+    let missing = &args.missing;
+    for (given, what) in [
+        (missing.include_snapshots, "-includeSnapshots"),
+        (missing.maintenance, "-maintenance"),
+        (missing.replica_details, "-replicaDetails"),
+        (missing.storagepolicies, "-storagepolicies"),
+        (missing.upgradedomains, "-upgradedomains"),
+    ] {
+        if given {
+            return Ok(unsupported::missing(&console, &format!("fsck {what}")));
+        }
+    }
+    for (given, words) in [
+        (
+            args.replicate,
+            "-replicate has no effect: the NameNode spreads replicas over racks without being asked",
+        ),
+        (
+            args.showprogress,
+            "The fsck switch -showprogress is deprecated and no longer has any effect. Progress is now shown by default.",
+        ),
+    ] {
+        if given {
+            console.remark(words);
+        }
+    }
+    let named = args.path.as_deref();
+    operator::run_on(global, console, named, async |operator| {
+        let path = operator.path(args.path.as_deref().unwrap_or("/"))?;
+        let code = if !args.block_ids.is_empty() {
+            let (_, nodes) = operator.datanodes().await?;
+            block::run(&operator, &args.block_ids, &leaving(&nodes)).await?
+        } else if args.list_corruptfileblocks {
+            list_corrupt(&operator, &path).await?
+        } else {
+            check_all(&operator, &args, &path).await?
+        };
+        Ok(mind_safe_mode(&operator, code).await)
+    })
+}
+
+/// Says so if the NameNode is in safe mode, and returns the exit code. Metadata that were set back are a failure: all files
+/// that they have may be whole, but newer ones are missing.
+async fn mind_safe_mode(operator: &Operator, code: i32) -> i32 {
+    let action = SafeModeAction::Get;
+    let request = operators::Request::SafeMode { action };
+    // Only operators may ask.
+    let answer = operator.ask_active(&request).await;
+    let Ok(operators::Response::SafeMode { on: true, message }) = answer else {
+        return code;
+    };
+    let words = format!("fsck: the NameNode is in safe mode. {message}");
+    if !message.contains(SET_BACK) {
+        operator.console.remark(words);
+        return code;
+    }
+    operator.console.error(words);
+    if code == 0 { 1 } else { code }
+}
+
+async fn list_corrupt(operator: &Operator, path: &str) -> Result<i32> {
+    let mut found: Vec<String> = Vec::new();
+    let mut cookie = 0;
+    loop {
+        let request = Request::ListCorruptFileBlocks {
+            path: path.to_owned(),
+            cookie,
+        };
+        let (paths, next) = match operator.dfs.call(request).await? {
+            Response::CorruptFiles { paths, cookie } => (paths, cookie),
+            other => return Err(anyhow!("unexpected answer {}", other.name())),
+        };
+        found.extend(paths);
+        // A page may contain only files of other directories.
+        if next == cookie {
+            break;
+        }
+        cookie = next;
+    }
+    found.sort();
+    found.dedup();
+    let console = &operator.console;
+    if console.json {
+        console.json(&json!({ "path": path, "corrupt_files": found }));
+    } else if found.is_empty() {
+        console.line(format!(
+            "The filesystem under path '{path}' has no CORRUPT files"
+        ));
+    } else {
+        console.line(format!(
+            "The list of corrupt files under path '{path}' are:"
+        ));
+        for file in &found {
+            console.entry(file);
+        }
+        console.line(format!(
+            "The filesystem under path '{path}' has {} CORRUPT files",
+            found.len()
+        ));
+    }
+    Ok(i32::from(!found.is_empty()))
+}
+
+async fn check_all(operator: &Operator, args: &FsckArgs, path: &str) -> Result<i32> {
+    let console = &operator.console;
+    let started = Instant::now();
+    let Some(top) = operator.dfs.try_file_status(path).await? else {
+        if console.json {
+            console.json(&json!({ "path": path, "status": "NONEXISTENT" }));
+        } else {
+            console.line(format!("\nPath '{path}' does not exist"));
+        }
+        return Ok(1);
+    };
+    if !console.json {
+        console.line(format!(
+            "FSCK started for path {path} at {}",
+            report_time(now_ms())
+        ));
+    }
+    let mut tally = Tally {
+        default_replication: operator.dfs.server_defaults().await?.replication,
+        ..Tally::default()
+    };
+    // Only operators may list all DataNodes. For others, this covers only those that hold a replica.
+    let mut leaving_nodes = Leaving::default();
+    if let Ok((_, nodes)) = operator.datanodes().await {
+        let live = nodes.iter().filter(|node| node.state.is_alive());
+        for node in live {
+            tally.datanodes.insert(node.name.clone());
+            tally.racks.insert(node.rack.clone());
+        }
+        leaving_nodes = leaving(&nodes);
+    }
+    let spinner = if console.shows_progress() {
+        let spinner = ProgressBar::new_spinner();
+        spinner.enable_steady_tick(Duration::from_millis(100));
+        spinner
+    } else {
+        ProgressBar::hidden()
+    };
+    let mut problems = Vec::new();
+    let mut run = Run {
+        operator,
+        args,
+        leaving: &leaving_nodes,
+        tally: &mut tally,
+        problems: &mut problems,
+        spinner: &spinner,
+        failed: false,
+    };
+    run.walk(path, top).await?;
+    let failed = run.failed;
+    spinner.finish_and_clear();
+    let healthy = tally.is_healthy();
+    let verdict = if healthy { "HEALTHY" } else { "CORRUPT" };
+    if console.json {
+        let mut summary = report::summary_json(&tally);
+        summary["path"] = json!(path);
+        summary["status"] = json!(verdict);
+        summary["files"] = json!(problems);
+        summary["failed"] = json!(failed);
+        console.json(&summary);
+    } else {
+        for line in report::summary(&tally) {
+            console.line(line);
+        }
+        console.line(format!(
+            "FSCK ended at {} in {} milliseconds\n\n\nThe filesystem under path '{path}' is {verdict}",
+            report_time(now_ms()),
+            started.elapsed().as_millis()
+        ));
+    }
+    if failed {
+        console.error(format!("Fsck on path '{path}' FAILED"));
+        return Ok(USAGE);
+    }
+    Ok(i32::from(!healthy))
+}
+
+/// The DataNodes that are being decommissioned, or were.
+fn leaving(nodes: &[DatanodeStatus]) -> Leaving {
+    let in_state = |wanted: DatanodeState| {
+        let found = nodes.iter().filter(|node| node.state == wanted);
+        found.map(|node| node.name.clone()).collect()
+    };
+    Leaving {
+        decommissioned: in_state(DatanodeState::Decommissioned),
+        decommissioning: in_state(DatanodeState::Decommissioning),
+    }
+}
+
+/// Does with a file that lost blocks what `-move` and `-delete` ask. If not all that is left could be copied, it is not deleted.
+async fn clear_away(
+    operator: &Operator,
+    args: &FsckArgs,
+    file: &FileCheck,
+    status: &FileStatus,
+) -> Result<()> {
+    let console = &operator.console;
+    if args.move_corrupt {
+        let remains = remains::save(&operator.dfs, file, status).await?;
+        let (directory, files) = (remains.directory, remains.files);
+        console.remark(format!(
+            "{}: what is left is in {directory}, {files} file(s)",
+            file.path
+        ));
+    }
+    if args.delete {
+        let file_now = inode_path(status.inode);
+        operator.dfs.delete(&file_now, false).await?;
+        console.remark(format!("{}: deleted", file.path));
+    }
+    Ok(())
+}
+
+struct Run<'a> {
+    operator: &'a Operator,
+    args: &'a FsckArgs,
+    leaving: &'a Leaving,
+    tally: &'a mut Tally,
+    /// For JSON: files with a problem, or with `-files` all.
+    problems: &'a mut Vec<serde_json::Value>,
+    spinner: &'a ProgressBar,
+    /// A corrupt file could not be moved or deleted.
+    failed: bool,
+}
+
+impl Run<'_> {
+    async fn walk(&mut self, path: &str, top: FileStatus) -> Result<()> {
+        if !top.is_dir {
+            return self.files(vec![(path.to_owned(), top)]).await;
+        }
+        let mut left = vec![path.to_owned()];
+        while let Some(directory) = left.pop() {
+            self.tally.directories += 1;
+            self.spinner.set_message(printable(&directory).into_owned());
+            let entries = match self.operator.dfs.list(&directory).await {
+                // Removed since it was listed.
+                Err(error) if error.class() == Some(FaultClass::NotFound) => continue,
+                entries => entries?,
+            };
+            if self.args.files && !self.operator.console.json {
+                self.operator.console.entry(&format!("{directory} <dir>"));
+            }
+            let (directories, files): (Vec<_>, Vec<_>) = entries
+                .into_iter()
+                .map(|entry| (join(&directory, &entry.name), entry))
+                .partition(|(_, entry)| entry.is_dir);
+            left.extend(directories.into_iter().rev().map(|(path, _)| path));
+            self.files(files).await?;
+        }
+        Ok(())
+    }
+
+    async fn files(&mut self, files: Vec<(String, FileStatus)>) -> Result<()> {
+        let dfs = &self.operator.dfs;
+        let mut answers = stream::iter(files)
+            .map(async |(path, status)| {
+                let located = dfs.locations(&path, 0, u64::MAX).await;
+                (path, status, located)
+            })
+            .buffered(QUESTIONS);
+        let mut lost = Vec::new();
+        while let Some((path, status, located)) = answers.next().await {
+            let located = match located {
+                Err(error) if error.class() == Some(FaultClass::NotFound) => continue,
+                located => located?,
+            };
+            self.spinner.inc(1);
+            if located.under_construction && !self.args.openforwrite {
+                self.tally.add_open(&located);
+                continue;
+            }
+            let file = FileCheck::new(path, &status, located, self.leaving);
+            self.tally.add(&file);
+            let console = &self.operator.console;
+            if console.json {
+                if self.args.files || !file.is_whole() {
+                    self.problems
+                        .push(report::file_json(&file, self.args.blocks));
+                }
+            } else {
+                for line in report::file(&file, self.args) {
+                    console.entry(&line);
+                }
+            }
+            if file.has_lost_blocks() && !file.open {
+                lost.push((file, status));
+            }
+        }
+        drop(answers);
+        for (file, status) in lost {
+            if let Err(error) = clear_away(self.operator, self.args, &file, &status).await {
+                let console = &self.operator.console;
+                console.error(format!(
+                    "fsck: {}: {}",
+                    file.path,
+                    crate::common::exit::told(&error)
+                ));
+                self.failed = true;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,114 @@
+//! `fsck -move`: saves what is left of a file that lost blocks.
+
+use super::check::{Condition, FileCheck};
+use crate::common::paths::join;
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use hadal_client::{CreateOptions, Dfs, DfsOutputStream, FileStatus, TokioRuntime, inode_path};
+
+/// Where HDFS saves such files, too.
+const LOST_FOUND: &str = "/lost+found";
+
+/// What was saved of a file.
+pub(super) struct Remains {
+    /// The directory with the files.
+    pub(super) directory: String,
+    /// How many files it has.
+    pub(super) files: u32,
+}
+
+/// Copies what can be read to the directory `/lost+found/PATH`. As in HDFS, each of the files `0`, `1`, ... there has bytes that
+/// followed one another. They have the owner and the permission of the file.
+///
+/// # Errors
+/// The directory exists already, or something that should be readable was not copied.
+pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Result<Remains> {
+    let directory = format!("{LOST_FOUND}{}", file.path);
+    let there = dfs.try_file_status(&directory).await?;
+    ensure!(there.is_none(), "{directory} exists already");
+    dfs.mkdirs(&directory, 0o755, true).await?;
+    let mut chains = Chains {
+        dfs,
+        directory,
+        status,
+        files: 0,
+        open: None,
+    };
+    // The path may lead to another file by now.
+    let source = inode_path(status.inode);
+    let mut unread = Ok(());
+    for block in &file.blocks {
+        if block.condition == Condition::Missing {
+            chains.end().await?;
+            continue;
+        }
+        let (start, length) = (block.located.offset, block.located.block.length);
+        let mut input = dfs.open(&source).await?;
+        input.seek(start);
+        input.limit(start + length);
+        loop {
+            match input.read_chunk().await {
+                Ok(Some(bytes)) => chains.append(bytes).await?,
+                Ok(None) => break,
+                Err(error) => {
+                    chains.end().await?;
+                    // Nothing else was to be expected of a corrupt block.
+                    if block.condition != Condition::Corrupt {
+                        unread = Err(error);
+                    }
+                    break;
+                }
+            }
+        }
+    }
+    chains.end().await?;
+    let Chains {
+        directory, files, ..
+    } = chains;
+    unread.with_context(|| format!("only a part was copied to {directory}"))?;
+    Ok(Remains { directory, files })
+}
+
+/// The files with what is left.
+struct Chains<'a> {
+    dfs: &'a Dfs,
+    directory: String,
+    /// Of the file that lost blocks.
+    status: &'a FileStatus,
+    files: u32,
+    /// The last file, while it grows.
+    open: Option<DfsOutputStream<TokioRuntime>>,
+}
+
+impl Chains<'_> {
+    async fn append(&mut self, bytes: Bytes) -> Result<()> {
+        let mut stream = match self.open.take() {
+            Some(stream) => stream,
+            None => {
+                let path = join(&self.directory, &self.files.to_string());
+                self.files += 1;
+                let options = CreateOptions {
+                    permission: self.status.permission,
+                    replication: Some(self.status.replication),
+                    block_size: Some(self.status.block_size),
+                    ..CreateOptions::default()
+                };
+                self.dfs.create(&path, &options).await?
+            }
+        };
+        stream.write_bytes(bytes).await?;
+        self.open = Some(stream);
+        Ok(())
+    }
+
+    /// The next bytes do not follow the last ones.
+    async fn end(&mut self) -> Result<()> {
+        if let Some(mut stream) = self.open.take() {
+            stream.close().await?;
+            let file = inode_path(stream.written_file().inode);
+            let FileStatus { owner, group, .. } = self.status;
+            self.dfs.set_owner(&file, Some(owner), Some(group)).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,80 @@
+//! The options that every command accepts.
+
+use super::console::Console;
+use super::session;
+use super::settings::Settings;
+use anyhow::Result;
+use clap::Args;
+use hadal_config::{Config, Loaded};
+use hadal_launcher::NodeArgs;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Options of every command.
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct Global {
+    /// Configuration file [otherwise HADAL_CONFIG, ./hadal-dev/client.toml, ~/.config/hadal/client.toml, /etc/hadal/client.toml, /etc/hadal/hadal.toml; a node: HADAL_CONFIG, /etc/hadal/hadal.toml]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Set a configuration key for this command, as in -D client.replication=2
+    #[arg(short = 'D', global = true, value_name = "KEY=VALUE")]
+    pub(crate) set: Vec<String>,
+    /// The default file system: a nameservice or NameNode of the configured cluster, or file:/// for `dfs`
+    #[arg(long, global = true, value_name = "URI")]
+    pub(crate) fs: Option<String>,
+    /// Print results as JSON
+    #[arg(long, global = true)]
+    pub(crate) json: bool,
+    /// No progress bars, no remarks
+    #[arg(long, global = true)]
+    pub(crate) quiet: bool,
+    /// No colours
+    #[arg(long, global = true)]
+    pub(crate) no_color: bool,
+}
+
+impl Global {
+    /// The configuration keys set on the command line.
+    pub(crate) fn settings(&self) -> Result<Settings> {
+        Settings::read(&self.set, self.fs.as_deref())
+    }
+
+    /// The configuration of a client command, including the keys set on the command line.
+    pub(crate) fn load(&self, console: &Console) -> Result<Loaded> {
+        self.load_with(&self.settings()?, console)
+    }
+
+    /// As [`Global::load`], but the default file system may be the local disk. Also returns its
+    /// URI, if the command line names one.
+    pub(crate) fn load_for_files(&self, console: &Console) -> Result<(Config, Option<String>)> {
+        let settings = self.settings()?;
+        let default = settings.default_fs().map(str::to_owned);
+        let loaded = self.load_with(&settings.without_local(), console)?;
+        Ok((loaded.config, default))
+    }
+
+    fn load_with(&self, settings: &Settings, console: &Console) -> Result<Loaded> {
+        let mut loaded = session::load_config_with(self.config.as_deref(), &settings.own)?;
+        if let Some(chosen) = settings.chosen(&loaded.config.cluster) {
+            loaded.config.cluster = chosen;
+        }
+        settings.check_file_systems(&loaded.config.cluster)?;
+        settings.tell(console);
+        Ok(loaded)
+    }
+
+    pub(crate) fn console(&self) -> Arc<Console> {
+        Arc::new(Console::new(self.json, self.quiet, self.no_color))
+    }
+
+    pub(crate) fn daemon(&self, id: Option<String>) -> Result<NodeArgs> {
+        let config = session::daemon_config_path(self.config.as_deref());
+        let settings = self.settings()?;
+        settings.tell(&self.console());
+        Ok(NodeArgs {
+            config,
+            id,
+            set: settings.own,
+        })
+    }
+}

@@ -1,0 +1,13 @@
+//! What the commands share: global options, the connection to the cluster, paths and output.
+
+pub(crate) mod console;
+pub(crate) mod exit;
+pub(crate) mod global;
+pub(crate) mod humanize;
+pub(crate) mod operator;
+pub(crate) mod paths;
+pub(crate) mod session;
+pub(crate) mod settings;
+pub(crate) mod signals;
+pub(crate) mod unsupported;
+pub(crate) mod uri;

@@ -1,0 +1,267 @@
+//! An operator's connection to the cluster, with the calls that the admin tools share.
+
+use super::console::Console;
+use super::global::Global;
+use super::paths::{EMPTY_PATH, home_of, normalize};
+use super::{session, uri};
+use anyhow::{Context, Result, bail};
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use hadal_client::{ClientError, Dfs, FaultClass};
+use hadal_config::Config;
+use hadal_config::config::Member;
+use hadal_env::Expect;
+use hadal_proto::admin::{DatanodeStatus, NodeStatus, Request, Response};
+use hadal_proto::client::FsStats;
+use hadal_types::{HaState, Role};
+use std::future::Future;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// An operator with a connection.
+pub(crate) struct Operator {
+    pub(crate) dfs: Dfs,
+    pub(crate) config: Config,
+    /// The user of the certificate.
+    pub(crate) user: String,
+    pub(crate) console: Arc<Console>,
+}
+
+/// Runs `work` with a connection.
+pub(crate) fn run<F, W>(global: &Global, console: Arc<Console>, work: W) -> Result<i32>
+where
+    F: Future<Output = Result<i32>>,
+    W: FnOnce(Arc<Operator>) -> F,
+{
+    run_on(global, console, None, work)
+}
+
+/// As [`run`], on the nameservice that `path` names if it is a URI.
+pub(crate) fn run_on<F, W>(
+    global: &Global,
+    console: Arc<Console>,
+    path: Option<&str>,
+    work: W,
+) -> Result<i32>
+where
+    F: Future<Output = Result<i32>>,
+    W: FnOnce(Arc<Operator>) -> F,
+{
+    let mut config = global.load(&console)?.config;
+    if let Some(named) = uri::elsewhere(path, &config.cluster) {
+        config.cluster = named;
+    }
+    let runtime = session::runtime()?;
+    let code = runtime.block_on(async {
+        let (dfs, user) = session::connect_as(&config)?;
+        let operator = Arc::new(Operator {
+            dfs,
+            config,
+            user,
+            console: Arc::clone(&console),
+        });
+        let code = work(Arc::clone(&operator)).await;
+        operator.dfs.close().await;
+        code
+    });
+    console.flush();
+    runtime.shutdown_background();
+    code.map_err(name_unsupported)
+}
+
+/// Makes the refusal of an unsupported feature name Hadoop's exception.
+pub(crate) fn name_unsupported(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref::<ClientError>() {
+        Some(fault) if fault.class() == Some(FaultClass::Unsupported) => {
+            anyhow::anyhow!("UnsupportedOperationException: {fault}")
+        }
+        _ => error,
+    }
+}
+
+impl Operator {
+    /// The absolute path that `written` means. It may be relative to the user's home, or a URI of this cluster.
+    pub(crate) fn path(&self, written: &str) -> Result<String> {
+        anyhow::ensure!(!written.is_empty(), EMPTY_PATH);
+        let path = uri::path_of(written, &self.config.cluster).map_err(anyhow::Error::msg)?;
+        Ok(normalize(&home_of(&self.user), path))
+    }
+
+    /// The NameNode with that id. An empty id means the only NameNode.
+    pub(crate) fn namenode(&self, id: &str) -> Result<&Member> {
+        member("NameNode", &self.config.cluster.namenodes, id)
+    }
+
+    /// The JournalNode of that id.
+    pub(crate) fn journalnode(&self, id: &str) -> Result<&Member> {
+        member("JournalNode", &self.config.cluster.journalnodes, id)
+    }
+
+    /// Asks one node.
+    pub(crate) async fn ask(
+        &self,
+        role: Role,
+        id: &str,
+        address: SocketAddr,
+        request: &Request,
+    ) -> Result<Response, ClientError> {
+        let expect = Expect::node(role, id.to_owned());
+        self.dfs.admin(address, &expect, request).await
+    }
+
+    /// Asks a NameNode.
+    pub(crate) async fn ask_namenode(
+        &self,
+        member: &Member,
+        request: &Request,
+    ) -> Result<Response, ClientError> {
+        self.ask(Role::Namenode, &member.id, member.address, request)
+            .await
+    }
+
+    /// Status of a NameNode.
+    pub(crate) async fn status<'a>(
+        &self,
+        member: &'a Member,
+    ) -> (&'a Member, Result<NodeStatus, String>) {
+        let answer = self.ask_namenode(member, &Request::GetStatus).await;
+        let status = match answer {
+            Ok(Response::Status { status }) => Ok(status),
+            Ok(other) => Err(unexpected(&other).to_string()),
+            Err(error) => Err(error.to_string()),
+        };
+        (member, status)
+    }
+
+    /// Status of every NameNode, in the order of the configuration.
+    pub(crate) async fn statuses(&self) -> Vec<(&Member, Result<NodeStatus, String>)> {
+        let members = &self.config.cluster.namenodes;
+        join_all(members.iter().map(|member| self.status(member))).await
+    }
+
+    /// The active NameNode: the first that says so, without waiting for the others. A single NameNode is not even
+    /// asked.
+    pub(crate) async fn active(&self) -> Result<&Member> {
+        let members = &self.config.cluster.namenodes;
+        if let [only] = &members[..] {
+            return Ok(only);
+        }
+        let mut answers: FuturesUnordered<_> =
+            members.iter().map(|member| self.status(member)).collect();
+        let mut told = Vec::new();
+        while let Some((member, status)) = answers.next().await {
+            match status {
+                Ok(status) if status.state == HaState::Active => return Ok(member),
+                Ok(status) => told.push(format!("{} is {}", member.id, status.state)),
+                Err(error) => told.push(format!("{}: {error}", member.id)),
+            }
+        }
+        told.sort();
+        bail!("no NameNode is active: {}", told.join("; "))
+    }
+
+    /// Asks the active NameNode.
+    pub(crate) async fn ask_active(&self, request: &Request) -> Result<Response> {
+        let active = self.active().await?;
+        Ok(self.ask_namenode(active, request).await?)
+    }
+
+    /// All DataNodes as the active NameNode sees them.
+    pub(crate) async fn datanodes(&self) -> Result<(FsStats, Vec<DatanodeStatus>)> {
+        match self.ask_active(&Request::DatanodeReport).await? {
+            Response::Datanodes { stats, nodes } => Ok((stats, nodes)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Name and address of the DataNode with that id or at that address.
+    pub(crate) async fn datanode(&self, id: &str) -> Result<(String, SocketAddr)> {
+        let (_, nodes) = self.datanodes().await?;
+        let at: Option<SocketAddr> = id.parse().ok();
+        let found = nodes
+            .iter()
+            .find(|node| node.name == id || Some(node.address) == at);
+        let Some(node) = found else {
+            let known: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
+            bail!(
+                "the NameNode knows no DataNode `{id}'; it knows: {}",
+                listed(&known)
+            );
+        };
+        Ok((node.name.clone(), node.address))
+    }
+}
+
+fn member<'a>(what: &str, members: &'a [Member], id: &str) -> Result<&'a Member> {
+    members
+        .iter()
+        .find(|member| member.id == id)
+        .with_context(|| {
+            let known: Vec<&str> = members.iter().map(|member| member.id.as_str()).collect();
+            format!(
+                "the configuration names no {what} `{id}'; it names: {}",
+                listed(&known)
+            )
+        })
+}
+
+fn listed(names: &[&str]) -> String {
+    match names {
+        [] => "none".into(),
+        _ => names.join(", "),
+    }
+}
+
+/// An answer that does not fit the question.
+pub(crate) fn unexpected(response: &Response) -> anyhow::Error {
+    anyhow::anyhow!(
+        "unexpected answer {}: the node runs another version",
+        response.name()
+    )
+}
+
+/// The pause between two polls of a NameNode.
+pub(crate) const WAIT: Duration = Duration::from_millis(250);
+
+/// Asks the active NameNode again while it cannot do it yet, as when it has just started.
+pub(crate) async fn when_ready(operator: &Operator, request: &Request) -> Result<Response> {
+    let began = Instant::now();
+    let window = operator.config.client.retry_window.0;
+    loop {
+        let active = operator.active().await?;
+        match operator.ask_namenode(active, request).await {
+            Ok(response) => return Ok(response),
+            Err(error)
+                if error.class() == Some(FaultClass::Retry)
+                    && began.elapsed() < Duration::from_millis(window) =>
+            {
+                tokio::time::sleep(WAIT).await;
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_ids_name_the_known_ones() {
+        let members = [Member {
+            id: "nn1".into(),
+            address: ([127, 0, 0, 1], 1).into(),
+            http: None,
+        }];
+        assert_eq!(member("NameNode", &members, "nn1").unwrap().id, "nn1");
+        let error = member("NameNode", &members, "nn2").unwrap_err().to_string();
+        assert_eq!(
+            error,
+            "the configuration names no NameNode `nn2'; it names: nn1"
+        );
+        let error = member("JournalNode", &[], "jn1").unwrap_err().to_string();
+        assert!(error.ends_with("it names: none"));
+    }
+}

@@ -1,0 +1,225 @@
+//! Settings of a single command, from `-D KEY=VALUE` and `-fs URI`, with Hadal's key names or Hadoop's.
+
+use super::console::Console;
+use super::uri;
+use anyhow::{Result, anyhow, bail};
+use hadal_config::config::Cluster;
+
+/// Hadoop's names of settings that Hadal has, too.
+const HADOOP_KEYS: [(&str, &str); 11] = [
+    ("dfs.replication", "client.replication"),
+    ("dfs.blocksize", "client.block_size"),
+    ("dfs.block.size", "client.block_size"),
+    ("fs.permissions.umask-mode", "client.umask"),
+    ("dfs.permissions.enabled", "namenode.permissions_enabled"),
+    ("dfs.permissions.superusergroup", "cluster.supergroup"),
+    ("dfs.nameservices", "cluster.nameservice"),
+    ("dfs.namenode.name.dir", "namenode.dir"),
+    ("dfs.datanode.data.dir", "datanode.dirs"),
+    ("dfs.journalnode.edits.dir", "journalnode.dir"),
+    ("dfs.heartbeat.interval", "datanode.heartbeat_interval"),
+];
+/// Hadoop's keys for the default file system, which here is the configured cluster.
+const DEFAULT_FS: [&str; 2] = ["fs.defaultFS", "fs.default.name"];
+/// Prefixes of Hadoop's keys. Scripts pass such keys for MapReduce and for Hadoop's own client.
+const HADOOP_PREFIXES: [&str; 24] = [
+    "dfs.",
+    "file.",
+    "fs.",
+    "ftp.",
+    "ha.failover-controller.",
+    "ha.health-monitor.",
+    "ha.zookeeper.",
+    "hadoop.",
+    "hive.",
+    "httpfs.",
+    "io.",
+    "ipc.",
+    "map.",
+    "mapred.",
+    "mapreduce.",
+    "net.",
+    "nfs.",
+    "rpc.",
+    "security.",
+    "seq.",
+    "spark.",
+    "tez.",
+    "tfile.",
+    "yarn.",
+];
+/// Similarity (0 to 1) from which an unknown key counts as a misspelt known one.
+const MISSPELT: f64 = 0.9;
+
+/// Hadal's name of a key that may be Hadoop's.
+pub(crate) fn own_key(key: &str) -> &str {
+    let found = HADOOP_KEYS.iter().find(|(hadoop, _)| *hadoop == key);
+    found.map_or(key, |(_, own)| own)
+}
+
+/// Whether the key sets the default file system.
+pub(crate) fn is_default_fs(key: &str) -> bool {
+    DEFAULT_FS.contains(&key)
+}
+
+/// The settings of one command.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Settings {
+    /// Hadal's keys (`section.key`) and their values.
+    pub(crate) own: Vec<(String, String)>,
+    /// URIs of the file systems that the command asks for. They must mean the configured cluster.
+    file_systems: Vec<String>,
+    /// Hadoop's keys that have no effect here.
+    without_meaning: Vec<String>,
+}
+
+impl Settings {
+    /// Reads `KEY=VALUE` settings, and what `-fs` says.
+    pub(crate) fn read(settings: &[String], file_system: Option<&str>) -> Result<Self> {
+        let mut read = Self::default();
+        for setting in settings {
+            let Some((key, value)) = setting.split_once('=') else {
+                bail!("-D takes KEY=VALUE, as in -D client.replication=2, not `{setting}'");
+            };
+            if is_default_fs(key) {
+                read.file_systems.push(value.to_owned());
+            } else if own_key(key) != key {
+                check(key, value)?;
+                read.own.push((own_key(key).to_owned(), value.to_owned()));
+            } else if HADOOP_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
+                read.without_meaning.push(key.to_owned());
+            } else {
+                read.own.push((key.to_owned(), value.to_owned()));
+            }
+        }
+        read.file_systems.extend(file_system.map(str::to_owned));
+        Ok(read)
+    }
+
+    /// Prints the settings that have no effect, in one line.
+    pub(crate) fn tell(&self, console: &Console) {
+        if let Some(line) = self.remark() {
+            console.remark(line);
+        }
+    }
+
+    fn remark(&self) -> Option<String> {
+        let named = |key: &String| {
+            let known = HADOOP_KEYS.iter().map(|(hadoop, _)| *hadoop);
+            match hadal_config::nearest(key, known, MISSPELT) {
+                Some(nearest) => format!("{key} (did you mean {nearest}?)"),
+                None => key.clone(),
+            }
+        };
+        let keys: Vec<String> = self.without_meaning.iter().map(named).collect();
+        (!keys.is_empty())
+            .then(|| format!("ignored, without meaning in Hadal: {}", keys.join(", ")))
+    }
+
+    /// The URI of the default file system, if the command line names one. The last one wins.
+    pub(crate) fn default_fs(&self) -> Option<&str> {
+        self.file_systems.last().map(String::as_str)
+    }
+
+    /// Removes the `file:` URIs, which only `hadal dfs` accepts.
+    pub(crate) fn without_local(mut self) -> Self {
+        self.file_systems.retain(|uri| !uri::is_local(uri));
+        self
+    }
+
+    /// The cluster as the nameservice that the command asks for sees it.
+    pub(crate) fn chosen(&self, cluster: &Cluster) -> Option<Cluster> {
+        uri::nameservice_of(self.default_fs()?, cluster)
+    }
+
+    /// Refuses any file system other than the configured cluster.
+    pub(crate) fn check_file_systems(&self, cluster: &Cluster) -> Result<()> {
+        for uri in &self.file_systems {
+            if !uri.contains(":/") {
+                bail!("`{uri}' is not the URI of a file system, as in hdfs://nameservice");
+            }
+            uri::path_of(uri, cluster).map_err(|error| anyhow!(error))?;
+        }
+        Ok(())
+    }
+}
+
+/// Under Hadal's key names, 0 means the cluster's default. Under Hadoop's it is a number like any other, and not a
+/// valid one.
+fn check(key: &str, value: &str) -> Result<()> {
+    let counts = matches!(own_key(key), "client.replication" | "client.block_size");
+    if counts && value.trim().parse::<u64>() == Ok(0) {
+        bail!("{key}={value}: it must be at least 1")
+    } else {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(settings: &[&str]) -> Result<Settings> {
+        let settings: Vec<String> = settings.iter().map(|&setting| setting.into()).collect();
+        Settings::read(&settings, None)
+    }
+
+    #[test]
+    fn hadoop_s_keys_are_translated_or_named_as_ignored() {
+        let settings = read(&[
+            "dfs.replication=2",
+            "tls.name=a=b",
+            "mapreduce.job.queuename=x",
+            "dfs.client.use.datanode.hostname=true",
+            "io.file.buffer.size=4096",
+            "dfs.replicaton=1",
+        ])
+        .unwrap();
+        let own = [("client.replication", "2"), ("tls.name", "a=b")];
+        let own = own.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        assert_eq!(settings.own, own);
+        assert_eq!(
+            settings.remark().unwrap(),
+            "ignored, without meaning in Hadal: mapreduce.job.queuename, dfs.client.use.datanode.hostname, \
+             io.file.buffer.size, dfs.replicaton (did you mean dfs.replication?)"
+        );
+        assert_eq!(read(&["client.umask=077"]).unwrap().remark(), None);
+    }
+
+    #[test]
+    fn misspelt_keys_of_hadal_s_own_are_left_to_be_refused() {
+        for key in ["client.replicaton", "clinet.replication", "ha.automatc"] {
+            let settings = read(&[&format!("{key}=1")]).unwrap();
+            assert_eq!(settings.own, [(key.to_owned(), "1".to_owned())]);
+            assert!(hadal_config::load(None, [], &settings.own).is_err());
+        }
+        assert!(read(&["nonsense"]).is_err());
+    }
+
+    #[test]
+    fn no_replicas_and_no_bytes_are_refused() {
+        for setting in ["dfs.replication=0", "dfs.blocksize=0"] {
+            let error = read(&[setting]).unwrap_err().to_string();
+            assert!(error.contains(setting), "{error}");
+        }
+    }
+
+    #[test]
+    fn only_the_configured_cluster_is_worked_on() {
+        let cluster = Cluster {
+            nameservice: "lake".into(),
+            ..Cluster::default()
+        };
+        let judged = |setting: &str| {
+            let settings = read(&[setting]).unwrap();
+            settings.check_file_systems(&cluster).is_ok()
+        };
+        assert!(judged("fs.defaultFS=hdfs://lake"));
+        assert!(judged("fs.default.name=hdfs://lake/"));
+        assert!(!judged("fs.defaultFS=hdfs://sea.invalid"));
+        assert!(!judged("fs.defaultFS=file:///"));
+        assert!(!judged("fs.defaultFS=lake"));
+        let by_option = Settings::read(&[], Some("hdfs://sea.invalid")).unwrap();
+        assert!(by_option.check_file_systems(&cluster).is_err());
+    }
+}

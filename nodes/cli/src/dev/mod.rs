@@ -1,0 +1,14 @@
+//! `hadal dev`: a cluster of real processes on this machine, with its own certificates and configuration.
+
+mod cluster;
+pub(crate) mod demo;
+mod layout;
+mod process;
+mod shape;
+mod status;
+
+pub(crate) use cluster::{down, kill, start, stop, up};
+pub(crate) use shape::UpArgs;
+pub(crate) use status::status;
+
+pub(crate) use cluster::{Cluster, kill_process};

@@ -1,0 +1,210 @@
+//! `hadal client-config --hadoop`: what programs written for HDFS need to know of this cluster.
+
+use crate::common::console::Console;
+use crate::common::global::Global;
+use crate::common::uri;
+use crate::viewers::escaped;
+use anyhow::{Context, Result, bail};
+use clap::Args;
+use hadal_config::config::{Cluster, Config};
+use std::fmt::Write;
+use std::path::PathBuf;
+
+/// Options of the command.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ClientConfigArgs {
+    /// For Hadoop's clients; there is no other kind
+    #[arg(long, required = true)]
+    hadoop: bool,
+    /// Write core-site.xml and hdfs-site.xml into this directory, for HADOOP_CONF_DIR, instead of printing all in one
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// Let short-circuit readers cache replicas until the DataNode invalidates them. Their libhadoop.so must match their jars
+    #[arg(long)]
+    shared_memory: bool,
+}
+
+/// Names and values of one file.
+type Properties = Vec<(String, String)>;
+
+/// Runs the command.
+pub(crate) fn run(global: &Global, console: &Console, args: &ClientConfigArgs) -> Result<i32> {
+    let config = global.load(console)?.config;
+    let (core, hdfs) = (core_site(&config)?, hdfs_site(&config));
+    let hdfs = [hdfs, short_circuit(&config, args.shared_memory)].concat();
+    let Some(dir) = &args.dir else {
+        console.line(document([core, hdfs].concat()).trim_end());
+        console.flush();
+        return Ok(0);
+    };
+    std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    for (name, properties) in [("core-site.xml", core), ("hdfs-site.xml", hdfs)] {
+        let path = dir.join(name);
+        std::fs::write(&path, document(properties))
+            .with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    Ok(0)
+}
+
+fn core_site(config: &Config) -> Result<Properties> {
+    let cluster = &config.cluster;
+    if cluster.nameservice.is_empty() && cluster.namenodes.len() > 1 {
+        bail!(
+            "cluster.nameservice is empty: Hadoop's clients need a name for a cluster of several NameNodes"
+        );
+    }
+    let default_fs = uri::default_fs(cluster).context(
+        "cluster.namenodes is empty: name the configuration of a cluster with --config FILE or HADAL_CONFIG",
+    )?;
+    Ok(vec![("fs.defaultFS".into(), default_fs)])
+}
+
+fn hdfs_site(config: &Config) -> Properties {
+    let (cluster, namenode) = (&config.cluster, &config.namenode);
+    let mut properties = vec![
+        ("dfs.replication".into(), namenode.replication.to_string()),
+        ("dfs.blocksize".into(), namenode.block_size.0.to_string()),
+    ];
+    if cluster.nameservice.is_empty() {
+        return properties;
+    }
+    let names = cluster.nameservice_names().join(",");
+    properties.extend([
+        ("dfs.nameservices".into(), names),
+        // Another NameNode takes over within a second. Hadoop's default pauses of up to 15 s are far too long.
+        ("dfs.client.failover.sleep.base.millis".into(), "50".into()),
+        ("dfs.client.failover.sleep.max.millis".into(), "1000".into()),
+    ]);
+    for seen in cluster.of_each_nameservice() {
+        properties.extend(nameservice(&seen));
+    }
+    properties
+}
+
+fn short_circuit(config: &Config, uses_shared_memory: bool) -> Properties {
+    let socket = config.hadoop.domain_socket.as_str();
+    if socket.is_empty() {
+        return Vec::new();
+    }
+    let mut properties = vec![
+        ("dfs.client.read.shortcircuit", "true"),
+        ("dfs.domain.socket.path", socket),
+    ];
+    if !uses_shared_memory {
+        // Shared memory crashes a JVM whose jars are newer than the host's libhadoop.so. Without
+        // it a client cannot learn that a replica has changed, so it must reopen replicas soon:
+        // until then its reads of a changed one fail over or are retried, for at least 9 s.
+        properties.extend([
+            (
+                "dfs.short.circuit.shared.memory.watcher.interrupt.check.ms",
+                "0",
+            ),
+            (
+                "dfs.client.read.short.circuit.replica.stale.threshold.ms",
+                "3000",
+            ),
+        ]);
+    }
+    let owned = |(name, value): (&str, &str)| (name.into(), value.into());
+    properties.into_iter().map(owned).collect()
+}
+
+/// How clients reach the NameNodes of one nameservice.
+fn nameservice(cluster: &Cluster) -> Properties {
+    let name = &cluster.nameservice;
+    let ids: Vec<&str> = cluster.namenodes.iter().map(|it| it.id.as_str()).collect();
+    let provider =
+        "org.apache.hadoop.hdfs.server.namenode.ha.ConfiguredFailoverProxyProvider".to_owned();
+    let mut properties = vec![
+        (format!("dfs.ha.namenodes.{name}"), ids.join(",")),
+        (
+            format!("dfs.client.failover.proxy.provider.{name}"),
+            provider,
+        ),
+    ];
+    for member in &cluster.namenodes {
+        let key = |what: &str| format!("dfs.namenode.{what}.{name}.{}", member.id);
+        properties.push((key("rpc-address"), member.address.to_string()));
+        if let Some(http) = member.http {
+            properties.push((key("http-address"), http.to_string()));
+        }
+    }
+    properties
+}
+
+fn document(properties: Properties) -> String {
+    let mut text = String::from("<?xml version=\"1.0\"?>\n<configuration>\n");
+    for (name, value) in properties {
+        let (name, value) = (escaped(&name), escaped(&value));
+        writeln!(
+            text,
+            "  <property><name>{name}</name><value>{value}</value></property>"
+        )
+        .expect("a text takes everything");
+    }
+    text + "</configuration>\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hadal_config::config::{Member, Nameservice};
+
+    fn config(nameservice: &str, namenodes: u16) -> Config {
+        let mut config = Config::default();
+        config.cluster.nameservice = nameservice.into();
+        config.cluster.namenodes = (1..=namenodes)
+            .map(|number| Member {
+                id: format!("nn{number}"),
+                address: ([10, 0, 0, number as u8], 8020).into(),
+                http: None,
+            })
+            .collect();
+        config
+    }
+
+    #[test]
+    fn a_pair_of_namenodes_is_named_by_its_nameservice() {
+        let config = config("lake", 2);
+        assert_eq!(core_site(&config).unwrap()[0].1, "hdfs://lake");
+        let properties = hdfs_site(&config);
+        for (name, value) in [
+            ("dfs.ha.namenodes.lake", "nn1,nn2"),
+            ("dfs.namenode.rpc-address.lake.nn2", "10.0.0.2:8020"),
+        ] {
+            assert!(properties.contains(&(name.into(), value.into())), "{name}");
+        }
+    }
+
+    #[test]
+    fn all_nameservices_are_named() {
+        let mut config = config("lake", 2);
+        config.cluster.nameservices = vec![Nameservice {
+            name: "pond".into(),
+            namenodes: vec![Member {
+                id: "nn3".into(),
+                address: ([10, 0, 0, 3], 8020).into(),
+                http: None,
+            }],
+            journalnodes: Vec::new(),
+        }];
+        let properties = hdfs_site(&config);
+        for (name, value) in [
+            ("dfs.nameservices", "lake,pond"),
+            ("dfs.ha.namenodes.lake", "nn1,nn2"),
+            ("dfs.ha.namenodes.pond", "nn3"),
+            ("dfs.namenode.rpc-address.pond.nn3", "10.0.0.3:8020"),
+        ] {
+            assert!(properties.contains(&(name.into(), value.into())), "{name}");
+        }
+    }
+
+    #[test]
+    fn several_namenodes_need_a_name() {
+        assert!(core_site(&config("", 2)).is_err());
+        assert_eq!(
+            core_site(&config("", 1)).unwrap()[0].1,
+            "hdfs://10.0.0.1:8020"
+        );
+    }
+}

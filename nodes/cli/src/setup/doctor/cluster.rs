@@ -1,0 +1,382 @@
+//! The nodes of the cluster: whether they answer, which version they run, and what their clocks show.
+
+use super::finding::{Finding, Verdict};
+use crate::common::session;
+use anyhow::Result;
+use futures_util::future::join_all;
+use hadal_client::{ClientError, Dfs};
+use hadal_config::Config;
+use hadal_config::config::Member;
+use hadal_env::Expect;
+use hadal_proto::admin::{DatanodeState, Request, Response};
+use hadal_proto::transfer::DatanodeInfo;
+use hadal_types::{HaState, Role};
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// Time limit for a node to answer, in milliseconds.
+const ANSWER_MS: u64 = 3_000;
+/// Clocks further apart than this many milliseconds are reported.
+const APART_MS: u64 = 1_000;
+/// Clocks further apart than this many milliseconds are wrong: certificates and tokens may be refused. Kerberos has the
+/// same limit.
+const FAR_APART_MS: u64 = 5 * 60_000;
+
+/// What a node answered.
+#[derive(Clone, Debug)]
+enum Answer {
+    Status {
+        name: String,
+        state: HaState,
+        software: String,
+        /// How far its clock is ahead of this host's, in milliseconds.
+        ahead_ms: i64,
+    },
+    /// It is there, but says no more than this.
+    Refusal(String),
+    /// It does not answer, for this reason.
+    Silence(String),
+}
+
+/// A node that was asked.
+#[derive(Clone, Debug)]
+struct Asked {
+    role: Role,
+    name: String,
+    address: SocketAddr,
+    answer: Answer,
+}
+
+/// The nodes that the configuration names, and the DataNode of this host.
+#[derive(Default)]
+pub(super) struct Cluster {
+    asked: Vec<Asked>,
+    /// Names and versions of the live DataNodes.
+    datanodes: Vec<(String, String)>,
+    /// What the DataNode of this host holds of each nameservice, if there are several and it answers.
+    pools: Option<Finding>,
+    /// Why nobody was asked.
+    problem: Option<String>,
+}
+
+fn wall_ms() -> i64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    now.map_or(0, |now| i64::try_from(now.as_millis()).unwrap_or(i64::MAX))
+}
+
+async fn status(dfs: &Dfs, address: SocketAddr, expect: &Expect) -> Answer {
+    let before = wall_ms();
+    let answer = dfs.admin(address, expect, &Request::GetStatus).await;
+    let after = wall_ms();
+    match answer {
+        Ok(Response::Status { status }) => {
+            // It looked at its clock at some moment in between. Only what is certain counts.
+            let theirs = i64::try_from(status.wall_ms).unwrap_or(i64::MAX);
+            let ahead_ms = (theirs - after).max(0) + (theirs - before).min(0);
+            Answer::Status {
+                name: status.name,
+                state: status.state,
+                software: status.software,
+                ahead_ms,
+            }
+        }
+        Ok(other) => Answer::Refusal(format!("it answered {}", other.name())),
+        Err(ClientError::Fault(fault)) => Answer::Refusal(fault.to_string()),
+        Err(ClientError::Unreachable { reason, .. }) => Answer::Silence(reason),
+        Err(error) => Answer::Silence(error.to_string()),
+    }
+}
+
+/// Where the DataNode of this host answers.
+fn own_datanode(config: &Config) -> SocketAddr {
+    let mut address = config.datanode.address;
+    if address.ip().is_unspecified() {
+        address.set_ip(match address {
+            SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+            SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+        });
+    }
+    address
+}
+
+impl Cluster {
+    /// Asks all nodes at once.
+    pub(super) fn ask(config: &Config) -> Result<Self> {
+        let nothing = |problem: String| Self {
+            problem: Some(problem),
+            ..Self::default()
+        };
+        let nodes = &config.cluster;
+        if nodes.namenodes.is_empty() {
+            return Ok(nothing(
+                "no NameNode is configured (cluster.namenodes)".into(),
+            ));
+        }
+        // The check of the certificates says what is wrong with them.
+        let Ok(identity) = session::identity(config) else {
+            return Ok(nothing("there is no certificate to ask with".into()));
+        };
+        let mut options = hadal_launcher::client_options(config)?;
+        options.failover.window_ms = ANSWER_MS;
+        let runtime = session::runtime()?;
+        let cluster = runtime.block_on(async {
+            let dfs = hadal_client::connect(options, &identity)?;
+            let member = |role: Role, member: &Member| {
+                let (dfs, name, address) = (&dfs, member.id.clone(), member.address);
+                async move {
+                    let answer = status(dfs, address, &Expect::node(role, name.clone())).await;
+                    Asked {
+                        role,
+                        name,
+                        address,
+                        answer,
+                    }
+                }
+            };
+            let namenodes = nodes.all_namenodes();
+            let journalnodes = nodes.all_journalnodes();
+            let all = namenodes
+                .map(|it| member(Role::Namenode, it))
+                .chain(journalnodes.map(|it| member(Role::Journalnode, it)));
+            let (address, expect) = (own_datanode(config), Expect::role(Role::Datanode));
+            let (mut asked, answer) =
+                futures_util::join!(join_all(all), status(&dfs, address, &expect));
+            asked.push(Asked {
+                role: Role::Datanode,
+                name: "DataNode".into(),
+                address: config.datanode.address,
+                answer,
+            });
+            let datanodes = datanodes(&dfs, &asked).await;
+            let pools = if nodes.nameservices.is_empty() {
+                None
+            } else {
+                dfs.datanode_info(address, None).await.ok()
+            };
+            dfs.close().await;
+            anyhow::Ok(Self {
+                asked,
+                datanodes,
+                pools: pools.map(|info| block_pools(&nodes.nameservice_names(), &info)),
+                problem: None,
+            })
+        });
+        runtime.shutdown_background();
+        cluster
+    }
+
+    /// Whether a node with this address answers; `None` if it was not asked.
+    pub(super) fn answers_at(&self, address: SocketAddr) -> Option<bool> {
+        let asked = self.asked.iter().find(|asked| asked.address == address)?;
+        Some(!matches!(asked.answer, Answer::Silence(_)))
+    }
+
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        if let Some(problem) = &self.problem {
+            return vec![Finding::skipped("cluster", problem)];
+        }
+        let is_up = self
+            .asked
+            .iter()
+            .any(|asked| !matches!(asked.answer, Answer::Silence(_)));
+        // There may be no DataNode on this host.
+        let members = self
+            .asked
+            .iter()
+            .filter(|asked| asked.role != Role::Datanode);
+        let mut findings: Vec<Finding> = members.map(|asked| node(asked, is_up)).collect();
+        findings.extend(self.pools.clone());
+        findings.extend(self.versions());
+        findings.extend(self.clocks());
+        findings
+    }
+
+    fn versions(&self) -> Option<Finding> {
+        let mut versions: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for asked in &self.asked {
+            if let Answer::Status { name, software, .. } = &asked.answer {
+                versions.entry(software).or_default().push(name);
+            }
+        }
+        for (name, version) in &self.datanodes {
+            versions.entry(version).or_default().push(name);
+        }
+        let all = versions.iter().map(|(version, names)| {
+            let mut names = names.clone();
+            names.sort_unstable();
+            names.dedup();
+            format!("{version}: {}", names.join(", "))
+        });
+        let all = all.collect::<Vec<_>>().join("; ");
+        match versions.len() {
+            0 => None,
+            1 => Some(Finding::good("versions", all)),
+            _ => Some(Finding::new(
+                "versions",
+                Verdict::Poor,
+                all,
+                "bring all nodes to the same version",
+            )),
+        }
+    }
+
+    fn clocks(&self) -> Option<Finding> {
+        let mut known = 0;
+        let mut apart = Vec::new();
+        let mut furthest = 0;
+        for asked in &self.asked {
+            let Answer::Status { name, ahead_ms, .. } = &asked.answer else {
+                continue;
+            };
+            known += 1;
+            if ahead_ms.unsigned_abs() > APART_MS {
+                let seconds = ahead_ms.unsigned_abs().div_ceil(1_000);
+                let side = if *ahead_ms > 0 { "ahead" } else { "behind" };
+                apart.push(format!("{name} is {seconds} s {side}"));
+                furthest = furthest.max(ahead_ms.unsigned_abs());
+            }
+        }
+        if known == 0 {
+            return None;
+        }
+        if apart.is_empty() {
+            let detail = format!("within a second of those of {known} nodes");
+            return Some(Finding::good("clock", detail));
+        }
+        let verdict = if furthest > FAR_APART_MS {
+            Verdict::Bad
+        } else {
+            Verdict::Poor
+        };
+        Some(Finding::new(
+            "clock",
+            verdict,
+            format!("compared with this host, {}", apart.join(", ")),
+            "synchronize the clocks of all hosts by NTP: `timedatectl' says where it is off",
+        ))
+    }
+}
+
+/// Names and versions of the DataNodes that the active NameNode counts as live.
+async fn datanodes(dfs: &Dfs, asked: &[Asked]) -> Vec<(String, String)> {
+    let active = asked.iter().find(
+        |asked| matches!(&asked.answer, Answer::Status { state, .. } if *state == HaState::Active),
+    );
+    let Some(active) = active else {
+        return Vec::new();
+    };
+    let expect = Expect::node(active.role, active.name.clone());
+    let request = Request::DatanodeReport;
+    match dfs.admin(active.address, &expect, &request).await {
+        Ok(Response::Datanodes { nodes, .. }) => nodes
+            .into_iter()
+            .filter(|node| node.state == DatanodeState::Live)
+            .map(|node| (node.name, node.software))
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Whether the DataNode serves all of these nameservices.
+fn block_pools(nameservices: &[&str], info: &DatanodeInfo) -> Finding {
+    let check = "block pools of the DataNode on this host";
+    let pools = info.pools.iter().map(|pool| {
+        let (name, id) = (&pool.nameservice, &pool.pool);
+        format!("{name}: {} replicas in {id}", pool.blocks)
+    });
+    let detail = pools.collect::<Vec<_>>().join(", ");
+    let is_served = |name: &&&str| info.pools.iter().any(|pool| pool.nameservice == **name);
+    let missing: Vec<&str> = nameservices
+        .iter()
+        .filter(|name| !is_served(name))
+        .copied()
+        .collect();
+    if missing.is_empty() {
+        return Finding::good(check, detail);
+    }
+    Finding::new(
+        check,
+        Verdict::Poor,
+        format!("{detail}; it has not met {} yet", missing.join(", ")),
+        "start the NameNodes of that nameservice; if they run, the log of the DataNode says what is wrong, and a new nameservice needs its restart",
+    )
+}
+
+/// `is_up`: other nodes of the cluster answer.
+fn node(asked: &Asked, is_up: bool) -> Finding {
+    let check = format!("{}/{} at {}", asked.role, asked.name, asked.address);
+    let reason = match &asked.answer {
+        Answer::Status { state, .. } if asked.role == Role::Namenode => {
+            return Finding::good(check, format!("answers, and is {state}"));
+        }
+        Answer::Status { .. } => return Finding::good(check, "answers"),
+        Answer::Refusal(told) => return Finding::good(check, format!("answers: {told}")),
+        Answer::Silence(reason) => reason,
+    };
+    // Before the first start nothing answers, and nothing is wrong.
+    let verdict = if is_up { Verdict::Bad } else { Verdict::Poor };
+    Finding::new(
+        check,
+        verdict,
+        reason,
+        "start it; if it runs, check its address in the configuration, and that UDP gets through the firewall",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn asked(name: &str, answer: Answer) -> Asked {
+        Asked {
+            role: Role::Journalnode,
+            name: name.into(),
+            address: ([127, 0, 0, 1], 8485).into(),
+            answer,
+        }
+    }
+
+    fn answers(name: &str, software: &str, ahead_ms: i64) -> Asked {
+        let answer = Answer::Status {
+            name: name.into(),
+            state: HaState::Initializing,
+            software: software.into(),
+            ahead_ms,
+        };
+        asked(name, answer)
+    }
+
+    fn verdicts(nodes: Vec<Asked>) -> Vec<(String, Verdict)> {
+        let cluster = Cluster {
+            asked: nodes,
+            ..Cluster::default()
+        };
+        let findings = cluster.findings().into_iter();
+        findings
+            .map(|finding| (finding.check, finding.verdict))
+            .collect()
+    }
+
+    #[test]
+    fn a_silent_node_is_wrong_only_in_a_running_cluster() {
+        let silent = || asked("jn1", Answer::Silence("nobody there".into()));
+        let of = |nodes| verdicts(nodes)[0].1;
+        assert_eq!(of(vec![silent(), answers("jn2", "1", 0)]), Verdict::Bad);
+        assert_eq!(of(vec![silent(), silent()]), Verdict::Poor);
+    }
+
+    #[test]
+    fn clocks_and_versions_that_differ_are_told() {
+        let of = |check: &str, ahead_ms, version| {
+            let nodes = vec![answers("jn1", "1", 0), answers("jn2", version, ahead_ms)];
+            let found = verdicts(nodes).into_iter().find(|(name, _)| name == check);
+            found.expect("it is checked").1
+        };
+        assert_eq!(of("clock", 900, "1"), Verdict::Good);
+        assert_eq!(of("clock", -1_100, "1"), Verdict::Poor);
+        assert_eq!(of("clock", 301_000, "1"), Verdict::Bad);
+        assert_eq!(of("versions", 0, "1"), Verdict::Good);
+        assert_eq!(of("versions", 0, "2"), Verdict::Poor);
+    }
+}

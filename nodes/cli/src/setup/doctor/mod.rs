@@ -1,0 +1,79 @@
+//! `hadal doctor`: what is wrong with this host and its nodes, and how to mend it.
+
+mod certificates;
+mod cluster;
+mod finding;
+mod interface;
+mod machine;
+mod network;
+mod storage;
+
+use crate::common::console::Console;
+use crate::common::global::Global;
+use anyhow::Result;
+use clap::Args;
+use finding::{Finding, Verdict};
+use serde_json::json;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// What to look at.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct DoctorArgs {
+    /// Directories that are to hold data [default: those of the configuration that exist]
+    #[arg(long = "dir", value_name = "DIR")]
+    dirs: Vec<PathBuf>,
+}
+
+/// Runs all checks. The exit code is 1 if one failed.
+pub(crate) fn run(global: &Global, console: Arc<Console>, args: &DoctorArgs) -> Result<i32> {
+    let loaded = global.load(&console)?;
+    let config = &loaded.config;
+    let cluster = cluster::Cluster::ask(config)?;
+    let mut findings = machine::check();
+    findings.extend(network::buffers());
+    findings.extend(interface::check(config));
+    findings.extend(storage::check(&storage::directories(config, &args.dirs)));
+    findings.extend(storage::disks(config));
+    findings.extend(network::ports(config, &cluster));
+    findings.extend(certificates::check(config));
+    findings.extend(cluster.findings());
+    let bad = findings
+        .iter()
+        .any(|finding| finding.verdict == Verdict::Bad);
+    if console.json {
+        let rows: Vec<_> = findings.iter().map(to_json).collect();
+        console.json(&json!({ "healthy": !bad, "findings": rows }));
+    } else {
+        findings.iter().for_each(|finding| print(&console, finding));
+    }
+    console.flush();
+    Ok(i32::from(bad))
+}
+
+fn word(verdict: Verdict) -> (&'static str, u8) {
+    match verdict {
+        Verdict::Good => ("good", 32),
+        Verdict::Poor => ("poor", 33),
+        Verdict::Bad => ("bad", 31),
+        Verdict::Skipped => ("skipped", 90),
+    }
+}
+
+fn to_json(finding: &Finding) -> serde_json::Value {
+    json!({
+        "check": finding.check,
+        "verdict": word(finding.verdict).0,
+        "detail": finding.detail,
+        "remedy": finding.remedy,
+    })
+}
+
+fn print(console: &Console, finding: &Finding) {
+    let (word, colour) = word(finding.verdict);
+    let rest = format!("  {}: {}", finding.check, finding.detail);
+    console.painted(colour, &format!("{word:>7}"), &rest);
+    if !finding.remedy.is_empty() {
+        console.line(format!("         {}", finding.remedy));
+    }
+}

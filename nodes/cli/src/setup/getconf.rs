@@ -1,0 +1,169 @@
+//! `hadal getconf`: the configuration in force, and where every value came from.
+
+use crate::common::console::Console;
+use crate::common::global::Global;
+use crate::common::{settings, uri};
+use anyhow::{Context, Result, anyhow};
+use clap::Args;
+use hadal_config::config::Member;
+use hadal_config::{Config, Loaded};
+use serde_json::json;
+
+/// What to print.
+#[derive(Args, Clone, Debug)]
+#[group(multiple = false)]
+pub(crate) struct GetconfArgs {
+    /// The value of one key: section.key, or Hadoop's name of it
+    #[arg(long = "confKey", alias = "conf-key", value_name = "KEY")]
+    conf_key: Option<String>,
+    /// Hosts of the NameNodes
+    #[arg(long = "namenodes", alias = "nnRpcAddresses")]
+    namenodes: bool,
+    /// Hosts of the JournalNodes
+    #[arg(long = "journalNodes", alias = "journalnodes")]
+    journalnodes: bool,
+    /// A configuration file with every setting, its default and its meaning
+    #[arg(long = "defaults")]
+    defaults: bool,
+}
+
+/// Keys whose Hadoop names mean the client's setting on a command line, and the cluster's default when asked for
+/// here.
+const ASKED_OF_NAMENODE: [(&str, &str); 3] = [
+    ("dfs.replication", "namenode.replication"),
+    ("dfs.blocksize", "namenode.block_size"),
+    ("dfs.block.size", "namenode.block_size"),
+];
+
+/// Runs the command.
+pub(crate) fn run(global: &Global, console: &Console, args: &GetconfArgs) -> Result<i32> {
+    let loaded = global.load(console)?;
+    let cluster = &loaded.config.cluster;
+    match &args.conf_key {
+        Some(key) => one(console, &loaded, key)?,
+        None if args.namenodes => members(console, cluster.all_namenodes().collect()),
+        None if args.journalnodes => members(console, cluster.all_journalnodes().collect()),
+        None if args.defaults => defaults(console),
+        None => all(console, &loaded)?,
+    }
+    console.flush();
+    Ok(0)
+}
+
+fn one(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
+    if asked == "dfs.nameservices" && !loaded.config.cluster.nameservices.is_empty() {
+        return nameservices(console, loaded, asked);
+    }
+    if settings::is_default_fs(asked) {
+        return default_fs(console, loaded, asked);
+    }
+    let hadoop = ASKED_OF_NAMENODE.iter().find(|(name, _)| *name == asked);
+    let key = hadoop.map_or_else(|| settings::own_key(asked), |(_, own)| own);
+    let Some((value, origin)) = loaded.value(key) else {
+        // Trying to set the key yields an error that names the nearest one.
+        let nearest = hadal_config::load(None, [], &[(key.to_owned(), String::new())]);
+        let hint = nearest.err().map_or_else(String::new, |error| {
+            let text = error.to_string();
+            text.split_once("; ")
+                .map_or_else(String::new, |(_, hint)| format!(" {hint}"))
+        });
+        return Err(anyhow!("Configuration {asked} is missing.{hint}"));
+    };
+    if console.json {
+        console.json(&json!({ "key": key, "value": value, "origin": origin.to_string() }));
+    } else {
+        console.line(value);
+        console.remark(format!("{key}: {origin}"));
+    }
+    Ok(())
+}
+
+/// This key is not stored. It follows from the members of the cluster.
+fn default_fs(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
+    let cluster = &loaded.config.cluster;
+    let uri = uri::default_fs(cluster).with_context(|| {
+        format!("Configuration {asked} is missing. It follows from cluster.nameservice and cluster.namenodes, and neither is set")
+    })?;
+    let key = match cluster.nameservice.as_str() {
+        "" => "cluster.namenodes",
+        _ => "cluster.nameservice",
+    };
+    let origin = loaded.value(key).map(|(_, origin)| origin.to_string());
+    let origin = origin.unwrap_or_default();
+    if console.json {
+        console.json(&json!({ "key": asked, "value": uri, "origin": origin }));
+    } else {
+        console.line(uri);
+        console.remark(format!("{asked}: {key} in {origin}"));
+    }
+    Ok(())
+}
+
+/// Hadoop has all names under one key.
+fn nameservices(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
+    let names = loaded.config.cluster.nameservice_names().join(",");
+    let origin = loaded.value("cluster.nameservices");
+    let origin = origin.map_or_else(String::new, |(_, origin)| origin.to_string());
+    if console.json {
+        console.json(&json!({ "key": asked, "value": names, "origin": origin }));
+    } else {
+        console.line(names);
+        console.remark(format!(
+            "cluster.nameservice, cluster.nameservices: {origin}"
+        ));
+    }
+    Ok(())
+}
+
+fn members(console: &Console, members: Vec<&Member>) {
+    if console.json {
+        let rows: Vec<_> = members
+            .iter()
+            .map(|member| json!({ "id": member.id, "address": member.address.to_string() }))
+            .collect();
+        console.json(&json!(rows));
+        return;
+    }
+    let hosts: Vec<String> = members
+        .iter()
+        .map(|member| member.address.to_string())
+        .collect();
+    console.line(hosts.join(" "));
+}
+
+fn defaults(console: &Console) {
+    if !console.json {
+        return Config::template()
+            .lines()
+            .for_each(|line| console.line(line));
+    }
+    let sections = Config::reference().into_iter();
+    let settings = sections.flat_map(|section| section.settings);
+    let rows: Vec<_> = settings
+        .map(|it| json!({ "key": it.key, "default": it.default, "form": it.form, "about": it.about }))
+        .collect();
+    console.json(&json!(rows));
+}
+
+fn all(console: &Console, loaded: &Loaded) -> Result<()> {
+    let table = toml::Table::try_from(&loaded.config)?;
+    let keys = table.iter().flat_map(|(section, values)| {
+        let names = values.as_table().into_iter().flat_map(toml::Table::keys);
+        names.map(move |name| format!("{section}.{name}"))
+    });
+    let mut rows = Vec::new();
+    for key in keys {
+        let Some((value, origin)) = loaded.value(&key) else {
+            continue;
+        };
+        if console.json {
+            rows.push(json!({ "key": key, "value": value, "origin": origin.to_string() }));
+        } else {
+            console.line(format!("{key} = {value}  # {origin}"))
+        }
+    }
+    if console.json {
+        console.json(&json!(rows));
+    }
+    Ok(())
+}

@@ -1,0 +1,6 @@
+//! The commands that help to set up a host: `tls`, `getconf`, `client-config` and `doctor`.
+
+pub(crate) mod client_config;
+pub(crate) mod doctor;
+pub(crate) mod getconf;
+pub(crate) mod tls;

@@ -1,0 +1,238 @@
+//! `hadal tls`: the cluster's certificate authority and its certificates.
+
+use crate::common::console::Console;
+use anyhow::{Context, Result, bail};
+use clap::Subcommand;
+use hadal_quic::{ClusterCa, Validity, pki};
+use hadal_types::Role;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+/// Verbs of `tls`.
+#[derive(Subcommand, Clone, Debug)]
+pub(crate) enum Tls {
+    /// Make a certificate authority: ca.pem for everyone, ca-key.pem to be kept away from the nodes
+    #[command(name = "init-ca")]
+    InitCa {
+        /// Where to put it
+        dir: PathBuf,
+        /// Name of the cluster, for people
+        #[arg(long, default_value = "hadal")]
+        cluster: String,
+    },
+    /// Issue a certificate: NAME.pem and NAME-key.pem
+    Issue {
+        /// What its holder is: namenode, journalnode, datanode, client or admin
+        #[arg(long, value_parser = parse_role)]
+        role: Role,
+        /// Node id, or the user's name
+        #[arg(long)]
+        name: String,
+        /// Directory of the certificate authority
+        dir: PathBuf,
+        /// Where to put the certificate instead of the authority's directory
+        #[arg(long, value_name = "DIR")]
+        out: Option<PathBuf>,
+        /// How long it is valid
+        #[arg(long, default_value_t = pki::CERTIFICATE_VALIDITY_DAYS, value_parser = clap::value_parser!(u32).range(1..=36500))]
+        days: u32,
+        /// Further DNS names or addresses in it
+        #[arg(long = "san", value_name = "NAME")]
+        sans: Vec<String>,
+    },
+    /// Issue certificates again, with new keys, in the place of the old ones; running nodes notice within a minute
+    Renew {
+        /// Directory of the certificate authority
+        dir: PathBuf,
+        /// Whose [default: all that are there and were not revoked]
+        #[arg(long = "name", value_name = "NAME")]
+        names: Vec<String>,
+        /// Where the certificates are, if not in the authority's directory
+        #[arg(long, value_name = "DIR")]
+        out: Option<PathBuf>,
+        /// How long they are valid [default: as long as the old ones]
+        #[arg(long, value_parser = clap::value_parser!(u32).range(1..=36500))]
+        days: Option<u32>,
+    },
+    /// Revoke certificates: crl.pem is for every host, beside ca.pem
+    Revoke {
+        /// Directory of the certificate authority
+        dir: PathBuf,
+        /// Files of the certificates
+        #[arg(value_name = "CERTIFICATE", required_unless_present = "serials")]
+        certificates: Vec<PathBuf>,
+        /// Serial number of a certificate whose file is lost, in hexadecimal
+        #[arg(long = "serial", value_name = "NUMBER", value_parser = parse_serial)]
+        serials: Vec<Serial>,
+    },
+}
+
+/// Serial number of a certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Serial(Vec<u8>);
+
+/// Hexadecimal digits, as openssl prints them: with or without colons.
+fn parse_serial(word: &str) -> Result<Serial, String> {
+    let digits: Option<Vec<u8>> = word
+        .chars()
+        .filter(|digit| *digit != ':')
+        .map(|digit| digit.to_digit(16).map(|digit| digit as u8))
+        .collect();
+    match digits {
+        Some(digits) if !digits.is_empty() => {
+            let bytes = digits.rchunks(2).rev();
+            let value = |pair: &[u8]| pair.iter().fold(0, |value, digit| (value << 4) | digit);
+            Ok(Serial(bytes.map(value).collect()))
+        }
+        _ => Err("a serial number has hexadecimal digits, as in 0a:1b:2c".into()),
+    }
+}
+
+fn parse_role(word: &str) -> Result<Role, String> {
+    Role::parse(word).ok_or_else(|| {
+        let all: Vec<&str> = Role::ALL.into_iter().map(Role::as_str).collect();
+        format!("the roles are {}", all.join(", "))
+    })
+}
+
+fn authority(dir: &Path) -> Result<ClusterCa> {
+    ClusterCa::load(dir).with_context(|| {
+        format!(
+            "no certificate authority in {}; make one with `hadal tls init-ca {}'",
+            dir.display(),
+            dir.display()
+        )
+    })
+}
+
+/// Renews the certificates in `out` of these names, or all.
+fn renew(
+    console: &Console,
+    dir: &Path,
+    names: &[String],
+    out: &Path,
+    days: Option<u32>,
+) -> Result<()> {
+    let authority = authority(dir)?;
+    let mut names = names.to_vec();
+    if names.is_empty() {
+        for (name, _) in hadal_quic::holders(out)? {
+            if !authority.has_revoked(dir, &out.join(format!("{name}.pem")))? {
+                names.push(name);
+            }
+        }
+    }
+    if names.is_empty() {
+        bail!(
+            "no certificate of a node or user in {}: say with --out where they are",
+            out.display()
+        );
+    }
+    let mut renewed = Vec::new();
+    for name in &names {
+        let holder = authority.renew(out, name, days)?;
+        let certificate = out.join(format!("{name}.pem"));
+        if console.json {
+            renewed.push(json!({
+                "role": holder.role.as_str(),
+                "name": holder.name,
+                "certificate": certificate,
+            }));
+        } else {
+            console.line(format!("{}: {holder}", certificate.display()));
+        }
+    }
+    if console.json {
+        console.json(&json!(renewed));
+    }
+    Ok(())
+}
+
+/// Runs a verb.
+pub(crate) fn run(console: &Console, verb: &Tls) -> Result<i32> {
+    match verb {
+        Tls::InitCa { dir, cluster } => {
+            ClusterCa::init(dir, cluster)?;
+            let (ca, key) = (dir.join(pki::CA_FILE), dir.join(pki::CA_KEY_FILE));
+            if console.json {
+                console.json(&json!({ "ca": ca, "key": key }))
+            } else {
+                console.line(format!("{}: for every node and client", ca.display()));
+                console.line(format!(
+                    "{}: keep it secret, no node needs it",
+                    key.display()
+                ));
+            }
+        }
+        Tls::Issue {
+            role,
+            name,
+            dir,
+            out,
+            days,
+            sans,
+        } => {
+            let authority = authority(dir)?;
+            let out = out.as_ref().unwrap_or(dir);
+            std::fs::create_dir_all(out)
+                .with_context(|| format!("cannot make {}", out.display()))?;
+            let validity = Validity::days(*days);
+            let (certificate, key) = authority.issue_to(out, *role, name, sans, validity)?;
+            if console.json {
+                console.json(&json!({
+                    "role": role.as_str(),
+                    "name": name,
+                    "days": days,
+                    "certificate": certificate,
+                    "key": key,
+                }))
+            } else {
+                console.line(certificate.display().to_string());
+                console.line(key.display().to_string());
+            }
+        }
+        Tls::Renew {
+            dir,
+            names,
+            out,
+            days,
+        } => renew(console, dir, names, out.as_ref().unwrap_or(dir), *days)?,
+        Tls::Revoke {
+            dir,
+            certificates,
+            serials,
+        } => {
+            let authority = authority(dir)?;
+            let mut revoked: Vec<Vec<u8>> = serials.iter().map(|Serial(it)| it.clone()).collect();
+            for certificate in certificates {
+                revoked.push(authority.serial_of(certificate)?);
+            }
+            let list = authority.revoke(dir, &revoked)?;
+            if console.json {
+                console.json(&json!({ "list": list }));
+            } else {
+                console.line(format!("{}: for every host, beside ca.pem", list.display()));
+            }
+        }
+    }
+    console.flush();
+    Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn serial_numbers_are_read_as_openssl_prints_them() {
+        for (word, bytes) in [
+            ("0a:1B:2c", Some(&[0x0a, 0x1b, 0x2c][..])),
+            ("A1B", Some(&[0x0a, 0x1b][..])),
+            ("", None),
+            ("xyz", None),
+        ] {
+            let serial = parse_serial(word).ok();
+            assert_eq!(serial, bytes.map(|bytes| Serial(bytes.to_vec())), "{word}");
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! `-chmod`, `-chown`, `-chgrp`, `-setrep`: changing attributes of files and directories.
+
+use super::mode::Mode;
+use crate::common::operator::Operator;
+use crate::shell::context::{Shell, paths};
+use crate::shell::failure::{At, Failure};
+use crate::shell::fs::path::PathData;
+use crate::shell::fs::system::Client;
+use futures_util::StreamExt;
+use hadal_proto::admin::DatanodeState;
+use std::future::Future;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+/// Changes made at once.
+const CHANGES: usize = 16;
+/// Pause between two checks of the replicas of a file.
+const WAIT: Duration = Duration::from_millis(250);
+/// Progress is printed once in this many checks.
+const LOOKS_PER_WORD: u32 = 40;
+
+/// Applies `work` to the paths of `arguments`, and with `recursive` to everything below them. `work` may return a
+/// line to print.
+async fn change<F, W>(shell: &Shell, arguments: &[String], recursive: bool, work: W)
+where
+    F: Future<Output = Result<Option<String>, Failure>>,
+    W: Fn(PathData) -> F,
+{
+    let tops = shell.existing(arguments).await;
+    let mut changes = pin!(
+        paths(shell, tops, recursive)
+            // Changing a local link would change its target, which may be outside the tree.
+            .filter(|path| std::future::ready(!path.is_link()))
+            .map(work)
+            .buffered(CHANGES)
+    );
+    while let Some(outcome) = changes.next().await {
+        match outcome {
+            Ok(Some(line)) => shell.line(line),
+            Ok(None) => {}
+            Err(failure) => shell.complain(&failure),
+        }
+    }
+}
+
+/// Runs `-chmod`.
+pub(crate) async fn chmod(shell: &Shell) -> Result<(), Failure> {
+    let (text, arguments) = shell.args.args.split_first().expect("two arguments");
+    let mode = &Mode::parse(text).map_err(Failure::Usage)?;
+    let recursive = shell.args.has("R");
+    change(shell, arguments, recursive, |path| async move {
+        let status = path.require()?;
+        let bits = mode.apply(status.permission, status.is_dir);
+        if bits != status.permission {
+            let done = path.set_permission(bits).await;
+            done.map_err(|it| it.context(&format!("changing permissions of '{}'", path.shown)))?;
+        }
+        Ok(None)
+    })
+    .await;
+    Ok(())
+}
+
+/// Runs `-chown`.
+pub(crate) async fn chown(shell: &Shell) -> Result<(), Failure> {
+    let (text, arguments) = shell.args.args.split_first().expect("two arguments");
+    let (owner, group) = parse_owner(text)?;
+    set_owner(shell, arguments, owner, group).await;
+    Ok(())
+}
+
+/// Runs `-chgrp`.
+pub(crate) async fn chgrp(shell: &Shell) -> Result<(), Failure> {
+    let (text, arguments) = shell.args.args.split_first().expect("two arguments");
+    if text.is_empty() || !is_account(text) {
+        return Err(Failure::Usage(format!(
+            "'{text}' does not match expected pattern for group"
+        )));
+    }
+    set_owner(shell, arguments, None, Some(text)).await;
+    Ok(())
+}
+
+async fn set_owner(shell: &Shell, arguments: &[String], owner: Option<&str>, group: Option<&str>) {
+    let recursive = shell.args.has("R");
+    change(shell, arguments, recursive, |path| async move {
+        let status = path.require()?;
+        let owner = owner.filter(|owner| *owner != status.owner);
+        let group = group.filter(|group| *group != status.group);
+        if owner.is_some() || group.is_some() {
+            let done = path.set_owner(owner, group).await;
+            done.map_err(|it| it.context(&format!("changing ownership of '{}'", path.shown)))?;
+        }
+        Ok(None)
+    })
+    .await;
+}
+
+/// `[OWNER][:[GROUP]]`.
+fn parse_owner(text: &str) -> Result<(Option<&str>, Option<&str>), Failure> {
+    let (owner, group) = text.split_once(':').unwrap_or((text, ""));
+    if !is_account(owner) || !is_account(group) {
+        return Err(Failure::Usage(format!(
+            "'{text}' does not match expected pattern for [owner][:group]."
+        )));
+    }
+    if owner.is_empty() && group.is_empty() {
+        return Err(Failure::Usage(format!(
+            "'{text}' does not specify owner or group."
+        )));
+    }
+    let some = |name: &'_ str| !name.is_empty();
+    Ok((
+        Some(owner).filter(|name| some(name)),
+        Some(group).filter(|name| some(name)),
+    ))
+}
+
+/// Whether Hadoop accepts the name for a user or group.
+fn is_account(name: &str) -> bool {
+    name.chars()
+        .all(|c| c.is_ascii_alphanumeric() || "-+_./@".contains(c))
+}
+
+/// Runs `-setrep`.
+pub(crate) async fn setrep(shell: &Shell) -> Result<(), Failure> {
+    let (text, arguments) = shell.args.args.split_first().expect("two arguments");
+    let replication: i16 =
+        shell.number(text, "Illegal replication, a positive integer expected")?;
+    if replication < 1 {
+        return Err(Failure::Usage("replication must be >= 1".into()));
+    }
+    let replication = replication.unsigned_abs();
+    let waits = shell.args.has("w");
+    let waiting = &Mutex::new(Vec::new());
+    // A directory means the files below it, with or without -R.
+    change(shell, arguments, true, |path| async move {
+        if path.is_dir() {
+            return Ok(None);
+        }
+        let done = match path.fs.client() {
+            Some(client) => client
+                .dfs
+                .set_replication(&path.path, replication)
+                .await
+                .at(&path.shown)?,
+            // A local file has exactly one copy.
+            None => replication == 1,
+        };
+        if !done {
+            return Err(Failure::Told(format!(
+                "Could not set replication for: {}",
+                path.shown
+            )));
+        }
+        let line = format!("Replication {replication} set: {}", path.shown);
+        if waits {
+            let mut waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
+            waiting.push(path);
+        }
+        Ok(Some(line))
+    })
+    .await;
+    let waiting = std::mem::take(&mut *waiting.lock().unwrap_or_else(PoisonError::into_inner));
+    for file in waiting {
+        if shell.is_over() {
+            break;
+        }
+        shell.report_error(wait_for_replicas(shell, &file, replication).await);
+    }
+    Ok(())
+}
+
+async fn wait_for_replicas(
+    shell: &Shell,
+    file: &PathData,
+    replication: u16,
+) -> Result<(), Failure> {
+    let say = |text: &str| {
+        shell.console.text(text);
+        shell.console.flush();
+    };
+    say(&format!("Waiting for {} ...", file.shown));
+    let Some(client) = file.fs.client() else {
+        say(" done\n");
+        return Ok(());
+    };
+    let wanted = usize::from(replication);
+    let mut looks = 0;
+    loop {
+        let located = client.dfs.locations(&file.path, 0, u64::MAX).await;
+        let located = located.at(&file.shown)?;
+        let replicas = located.blocks.iter().map(|block| block.locations.len());
+        if replicas.clone().all(|replicas| replicas == wanted) {
+            say(" done\n");
+            return Ok(());
+        }
+        if looks % LOOKS_PER_WORD == 0 {
+            let fewest = replicas.min().unwrap_or_default();
+            if let Some(nodes) = datanodes_for_blocks(shell, client).await
+                && nodes < wanted
+            {
+                say("\n");
+                return Err(Failure::Told(format!(
+                    "`{}': {wanted} replicas need as many DataNodes, and the cluster has {nodes}; not waiting. The missing ones are made when DataNodes are added",
+                    file.shown
+                )));
+            }
+            if looks > 0 {
+                say(&format!(" {fewest} of {wanted} ..."));
+            }
+        }
+        looks += 1;
+        tokio::time::sleep(WAIT).await;
+    }
+}
+
+/// Number of DataNodes that hold blocks, or will when they are back. `None` if the user is not an operator and may
+/// not know.
+async fn datanodes_for_blocks(shell: &Shell, client: &Client) -> Option<usize> {
+    let operator = Operator {
+        dfs: client.dfs.clone(),
+        config: client.config.clone(),
+        user: client.user.clone(),
+        console: Arc::clone(&shell.console),
+    };
+    let (_, nodes) = operator.datanodes().await.ok()?;
+    let leaving = [
+        DatanodeState::Decommissioning,
+        DatanodeState::Decommissioned,
+    ];
+    let staying = nodes.iter().filter(|node| !leaving.contains(&node.state));
+    Some(staying.count())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn owners_and_groups_are_told_apart() {
+        assert_eq!(parse_owner("a").unwrap(), (Some("a"), None));
+        assert_eq!(parse_owner("a:b").unwrap(), (Some("a"), Some("b")));
+        assert_eq!(parse_owner(":b").unwrap(), (None, Some("b")));
+        assert_eq!(parse_owner("a:").unwrap(), (Some("a"), None));
+        for bad in ["", ":", "a b", "a:b:c", "a!"] {
+            assert!(parse_owner(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! `-appendToFile`: appends local files, or standard input, to a file.
+
+use super::local_writer::LocalWriter;
+use super::source::local_argument;
+use super::target_file::Output;
+use crate::shell::context::Shell;
+use crate::shell::failure::{At, Failure};
+use crate::shell::fs::Reader;
+use crate::shell::fs::path::PathData;
+use hadal_client::AppendOptions;
+use std::fs::File;
+
+/// Runs the verb.
+pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
+    let (sources, last) = match &shell.args.args[..] {
+        [sources @ .., last] if !sources.is_empty() => (sources, last),
+        _ => return Err(Failure::Told("missing destination argument".into())),
+    };
+    let target = shell.expand_one(last).await?;
+    if target.is_dir() {
+        return Err(Failure::is_directory(&target.shown));
+    }
+    // Open every source before touching the target.
+    let mut readers = Vec::new();
+    for source in sources {
+        readers.push(match source.as_str() {
+            "-" if sources.len() == 1 => Reader::standard_input(),
+            "-" => {
+                let problem = "stdin (-) must be the sole input argument when present";
+                return Err(Failure::Told(problem.into()));
+            }
+            _ => open(source, &target).await?,
+        });
+    }
+    let _unfinished = shell.interrupt.begin()?;
+    if target.status.is_none() {
+        match target.create_empty(true).await {
+            // Another command has just created it. Its bytes come first.
+            Err(Failure::Exists(_)) => {}
+            created => created?,
+        }
+    }
+    append(shell, readers, &target).await
+}
+
+async fn open(written: &str, target: &PathData) -> Result<Reader, Failure> {
+    let source = local_argument(written).await?;
+    // The reader would never reach the end of a file that grows as it is read.
+    if source.is_same(target) {
+        return Err(Failure::between(
+            &source.shown,
+            &target.shown,
+            "are identical",
+        ));
+    }
+    Reader::open(&source).await
+}
+
+async fn append(shell: &Shell, readers: Vec<Reader>, target: &PathData) -> Result<(), Failure> {
+    let mut output = match target.fs.client() {
+        Some(client) => {
+            let options = AppendOptions {
+                new_block: shell.args.has("n"),
+            };
+            let opened = client.dfs.append(&target.path, &options).await;
+            Output::Cluster(Box::new(opened.at(&target.shown)?))
+        }
+        None => {
+            let path = target.path.clone();
+            Output::Local(LocalWriter::new(|| File::options().append(true).open(path)))
+        }
+    };
+    let appended = shell.interrupt.unless_stopped(async {
+        for mut reader in readers {
+            while let Some(bytes) = reader.next().await? {
+                output.write(bytes, &target.shown).await?;
+            }
+        }
+        Ok(())
+    });
+    let appended = appended.await;
+    // After a failure, keep what was appended so far, as Hadoop does, but close the file.
+    let closed = match output {
+        Output::Cluster(mut stream) => stream.close().await.at(&target.shown),
+        Output::Local(writer) => writer.finish().await.at(&target.shown).map(drop),
+    };
+    appended.and(closed)
+}

@@ -1,0 +1,235 @@
+//! The local target of a download.
+//!
+//! A regular file appears completely or not at all: it is written beside its place under a temporary name. As with
+//! `cp`, an existing file keeps its owner and mode. Pipes and devices are written directly. So are files that cannot
+//! be replaced without losing their hard links or their owner.
+
+use super::local_writer::LocalWriter;
+use super::temporary::temporary_name;
+use crate::shell::failure::{At, Failure};
+use crate::shell::fs::local::rename_new;
+use nix::unistd::{AccessFlags, access};
+use std::fs::{File, Metadata, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::{Path, PathBuf};
+use tokio::task::spawn_blocking;
+
+/// The target of a file.
+#[derive(Debug)]
+pub(super) enum LocalTarget {
+    /// A new file, under a temporary name until it is complete.
+    Beside {
+        /// The temporary name.
+        partial: PathBuf,
+        /// The final name.
+        to: PathBuf,
+        /// Metadata of the existing file, which is replaced.
+        replaced: Option<Metadata>,
+    },
+    /// The existing file is written directly.
+    Through(PathBuf),
+}
+
+impl LocalTarget {
+    /// The target for the file `path`, called `shown` in errors. With `overwrite`, an existing
+    /// file may be replaced.
+    pub(super) fn new(path: &Path, shown: &str, overwrite: bool) -> Result<Self, Failure> {
+        let failed = |error| Failure::local(shown, &error);
+        let there = match std::fs::metadata(path) {
+            Ok(metadata) => Some(metadata),
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            Err(error) => return Err(failed(error)),
+        };
+        match &there {
+            Some(_) if !overwrite => return Err(Failure::exists(shown)),
+            Some(metadata) if metadata.is_dir() => return Err(Failure::is_directory(shown)),
+            Some(metadata) if !metadata.is_file() => return Ok(Self::Through(path.to_owned())),
+            Some(_) => {}
+            None if path.is_symlink() => {
+                return Err(Failure::path(shown, "Is a broken symbolic link"));
+            }
+            None => {}
+        }
+        // A symbolic link stays, and the file that it points to is replaced.
+        let to = match &there {
+            Some(_) => path.canonicalize().map_err(failed)?,
+            None => path.to_owned(),
+        };
+        let Some(name) = to.file_name() else {
+            return Err(Failure::is_directory(shown));
+        };
+        let partial = to.with_file_name(temporary_name(&name.to_string_lossy()));
+        let directory = match to.parent() {
+            Some(parent) if !parent.as_os_str().is_empty() => parent,
+            _ => Path::new("."),
+        };
+        let has_links = there.as_ref().is_some_and(|metadata| metadata.nlink() > 1);
+        if has_links || there.is_some() && access(directory, AccessFlags::W_OK).is_err() {
+            return Ok(Self::Through(to));
+        }
+        Ok(Self::Beside {
+            partial,
+            to,
+            replaced: there,
+        })
+    }
+
+    /// A writer for the target. A new file exists from now on, until [`LocalTarget::finish`].
+    pub(super) fn writer(&self) -> io::Result<LocalWriter> {
+        Ok(match self {
+            Self::Beside { partial, .. } => {
+                let file = File::create_new(partial)?;
+                LocalWriter::new(|| Ok(file))
+            }
+            Self::Through(path) => {
+                let path = path.clone();
+                LocalWriter::new(|| OpenOptions::new().write(true).truncate(true).open(path))
+            }
+        })
+    }
+
+    /// Finishes the file according to `outcome`, the result of writing it: sets its attributes and renames it, or
+    /// removes it.
+    pub(super) async fn finish(
+        self,
+        shown: &str,
+        outcome: Result<File, Failure>,
+        keep: impl FnOnce(&File) -> io::Result<()> + Send + 'static,
+    ) -> Result<(), Failure> {
+        let finished = spawn_blocking(move || {
+            let named = outcome.map(|written| self.complete(&written, keep));
+            if let (Self::Beside { partial, .. }, Err(_) | Ok(Err(_))) = (&self, &named) {
+                // The reason matters more than a failed clean-up.
+                drop(std::fs::remove_file(partial));
+            }
+            named
+        });
+        let finished = finished
+            .await
+            .map_err(|error| Failure::Told(error.to_string()))?;
+        finished?.at(shown)
+    }
+
+    fn complete(
+        &self,
+        written: &File,
+        keep: impl FnOnce(&File) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let Self::Beside {
+            partial,
+            to,
+            replaced,
+        } = self
+        else {
+            // Pipes and devices keep their times and their owner.
+            return if written.metadata()?.is_file() {
+                keep(written)
+            } else {
+                Ok(())
+            };
+        };
+        let Some(replaced) = replaced else {
+            keep(written)?;
+            return rename_new(partial, to);
+        };
+        let own = written.metadata()?;
+        let same_owner = (own.uid(), own.gid()) == (replaced.uid(), replaced.gid());
+        if !same_owner && fchown(written, Some(replaced.uid()), Some(replaced.gid())).is_err() {
+            // Only root may give a file to another owner. So the existing file receives the bytes.
+            let mut through = OpenOptions::new().write(true).truncate(true).open(to)?;
+            io::copy(&mut File::open(partial)?, &mut through)?;
+            keep(&through)?;
+            return std::fs::remove_file(partial);
+        }
+        written.set_permissions(replaced.permissions())?;
+        keep(written)?;
+        std::fs::rename(partial, to)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs::Permissions;
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    async fn fill(target: LocalTarget, content: &'static [u8]) -> Result<(), Failure> {
+        let mut writer = target.writer().unwrap();
+        writer.write(content.into()).await.unwrap();
+        let written = writer.finish().await.at("file");
+        target.finish("file", written, |_| Ok(())).await
+    }
+
+    async fn write(path: &Path, overwrite: bool, content: &'static [u8]) -> Result<(), Failure> {
+        let target = LocalTarget::new(path, "file", overwrite)?;
+        fill(target, content).await
+    }
+
+    fn names(dir: &Path) -> Vec<String> {
+        let entries = std::fs::read_dir(dir).unwrap();
+        let name = |entry: io::Result<std::fs::DirEntry>| entry.unwrap().file_name();
+        let mut names: Vec<_> = entries.map(name).collect();
+        names.sort();
+        names
+            .iter()
+            .map(|name| name.to_str().unwrap().into())
+            .collect()
+    }
+
+    #[tokio::test]
+    async fn a_file_that_is_there_keeps_its_mode_and_its_links() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, link, hard) = (
+            dir.path().join("f"),
+            dir.path().join("l"),
+            dir.path().join("h"),
+        );
+        write(&file, false, b"one").await.unwrap();
+        std::fs::set_permissions(&file, Permissions::from_mode(0o640)).unwrap();
+        symlink("f", &link).unwrap();
+        assert!(write(&link, false, b"no").await.is_err());
+        write(&link, true, b"two").await.unwrap();
+        assert!(link.is_symlink());
+        assert_eq!(std::fs::read(&file).unwrap(), b"two");
+        assert_eq!(file.metadata().unwrap().mode() & 0o7777, 0o640);
+        std::fs::hard_link(&file, &hard).unwrap();
+        write(&file, true, b"three").await.unwrap();
+        assert_eq!(std::fs::read(&hard).unwrap(), b"three");
+        assert_eq!(names(dir.path()), ["f", "h", "l"]);
+    }
+
+    #[tokio::test]
+    async fn pipes_and_devices_are_written_to() {
+        let dir = tempfile::tempdir().unwrap();
+        let pipe = dir.path().join("pipe");
+        nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let reader = std::thread::spawn({
+            let pipe = pipe.clone();
+            move || std::fs::read(pipe).unwrap()
+        });
+        write(&pipe, true, b"through").await.unwrap();
+        assert_eq!(reader.join().unwrap(), b"through");
+        write(Path::new("/dev/null"), true, b"gone").await.unwrap();
+        assert_eq!(names(dir.path()), ["pipe"]);
+    }
+
+    #[tokio::test]
+    async fn of_two_new_files_of_one_name_one_wins() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("same");
+        let (one, other) = (
+            LocalTarget::new(&path, "file", false),
+            LocalTarget::new(&path, "file", false),
+        );
+        fill(one.unwrap(), b"one").await.unwrap();
+        let refused = fill(other.unwrap(), b"two").await.unwrap_err();
+        assert!(
+            refused.message().ends_with("File exists"),
+            "{}",
+            refused.message()
+        );
+        assert_eq!(std::fs::read(&path).unwrap(), b"one");
+        assert_eq!(names(dir.path()), ["same"]);
+    }
+}

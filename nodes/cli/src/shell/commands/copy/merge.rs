@@ -1,0 +1,63 @@
+//! `-getmerge`: concatenates files into one local file.
+
+use super::source::local_argument;
+use super::target_file::{Attributes, CopyFlags, TargetFile};
+use crate::shell::context::Shell;
+use crate::shell::failure::Failure;
+use crate::shell::fs::Reader;
+use crate::shell::fs::path::PathData;
+use bytes::Bytes;
+
+/// Runs the verb.
+pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
+    let (last, sources) = shell.args.args.split_last().expect("two arguments");
+    let target = local_argument(last).await?;
+    if target.is_dir() {
+        return Err(Failure::is_directory(&target.shown));
+    }
+    let mut files = Vec::new();
+    for source in shell.existing(sources).await {
+        if !source.is_dir() {
+            files.push(source);
+            continue;
+        }
+        // A directory stands for the files directly in it.
+        let children = shell.children(&source).await?;
+        files.extend(children.into_iter().filter(|child| !child.is_dir()));
+    }
+    // Missing sources were reported. An incomplete result would look like a complete one.
+    if shell.exit_code() != 0 {
+        return Ok(());
+    }
+    // Like FsShell, create missing directories and overwrite an existing file.
+    if let Some(parent) = target.parent() {
+        parent.mkdir(true).await?;
+    }
+    let flags = CopyFlags {
+        overwrite: true,
+        ..CopyFlags::default()
+    };
+    let attributes = Attributes::default();
+    let mut merged = TargetFile::create(shell, &target, flags, &attributes, false).await?;
+    let merging = merge(shell, &files, &mut merged);
+    let outcome = shell.interrupt.unless_stopped(merging).await;
+    merged.finish(outcome).await
+}
+
+async fn merge(
+    shell: &Shell,
+    files: &[PathData],
+    merged: &mut TargetFile<'_>,
+) -> Result<(), Failure> {
+    let (newlines, skip_empty) = (shell.args.has("nl"), shell.args.has("skip-empty-file"));
+    for file in files {
+        let mut reader = Reader::open(file).await?;
+        while let Some(bytes) = reader.next().await? {
+            merged.write(bytes).await?;
+        }
+        if newlines && !(skip_empty && reader.position == 0) {
+            merged.write(Bytes::from_static(b"\n")).await?;
+        }
+    }
+    Ok(())
+}

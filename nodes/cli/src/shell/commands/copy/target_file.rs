@@ -1,0 +1,332 @@
+//! Writes a file under a temporary name until it is complete, as FsShell does.
+
+use super::local_target::LocalTarget;
+use super::local_writer::LocalWriter;
+use super::temporary::temporary_name;
+use crate::common::paths::{join, name_of, parent_of};
+use crate::common::session;
+use crate::shell::context::Shell;
+use crate::shell::failure::{At, Failure};
+use crate::shell::fs::local;
+use crate::shell::fs::path::PathData;
+use crate::shell::interrupt::Unfinished;
+use bytes::Bytes;
+use hadal_client::{DfsOutputStream, FileStatus, TokioRuntime, inode_path};
+use hadal_proto::client::PATH_LEN_MAX;
+use std::fs::{File, FileTimes, Permissions};
+use std::io;
+use std::os::unix::fs::{PermissionsExt, fchown};
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// Options for writing files.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct CopyFlags {
+    /// Replace an existing file.
+    pub(super) overwrite: bool,
+    /// Write to the cluster without a temporary name.
+    pub(super) direct: bool,
+    /// Store a single replica.
+    pub(super) one_replica: bool,
+    /// Which attributes of the source are preserved.
+    pub(super) preserve: Preserve,
+}
+
+/// Which attributes of a source its copy gets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Preserve {
+    pub(super) times: bool,
+    pub(super) ownership: bool,
+    pub(super) permission: bool,
+}
+
+impl Preserve {
+    /// The attributes that `-p` preserves.
+    pub(super) const ALL: Self = Self {
+        times: true,
+        ownership: true,
+        permission: true,
+    };
+
+    /// Those of `-p` if it was `given`, otherwise none.
+    pub(super) fn all_if(given: bool) -> Self {
+        if given { Self::ALL } else { Self::default() }
+    }
+
+    /// The letters of `cp -p[topax]`.
+    pub(super) fn parse(letters: &str) -> Result<Self, Failure> {
+        let mut preserve = Self::default();
+        for letter in letters.chars() {
+            match letter {
+                't' => preserve.times = true,
+                'o' => preserve.ownership = true,
+                'p' => preserve.permission = true,
+                'a' => return Err(Failure::unsupported("cp -pa, access control lists,")),
+                'x' => return Err(Failure::unsupported("cp -px, extended attributes,")),
+                _ => {
+                    return Err(Failure::Usage(format!(
+                        "Illegal option -p{letters}: no attribute for {letter}"
+                    )));
+                }
+            }
+        }
+        Ok(preserve)
+    }
+}
+
+/// The attributes of a source that are preserved.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Attributes {
+    pub(super) permission: Option<u16>,
+    pub(super) owner: Option<String>,
+    pub(super) group: Option<String>,
+    /// Times of the last change and the last access, in ms since 1970.
+    pub(super) times: Option<(u64, u64)>,
+}
+
+impl Attributes {
+    pub(super) fn of(status: &FileStatus) -> Self {
+        Self {
+            permission: Some(status.permission),
+            owner: Some(status.owner.clone()),
+            group: Some(status.group.clone()),
+            times: Some((status.modified_ms, status.accessed_ms)),
+        }
+    }
+
+    /// Removes the attributes that are not preserved.
+    pub(super) fn only(self, preserve: Preserve) -> Self {
+        Self {
+            permission: self.permission.filter(|_| preserve.permission),
+            owner: self.owner.filter(|_| preserve.ownership),
+            group: self.group.filter(|_| preserve.ownership),
+            times: self.times.filter(|_| preserve.times),
+        }
+    }
+
+    /// Sets them on a file or directory.
+    pub(super) async fn apply(&self, target: &PathData) -> Result<(), Failure> {
+        if *self == Self::default() {
+            return Ok(());
+        }
+        if target.fs.is_local() {
+            let applied = File::open(&target.path).and_then(|file| self.apply_local(&file));
+            return applied.at(&target.shown);
+        }
+        if let Some((modified_ms, accessed_ms)) = self.times {
+            target
+                .set_times(Some(modified_ms), Some(accessed_ms))
+                .await?;
+        }
+        if self.owner.is_some() || self.group.is_some() {
+            target
+                .set_owner(self.owner.as_deref(), self.group.as_deref())
+                .await?;
+        }
+        if let Some(permission) = self.permission {
+            target.set_permission(permission).await?;
+        }
+        Ok(())
+    }
+
+    fn apply_local(&self, file: &File) -> io::Result<()> {
+        if let Some((modified_ms, accessed_ms)) = self.times {
+            let at = |ms| UNIX_EPOCH + Duration::from_millis(ms);
+            let times = FileTimes::new().set_modified(at(modified_ms));
+            file.set_times(times.set_accessed(at(accessed_ms)))?;
+        }
+        // The cluster's accounts need not exist on this host. `supergroup` rarely does.
+        let owner = self.owner.as_deref().map_or(Ok(None), local::uid)?;
+        let group = self.group.as_deref().map_or(Ok(None), local::gid)?;
+        if owner.is_some() || group.is_some() {
+            fchown(file, owner, group)?;
+        }
+        if let Some(permission) = self.permission {
+            file.set_permissions(Permissions::from_mode(permission.into()))?;
+        }
+        Ok(())
+    }
+}
+
+/// A file that is open for writing.
+pub(super) enum Output {
+    Cluster(Box<DfsOutputStream<TokioRuntime>>),
+    Local(LocalWriter),
+}
+
+impl Output {
+    pub(super) async fn write(&mut self, bytes: Bytes, shown: &str) -> Result<(), Failure> {
+        match self {
+            Self::Cluster(stream) => stream.write_bytes(bytes).await.at(shown),
+            Self::Local(writer) => writer.write(bytes).await.at(shown),
+        }
+    }
+}
+
+/// A new file, which appears under its name completely or not at all.
+pub(super) struct TargetFile<'a> {
+    shell: &'a Shell,
+    target: &'a PathData,
+    attributes: &'a Attributes,
+    overwrite: bool,
+    output: Output,
+    staging: Staging,
+    _unfinished: Unfinished,
+}
+
+/// Where the bytes go until the file is complete.
+enum Staging {
+    /// A temporary path, or with `-d` the final one.
+    Cluster(String),
+    Local(Box<LocalTarget>),
+}
+
+impl<'a> TargetFile<'a> {
+    /// Creates the file, which gets `attributes` when it is complete. With `has_data`, its first
+    /// block is allocated in the same call.
+    pub(super) async fn create(
+        shell: &'a Shell,
+        target: &'a PathData,
+        flags: CopyFlags,
+        attributes: &'a Attributes,
+        has_data: bool,
+    ) -> Result<Self, Failure> {
+        let unfinished = shell.interrupt.begin()?;
+        let (output, staging) = match target.fs.client() {
+            Some(client) => {
+                let default = 0o666 & !client.config.client.umask.0;
+                let permission = attributes.permission.unwrap_or(default);
+                let temporary = temporary_path(&target.path).filter(|_| !flags.direct);
+                let mut options = session::create_options(&client.config, permission);
+                options.overwrite = flags.overwrite && temporary.is_none();
+                options.first_block = has_data;
+                if flags.one_replica {
+                    options.replication = Some(1);
+                }
+                let path = temporary.unwrap_or_else(|| target.path.clone());
+                // A signal must not interrupt this call, or it could leave an untracked file.
+                let created = client.dfs.create(&path, &options).await.at(&target.shown);
+                let stream = created.map_err(|failure| failure.renamed(&path, &target.path))?;
+                (Output::Cluster(Box::new(stream)), Staging::Cluster(path))
+            }
+            None => {
+                let local =
+                    LocalTarget::new(Path::new(&target.path), &target.shown, flags.overwrite)?;
+                let writer = local.writer().at(&target.shown)?;
+                (Output::Local(writer), Staging::Local(Box::new(local)))
+            }
+        };
+        Ok(Self {
+            shell,
+            target,
+            attributes,
+            overwrite: flags.overwrite,
+            output,
+            staging,
+            _unfinished: unfinished,
+        })
+    }
+
+    pub(super) async fn write(&mut self, bytes: Bytes) -> Result<(), Failure> {
+        self.output.write(bytes, &self.target.shown).await
+    }
+
+    /// Completes the file if `outcome`, the result of producing its content, is a success.
+    /// Otherwise removes it.
+    pub(super) async fn finish(self, outcome: Result<(), Failure>) -> Result<(), Failure> {
+        let (target, interrupt) = (self.target, &self.shell.interrupt);
+        match (self.output, self.staging, target.fs.client()) {
+            (Output::Cluster(mut stream), Staging::Cluster(path), Some(client)) => {
+                let completed = async {
+                    outcome?;
+                    let closing = async { stream.close().await.at(&target.shown) };
+                    interrupt.unless_stopped(closing).await?;
+                    // Address the file by its inode, in case its path changes meanwhile.
+                    let file = PathData {
+                        path: inode_path(stream.written_file().inode),
+                        ..target.clone()
+                    };
+                    // A complete file is kept even if its attributes cannot be set.
+                    let applied = self.attributes.apply(&file).await;
+                    if path != target.path {
+                        let renamed = client.dfs.rename(&file.path, &target.path, self.overwrite);
+                        renamed.await.at(&target.shown)?;
+                    }
+                    Ok(applied)
+                };
+                let completed: Result<_, Failure> = completed.await;
+                if completed.is_err() {
+                    client.discard(*stream).await;
+                }
+                let completed = completed.flatten();
+                completed.map_err(|failure| failure.renamed(&path, &target.path))
+            }
+            (Output::Local(writer), Staging::Local(local), None) => {
+                let flushing = async {
+                    outcome?;
+                    writer.finish().await.at(&target.shown)
+                };
+                let written = interrupt.unless_stopped(flushing).await;
+                let attributes = self.attributes.clone();
+                let apply = move |file: &File| attributes.apply_local(file);
+                local.finish(&target.shown, written, apply).await
+            }
+            _ => unreachable!("output and staging were created on the target's file system"),
+        }
+    }
+}
+
+/// A temporary path in the same directory. `None` if it would be too long: the file is then written under its final
+/// name.
+fn temporary_path(path: &str) -> Option<String> {
+    let directory = parent_of(path).unwrap_or("/");
+    let temporary = join(directory, &temporary_name(name_of(path)));
+    (temporary.len() <= PATH_LEN_MAX).then_some(temporary)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_letter_of_p_keeps_what_hdfs_says() {
+        let kept = Attributes {
+            permission: Some(0o600),
+            owner: Some("me".into()),
+            group: Some("us".into()),
+            times: Some((1, 2)),
+        };
+        let of = |letters: &str| kept.clone().only(Preserve::parse(letters).unwrap());
+        assert_eq!(of("top"), kept);
+        assert_eq!(kept.clone().only(Preserve::ALL), kept);
+        assert_eq!(
+            of("t"),
+            Attributes {
+                times: Some((1, 2)),
+                ..Attributes::default()
+            }
+        );
+        assert_eq!(
+            (of("o").owner, of("o").permission),
+            (Some("me".into()), None)
+        );
+        assert_eq!((of("p").permission, of("p").times), (Some(0o600), None));
+        for letters in ["a", "topx"] {
+            let refused = Preserve::parse(letters).unwrap_err().message();
+            assert!(refused.contains("UnsupportedOperation"), "{refused}");
+        }
+        assert!(matches!(Preserve::parse("q"), Err(Failure::Usage(_))));
+    }
+
+    #[test]
+    fn a_file_is_written_beside_its_place_if_the_path_allows_it() {
+        let temporary = temporary_path("/a/b").unwrap();
+        assert!(temporary.starts_with("/a/.b.") && temporary.ends_with("._COPYING_"));
+        assert!(temporary_path("/b").unwrap().starts_with("/.b."));
+        let longest = format!("{}/b", "/d".repeat((PATH_LEN_MAX - 2) / 2));
+        assert_eq!(
+            (longest.len(), temporary_path(&longest)),
+            (PATH_LEN_MAX, None)
+        );
+    }
+}

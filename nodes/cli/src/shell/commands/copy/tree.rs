@@ -1,0 +1,304 @@
+//! `-put`, `-get`, `-cp` and their relatives: copy or move files and trees between any two file
+//! systems. The verbs differ only in how they read their arguments.
+
+use super::jobs::Jobs;
+use super::progress::Progress;
+use super::source::local_argument;
+use super::target_file::{Attributes, CopyFlags, Preserve, TargetFile};
+use crate::common::session;
+use crate::shell::commands::namespace::{check_destination, check_not_into_itself, target_of};
+use crate::shell::commands::read;
+use crate::shell::context::Shell;
+use crate::shell::failure::Failure;
+use crate::shell::fs::Reader;
+use crate::shell::fs::path::{Kind, PathData};
+use std::sync::Arc;
+
+/// Most copies at once from the local disk to the local disk. Each holds a reading and a writing
+/// thread that wait for each other, so they must never use up the pool.
+const LOCAL_COPIES_MAX: usize = session::BLOCKING_THREADS_MAX / 4;
+
+/// Runs `-put` and `-copyFromLocal`, or with `moves` `-moveFromLocal`.
+pub(crate) async fn put(shell: &Arc<Shell>, moves: bool) -> Result<(), Failure> {
+    let (arguments, last) = split_destination(shell);
+    let flags = CopyFlags {
+        direct: shell.args.has("d"),
+        one_replica: shell.args.has("l"),
+        ..common_flags(shell)
+    };
+    let copier = Copier::new(shell, flags, moves)?;
+    let destination = shell.expand_one(last).await?;
+    if arguments == ["-"] {
+        check_destination(&destination, 1, flags.overwrite).await?;
+        copier.check_replaceable(&destination)?;
+        let reader = Reader::standard_input();
+        return copier
+            .write(reader, &destination, &Attributes::default())
+            .await;
+    }
+    let mut sources = Vec::new();
+    for argument in arguments {
+        match local_argument(argument).await {
+            Ok(source) => sources.push(source),
+            Err(failure) => shell.complain(&failure),
+        }
+    }
+    copier.run(sources, &destination).await
+}
+
+/// Runs `-get` and `-copyToLocal`, or with `moves` `-moveToLocal`.
+pub(crate) async fn get(shell: &Arc<Shell>, moves: bool) -> Result<(), Failure> {
+    let (arguments, last) = split_destination(shell);
+    if shell.args.has("crc") {
+        shell.remark("-crc writes no files: the copy is verified against the cluster's checksums");
+    }
+    match last {
+        "-" if moves => return Err(Failure::path("-", "Cannot move to standard output")),
+        "-" => return read::print_all(shell, arguments, false).await,
+        _ => {}
+    }
+    let copier = Copier::new(shell, common_flags(shell), moves)?;
+    let destination = local_argument(last).await?;
+    let sources = shell.expand_all(arguments).await;
+    copier.run(sources, &destination).await
+}
+
+/// Runs `-cp`.
+pub(crate) async fn cp(shell: &Arc<Shell>) -> Result<(), Failure> {
+    let (arguments, last) = split_destination(shell);
+    let mut flags = CopyFlags {
+        direct: shell.args.has("d"),
+        ..common_flags(shell)
+    };
+    if let Some(letters) = shell.args.value("preserve") {
+        flags.preserve = Preserve::parse(letters)?;
+    }
+    let copier = Copier::new(shell, flags, false)?;
+    let destination = shell.expand_one(last).await?;
+    let sources = shell.expand_all(arguments).await;
+    copier.run(sources, &destination).await
+}
+
+/// The sources and the destination, which defaults to the working directory.
+fn split_destination(shell: &Shell) -> (&[String], &str) {
+    match &shell.args.args[..] {
+        [sources @ .., last] if !sources.is_empty() => (sources, last),
+        only => (only, "."),
+    }
+}
+
+fn common_flags(shell: &Shell) -> CopyFlags {
+    CopyFlags {
+        overwrite: shell.args.has("f"),
+        preserve: Preserve::all_if(shell.args.has("p")),
+        ..CopyFlags::default()
+    }
+}
+
+/// One file or directory to copy.
+struct Transfer {
+    source: PathData,
+    target: PathData,
+    /// Whether the target has to be looked up. It cannot exist in a directory just created.
+    may_exist: bool,
+}
+
+struct Copier {
+    shell: Arc<Shell>,
+    flags: CopyFlags,
+    /// Whether each source is removed once its copy is complete.
+    moves: bool,
+    threads: usize,
+    progress: Progress,
+}
+
+impl Copier {
+    fn new(shell: &Arc<Shell>, flags: CopyFlags, moves: bool) -> Result<Arc<Self>, Failure> {
+        Ok(Arc::new(Self {
+            shell: Arc::clone(shell),
+            flags,
+            moves,
+            threads: shell.threads()?,
+            progress: Progress::new(&shell.console),
+        }))
+    }
+
+    fn report(&self, outcome: Result<(), Failure>) {
+        self.progress.report(&self.shell, outcome);
+    }
+
+    async fn run(
+        self: &Arc<Self>,
+        sources: Vec<PathData>,
+        destination: &PathData,
+    ) -> Result<(), Failure> {
+        check_destination(destination, sources.len(), self.flags.overwrite).await?;
+        let is_local = destination.fs.is_local() && sources.iter().any(|it| it.fs.is_local());
+        let limit = if is_local {
+            LOCAL_COPIES_MAX
+        } else {
+            usize::MAX
+        };
+        let mut jobs = Jobs::new(self.threads.min(limit));
+        let transfer = |source: PathData| Transfer {
+            target: target_of(destination, source.name()),
+            source,
+            may_exist: true,
+        };
+        let mut left: Vec<Transfer> = sources.into_iter().rev().map(transfer).collect();
+        let mut directories = Vec::new();
+        while let Some(transfer) = left.pop().filter(|_| !self.shell.is_over()) {
+            if !transfer.source.is_dir() {
+                self.start(&mut jobs, transfer).await;
+                continue;
+            }
+            match self.enter(&transfer).await {
+                Ok(entries) => {
+                    left.extend(entries.into_iter().rev());
+                    directories.push(transfer);
+                }
+                Err(failure) => self.report(Err(failure)),
+            }
+        }
+        jobs.finish().await;
+        // Directories come last and bottom up: creating files in them changes their times, and
+        // only an empty one can be removed.
+        while let Some(directory) = directories.pop().filter(|_| !self.shell.is_over()) {
+            self.report(self.leave(&directory).await);
+        }
+        Ok(())
+    }
+
+    async fn look_up_target(&self, transfer: &Transfer) -> Result<PathData, Failure> {
+        let target = transfer.target.clone();
+        if transfer.may_exist {
+            target.refresh().await
+        } else {
+            Ok(target)
+        }
+    }
+
+    /// Creates the target of a directory, and returns the transfers for its entries.
+    async fn enter(&self, transfer: &Transfer) -> Result<Vec<Transfer>, Failure> {
+        let source = &transfer.source;
+        if source.is_link() && source.is_below(source) {
+            let problem = "leads back to a directory above it";
+            return Err(Failure::path(&source.shown, problem));
+        }
+        check_not_into_itself(source, &transfer.target)?;
+        let entries = self.shell.children(source).await?;
+        let target = self.look_up_target(transfer).await?;
+        match &target.status {
+            Some(status) if !status.is_dir => return Err(Failure::not_directory(&target.shown)),
+            // Like `mv`, a move does not merge trees.
+            Some(_) if self.moves => return Err(Failure::exists(&target.shown)),
+            Some(_) => {}
+            None => target.mkdir(false).await?,
+        }
+        let transfer = |source: PathData| Transfer {
+            target: target.child(source.name()),
+            source,
+            may_exist: target.status.is_some(),
+        };
+        Ok(entries.into_iter().map(transfer).collect())
+    }
+
+    async fn leave(&self, directory: &Transfer) -> Result<(), Failure> {
+        let attributes = self.preserved(&directory.source)?;
+        attributes.apply(&directory.target).await?;
+        if self.moves {
+            directory.source.pinned()?.delete(false).await?;
+        }
+        Ok(())
+    }
+
+    fn preserved(&self, source: &PathData) -> Result<Attributes, Failure> {
+        Ok(Attributes::of(source.require()?).only(self.flags.preserve))
+    }
+
+    /// Starts copying a file as soon as a job is free.
+    async fn start(self: &Arc<Self>, jobs: &mut Jobs, transfer: Transfer) {
+        match transfer.source.require() {
+            Ok(status) => self.progress.expect(status.length),
+            Err(failure) => return self.report(Err(failure)),
+        }
+        let copier = Arc::clone(self);
+        jobs.start(async move {
+            if !copier.shell.is_over() {
+                copier.report(copier.file(&transfer).await);
+                copier.progress.file_done();
+            }
+        })
+        .await;
+    }
+
+    async fn file(&self, transfer: &Transfer) -> Result<(), Failure> {
+        let source = &transfer.source;
+        // A pipe named on the command line is read to its end. Inside a tree it could block forever.
+        if matches!(source.kind, Kind::Special | Kind::Link { to_special: true }) {
+            let problem = "neither a file nor a directory";
+            return Err(Failure::path(&source.shown, problem));
+        }
+        let target = self.look_up_target(transfer).await?;
+        self.check_replaceable(&target)?;
+        // Writing in place would destroy the source before it is read.
+        if (self.flags.direct || target.fs.is_local()) && source.is_same(&target) {
+            return Err(Failure::between(
+                &source.shown,
+                &target.shown,
+                "are identical",
+            ));
+        }
+        let attributes = self.preserved(source)?;
+        let reader = Reader::open(source).await?;
+        self.write(reader, &target, &attributes).await?;
+        if self.moves {
+            remove_copied(source).await?;
+        }
+        Ok(())
+    }
+
+    fn check_replaceable(&self, target: &PathData) -> Result<(), Failure> {
+        match &target.status {
+            Some(status) if status.is_dir || !self.flags.overwrite => {
+                Err(Failure::exists(&target.shown))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn write(
+        &self,
+        mut reader: Reader,
+        target: &PathData,
+        attributes: &Attributes,
+    ) -> Result<(), Failure> {
+        // Standard input and pipes may have no data yet, or ever.
+        let has_data = reader.length > 0;
+        let mut file =
+            TargetFile::create(&self.shell, target, self.flags, attributes, has_data).await?;
+        let copied = self.shell.interrupt.unless_stopped(async {
+            while let Some(bytes) = reader.next().await? {
+                self.progress.add(bytes.len());
+                file.write(bytes).await?;
+            }
+            Ok(())
+        });
+        let copied = copied.await;
+        file.finish(copied).await
+    }
+}
+
+/// Removes a file that was copied, unless it has changed since it was listed.
+async fn remove_copied(source: &PathData) -> Result<(), Failure> {
+    let current = source.pinned()?.refresh().await?;
+    let (before, now) = (source.require()?, current.require()?);
+    if now.under_construction
+        || (now.inode, now.length, now.modified_ms)
+            != (before.inode, before.length, before.modified_ms)
+    {
+        let problem = "changed while it was copied, and is not removed";
+        return Err(Failure::path(&source.shown, problem));
+    }
+    current.delete(false).await
+}

@@ -1,0 +1,45 @@
+//! `-find`: paths below others, by name.
+
+use crate::shell::context::{Shell, paths};
+use crate::shell::failure::Failure;
+use crate::shell::glob::Pattern;
+use futures_util::StreamExt;
+use serde_json::json;
+use std::pin::pin;
+
+/// Runs the verb.
+pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
+    let compile = |pattern: &str| Pattern::new(pattern).map_err(Failure::Usage);
+    let names = shell.args.values("name").iter().map(|it| compile(it));
+    let names = names.collect::<Result<Vec<_>, _>>()?;
+    let any_case = shell
+        .args
+        .values("iname")
+        .iter()
+        .map(|it| compile(&it.to_lowercase()));
+    let any_case = any_case.collect::<Result<Vec<_>, _>>()?;
+    let tops = shell.existing(&shell.paths_or(".")).await;
+    // The cluster has no symbolic links to follow.
+    if tops.iter().any(|top| top.fs.is_local()) {
+        shell.refuse_options(&["L"])?;
+    }
+    let mut found = pin!(paths(shell, tops, true));
+    while let Some(path) = found.next().await {
+        let fits = names.iter().all(|it| it.matches(path.name()))
+            && any_case
+                .iter()
+                .all(|it| it.matches(&path.name().to_lowercase()));
+        if !fits {
+            continue;
+        }
+        if shell.console.json {
+            shell.row(json!(path.path));
+        } else if shell.args.has("print0") {
+            shell.console.bytes(path.shown.as_bytes());
+            shell.console.bytes(b"\0");
+        } else {
+            shell.line(&path.shown);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,113 @@
+//! `-truncate` and `-concat`: shortening and joining files.
+
+use crate::shell::context::Shell;
+use crate::shell::failure::{At, Failure};
+use crate::shell::fs::path::PathData;
+use std::time::Duration;
+
+/// Pause between two checks of a file whose last block is being recovered (Hadoop: 1 s).
+const WAIT: Duration = Duration::from_millis(500);
+
+/// Runs `-truncate`.
+pub(crate) async fn truncate(shell: &Shell) -> Result<(), Failure> {
+    let (length, paths) = shell.args.args.split_first().expect("two arguments");
+    let length: i64 = shell.number(length, "Illegal length, a non-negative integer expected")?;
+    let length = u64::try_from(length).map_err(|_| Failure::Usage("length must be >= 0".into()))?;
+    let truncated =
+        |path: &PathData| shell.line(format!("Truncated {} to length: {length}", path.shown));
+    let mut waiting = Vec::new();
+    for path in shell.existing(paths).await {
+        if shell.is_over() {
+            break;
+        }
+        match cut(&path, length).await {
+            Ok(true) => truncated(&path),
+            Ok(false) if shell.args.has("w") => waiting.push(path),
+            Ok(false) => shell.line(format!(
+                "Truncating {} to length: {length}. Wait for block recovery to complete before further updating this file.",
+                path.shown
+            )),
+            Err(failure) => shell.complain(&failure),
+        }
+    }
+    for path in waiting {
+        if shell.is_over() {
+            break;
+        }
+        shell.line(format!("Waiting for {} ...", path.shown));
+        shell.console.flush();
+        shell.report_error(wait_until_closed(&path).await.map(|()| truncated(&path)));
+    }
+    Ok(())
+}
+
+async fn cut(path: &PathData, length: u64) -> Result<bool, Failure> {
+    let status = path.require()?;
+    if status.is_dir {
+        return Err(Failure::is_directory(&path.shown));
+    }
+    if length > status.length {
+        return Err(Failure::Usage(format!(
+            "Cannot truncate to a larger file size. Current size: {}, truncate size: {length}.",
+            status.length
+        )));
+    }
+    path.truncate(length).await
+}
+
+async fn wait_until_closed(path: &PathData) -> Result<(), Failure> {
+    let file = path.pinned()?;
+    while let Some(client) = file.fs.client()
+        && !client
+            .dfs
+            .is_file_closed(&file.path)
+            .await
+            .at(&file.shown)?
+    {
+        tokio::time::sleep(WAIT).await;
+    }
+    Ok(())
+}
+
+/// Runs `-concat`.
+pub(crate) async fn concat(shell: &Shell) -> Result<(), Failure> {
+    let mut files = Vec::new();
+    for written in &shell.args.args {
+        files.extend(shell.expand(written).await?);
+    }
+    let refuse = |problem: String| Err(Failure::Told(problem));
+    let usage = shell.verb().usage;
+    let (target, sources) = match &files[..] {
+        [] => return refuse(format!("Target path not specified. {usage}")),
+        [_] => return refuse(format!("No source path specified. {usage}")),
+        [target, sources @ ..] => (target, sources),
+    };
+    let is_file = |path: &PathData| path.status.as_ref().is_some_and(|status| !status.is_dir);
+    if !is_file(target) {
+        let uri = target.qualified();
+        return refuse(format!("Target path {uri} does not exist or is not file."));
+    }
+    for source in sources {
+        if !is_file(source) {
+            return refuse(format!(
+                "{} does not exist or is not file.",
+                source.qualified()
+            ));
+        }
+        if source.fs != target.fs {
+            return Err(Failure::path(
+                &source.shown,
+                "Does not match target filesystem",
+            ));
+        }
+    }
+    let Some(client) = target.fs.client() else {
+        return refuse("Dest filesystem 'file' doesn't support concat.".into());
+    };
+    let sources: Vec<String> = sources.iter().map(|source| source.path.clone()).collect();
+    client
+        .dfs
+        .concat(&target.path, &sources)
+        .await
+        .at(&target.shown)
+}

@@ -1,0 +1,290 @@
+//! `-ls`: listings in FsShell's form.
+
+use crate::common::console::printable;
+use crate::common::humanize;
+use crate::shell::context::Shell;
+use crate::shell::failure::Failure;
+use crate::shell::fs::path::PathData;
+use hadal_client::FileStatus;
+use serde_json::{Value, json};
+use std::borrow::Cow;
+
+/// Column widths so far. As in Hadoop, they only grow within one command.
+struct Widths {
+    replication: usize,
+    owner: usize,
+    group: usize,
+    length: usize,
+}
+
+impl Default for Widths {
+    fn default() -> Self {
+        Self {
+            replication: 3,
+            owner: 0,
+            group: 0,
+            length: 10,
+        }
+    }
+}
+
+/// Format of the lines.
+#[derive(Clone, Copy)]
+struct Form {
+    human: bool,
+    accessed: bool,
+    /// Print `?` for unprintable characters even without a terminal.
+    mask: bool,
+}
+
+/// Runs the verb.
+pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
+    shell.refuse_options(&["e"])?;
+    let (recursive, directories_as_files) = (shell.args.has("R"), shell.args.has("d"));
+    let mut listing = Listing {
+        shell,
+        widths: Widths::default(),
+        form: Form {
+            human: shell.args.has("h"),
+            accessed: shell.args.has("u"),
+            mask: shell.args.has("q"),
+        },
+        paths_only: shell.args.has("C"),
+    };
+    for path in shell.existing(&shell.paths_or(".")).await {
+        if shell.is_over() {
+            break;
+        }
+        if path.is_dir() && !directories_as_files {
+            shell.report_error(listing.directory(&path, recursive).await);
+        } else {
+            listing.print(vec![path]);
+        }
+    }
+    Ok(())
+}
+
+struct Listing<'a> {
+    shell: &'a Shell,
+    widths: Widths,
+    form: Form,
+    paths_only: bool,
+}
+
+impl Listing<'_> {
+    async fn directory(&mut self, directory: &PathData, recursive: bool) -> Result<(), Failure> {
+        let entries = self.sorted(self.shell.children(directory).await?);
+        if !recursive {
+            if !entries.is_empty() && !self.paths_only && !self.shell.console.json {
+                self.shell.line(format!("Found {} items", entries.len()));
+            }
+            self.print(entries);
+            return Ok(());
+        }
+        self.adjust(&entries);
+        let mut left: Vec<PathData> = entries.into_iter().rev().collect();
+        while let Some(entry) = left.pop() {
+            if self.shell.is_over() {
+                break;
+            }
+            self.line(&entry);
+            if entry.is_link() {
+                continue;
+            }
+            match self.shell.children(&entry).await {
+                Ok(children) => {
+                    let children = self.sorted(children);
+                    self.adjust(&children);
+                    left.extend(children.into_iter().rev());
+                }
+                Err(failure) => self.shell.complain(&failure),
+            }
+        }
+        Ok(())
+    }
+
+    fn sorted(&self, mut entries: Vec<PathData>) -> Vec<PathData> {
+        let args = &self.shell.args;
+        let (by_time, by_size) = (args.has("t"), args.has("S"));
+        let key = |path: &PathData| {
+            path.status
+                .as_ref()
+                .map(|status| match (by_time, self.form.accessed) {
+                    (true, true) => status.accessed_ms,
+                    (true, false) => status.modified_ms,
+                    (false, _) => status.length,
+                })
+        };
+        // The entries arrive in name order, and ties stay in it even with `-r`.
+        match (by_time || by_size, args.has("r")) {
+            (true, true) => entries.sort_by_key(key),
+            (true, false) => entries.sort_by_key(|path| std::cmp::Reverse(key(path))),
+            (false, true) => entries.reverse(),
+            (false, false) => {}
+        }
+        entries
+    }
+
+    fn adjust(&mut self, entries: &[PathData]) {
+        for status in entries.iter().filter_map(|path| path.status.as_ref()) {
+            let widths = &mut self.widths;
+            let grow = |width: &mut usize, text: &str| *width = (*width).max(text.chars().count());
+            grow(&mut widths.replication, &status.replication.to_string());
+            grow(&mut widths.owner, &status.owner);
+            grow(&mut widths.group, &status.group);
+            // FsShell sizes this column for plain numbers, even with `-h`.
+            grow(&mut widths.length, &status.length.to_string());
+        }
+    }
+
+    fn print(&mut self, entries: Vec<PathData>) {
+        self.adjust(&entries);
+        for entry in &entries {
+            self.line(entry);
+        }
+    }
+
+    fn line(&self, path: &PathData) {
+        let Some(status) = &path.status else { return };
+        if self.shell.console.json {
+            self.shell.row(to_json(path, status));
+        } else if self.paths_only {
+            self.shell.line(shown(&path.shown, self.form.mask));
+        } else {
+            self.shell
+                .line(format_line(&path.shown, status, &self.widths, self.form));
+        }
+    }
+}
+
+fn shown(path: &str, mask: bool) -> Cow<'_, str> {
+    if mask {
+        printable(path)
+    } else {
+        Cow::Borrowed(path)
+    }
+}
+
+fn format_line(path: &str, status: &FileStatus, widths: &Widths, form: Form) -> String {
+    let (kind, replication) = if status.is_dir {
+        ('d', "-".to_owned())
+    } else {
+        ('-', status.replication.to_string())
+    };
+    let time = if form.accessed {
+        status.accessed_ms
+    } else {
+        status.modified_ms
+    };
+    format!(
+        "{kind}{} {replication:>r$} {:<o$} {:<g$} {:>l$} {} {}",
+        humanize::permission(status.permission),
+        status.owner,
+        status.group,
+        humanize::size(status.length, form.human),
+        humanize::listing_time(time),
+        shown(path, form.mask),
+        r = widths.replication,
+        o = widths.owner,
+        g = widths.group,
+        l = widths.length,
+    )
+}
+
+/// A status as JSON.
+pub(crate) fn to_json(path: &PathData, status: &FileStatus) -> Value {
+    json!({
+        "path": path.path,
+        "type": if status.is_dir { "directory" } else { "file" },
+        "inode": status.inode.0,
+        "length": status.length,
+        "replication": status.replication,
+        "block_size": status.block_size,
+        "modified_ms": status.modified_ms,
+        "accessed_ms": status.accessed_ms,
+        "permission": format!("{:03o}", status.permission),
+        "owner": status.owner,
+        "group": status.group,
+        // Counting the entries of a local directory would take a listing.
+        "children": (!path.fs.is_local()).then_some(status.children),
+        "under_construction": status.under_construction,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hadal_types::InodeId;
+
+    /// A status to format.
+    pub(crate) fn status(is_dir: bool, length: u64) -> FileStatus {
+        FileStatus {
+            name: "x".into(),
+            inode: InodeId(7),
+            is_dir,
+            length,
+            replication: if is_dir { 0 } else { 3 },
+            block_size: 0,
+            modified_ms: 1_795_219_445_678,
+            accessed_ms: 0,
+            permission: if is_dir { 0o1755 } else { 0o644 },
+            owner: "root".into(),
+            group: "supergroup".into(),
+            children: 0,
+            under_construction: false,
+            locations: None,
+        }
+    }
+
+    const PLAIN: Form = Form {
+        human: false,
+        accessed: false,
+        mask: false,
+    };
+
+    fn without_time(line: &str) -> String {
+        let time = humanize::listing_time(1_795_219_445_678);
+        assert!(line.contains(&time), "{line}");
+        line.replace(&time, "TIME")
+    }
+
+    #[test]
+    fn lines_are_hdfs_s() {
+        let widths = Widths::default();
+        let line = format_line("/path", &status(false, 3_000_000), &widths, PLAIN);
+        assert_eq!(
+            without_time(&line),
+            "-rw-r--r--   3 root supergroup    3000000 TIME /path"
+        );
+        let line = format_line("/d", &status(true, 0), &widths, PLAIN);
+        assert_eq!(
+            without_time(&line),
+            "drwxr-xr-t   - root supergroup          0 TIME /d"
+        );
+        let human = Form {
+            human: true,
+            ..PLAIN
+        };
+        let line = format_line("/path", &status(false, 3_000_000), &widths, human);
+        assert_eq!(
+            without_time(&line),
+            "-rw-r--r--   3 root supergroup      2.9 M TIME /path"
+        );
+    }
+
+    #[test]
+    fn columns_are_as_wide_as_their_widest_entry() {
+        let widths = Widths {
+            owner: 6,
+            ..Widths::default()
+        };
+        let line = format_line("/path", &status(false, 1), &widths, PLAIN);
+        assert!(line.contains(" root   supergroup "), "{line}");
+    }
+
+    #[test]
+    fn control_characters_can_be_masked() {
+        assert_eq!(shown("/a\nb", true), "/a?b");
+        assert_eq!(shown("/a\nb", false), "/a\nb");
+    }
+}

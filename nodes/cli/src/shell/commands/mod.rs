@@ -1,0 +1,13 @@
+//! The commands of `hadal dfs`.
+
+pub(crate) mod attributes;
+pub(crate) mod copy;
+pub(crate) mod find;
+pub(crate) mod help;
+pub(crate) mod length;
+pub(crate) mod ls;
+pub(crate) mod mode;
+pub(crate) mod namespace;
+pub(crate) mod read;
+pub(crate) mod space;
+pub(crate) mod stat;

@@ -1,0 +1,288 @@
+//! `-mkdir`, `-rm`, `-rmdir`, `-mv`, `-touch`, `-touchz`: changing the namespace.
+
+use crate::common::humanize;
+use crate::shell::context::Shell;
+use crate::shell::failure::Failure;
+use crate::shell::fs::path::PathData;
+use chrono::{Local, NaiveDateTime, TimeZone};
+use std::path::Path;
+
+/// `-rm -safely` removes up to this many files without asking (Hadoop's
+/// `hadoop.shell.safely.delete.limit.num.files`).
+const SAFE_FILES: u64 = 100;
+
+/// Runs `-mkdir`.
+pub(crate) async fn mkdir(shell: &Shell) -> Result<(), Failure> {
+    for path in shell.expand_all(&shell.args.args).await {
+        if shell.is_over() {
+            break;
+        }
+        shell.report_error(make_directory(shell, &path).await);
+    }
+    Ok(())
+}
+
+async fn make_directory(shell: &Shell, path: &PathData) -> Result<(), Failure> {
+    let with_parents = shell.args.has("p");
+    match &path.status {
+        Some(status) if !status.is_dir => return Err(Failure::not_directory(&path.shown)),
+        Some(_) if !with_parents => return Err(Failure::exists(&path.shown)),
+        Some(_) => return Ok(()),
+        None => {}
+    }
+    match (path.mkdir(with_parents).await, path.parent()) {
+        // The parent is what is missing, and FsShell names it.
+        (Err(Failure::NotFound(_)), Some(parent)) => Err(Failure::NotFound(parent.shown)),
+        (outcome, _) => outcome,
+    }
+}
+
+/// Runs `-rm`.
+pub(crate) async fn rm(shell: &Shell) -> Result<(), Failure> {
+    let complain = |failure: Failure| {
+        if !(shell.args.has("f") && matches!(failure, Failure::NotFound(_))) {
+            shell.complain(&failure);
+        }
+    };
+    let mut found = Vec::new();
+    for argument in &shell.args.args {
+        match shell.expand(argument).await {
+            Ok(paths) => found.extend(paths),
+            Err(failure) => complain(failure),
+        }
+    }
+    for path in found {
+        if shell.is_over() {
+            break;
+        }
+        remove(shell, &path).await.unwrap_or_else(complain);
+    }
+    Ok(())
+}
+
+async fn remove(shell: &Shell, path: &PathData) -> Result<(), Failure> {
+    let recursive = shell.args.has("r") || shell.args.has("R");
+    if path.require()?.is_dir && !recursive {
+        return Err(Failure::is_directory(&path.shown));
+    }
+    if shell.args.has("safely") && !confirmed(shell, path).await? {
+        shell.console.error("Delete aborted at user request.");
+        return Ok(());
+    }
+    path.delete(recursive).await?;
+    if !shell.console.quiet {
+        shell.line(format!("Deleted {}", path.shown));
+    }
+    Ok(())
+}
+
+/// Implements `-safely`: asks before many files are removed. No answer means no.
+async fn confirmed(shell: &Shell, path: &PathData) -> Result<bool, Failure> {
+    let files = path.summary().await?.files;
+    if files <= SAFE_FILES {
+        return Ok(true);
+    }
+    shell.console.error(format!(
+        "Proceed deleting {files} files of {}? (Y or N)",
+        path.shown
+    ));
+    let answer = tokio::task::spawn_blocking(|| {
+        let mut answer = String::new();
+        std::io::stdin().read_line(&mut answer).map(|_| answer)
+    });
+    let answer = answer.await.map_err(std::io::Error::other).flatten();
+    let answer = answer.map_err(|error| Failure::Told(format!("standard input: {error}")))?;
+    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
+}
+
+/// Runs `-rmdir`.
+pub(crate) async fn rmdir(shell: &Shell) -> Result<(), Failure> {
+    let ignore = shell.args.has("ignore-fail-on-non-empty");
+    for path in shell.existing(&shell.args.args).await {
+        if shell.is_over() {
+            break;
+        }
+        // Deleting a local link would succeed even if the directory behind it has entries.
+        let is_link = path.fs.is_local() && Path::new(&path.path).is_symlink();
+        if !path.is_dir() || is_link {
+            shell.complain(&Failure::not_directory(&path.shown));
+            continue;
+        }
+        match path.delete(false).await {
+            Err(Failure::NotEmpty(_)) if ignore => {}
+            outcome => shell.report_error(outcome),
+        }
+    }
+    Ok(())
+}
+
+/// Checks the destination of a copy or a move by FsShell's rules. `sources` includes those that do
+/// not exist.
+pub(crate) async fn check_destination(
+    destination: &PathData,
+    sources: usize,
+    overwrite: bool,
+) -> Result<(), Failure> {
+    let shown = &destination.shown;
+    match &destination.status {
+        Some(status) if status.is_dir => Ok(()),
+        Some(_) if sources > 1 => Err(Failure::not_directory(shown)),
+        Some(_) if overwrite => Ok(()),
+        Some(_) => Err(Failure::exists(shown)),
+        None if sources > 1 => Err(Failure::not_found(shown)),
+        None => check_parent(destination).await,
+    }
+}
+
+/// Fails unless the directory exists in which the missing `path` would be created.
+async fn check_parent(path: &PathData) -> Result<(), Failure> {
+    if let Some(parent) = path.parent().filter(|_| !path.represents_directory())
+        && parent.refresh().await?.status.is_some()
+    {
+        return Ok(());
+    }
+    Err(path.parent_missing())
+}
+
+/// Refuses to copy or move a directory onto or into itself.
+pub(crate) fn check_not_into_itself(source: &PathData, target: &PathData) -> Result<(), Failure> {
+    if !source.is_dir() || source.fs != target.fs {
+        Ok(())
+    } else if target.is_same(source) {
+        Err(Failure::between(
+            &source.shown,
+            &target.qualified(),
+            "are identical",
+        ))
+    } else if target.is_below(source) {
+        let problem = "is a subdirectory of itself";
+        Err(Failure::between(&source.shown, &target.shown, problem))
+    } else {
+        Ok(())
+    }
+}
+
+/// The target path of a source called `name`.
+pub(crate) fn target_of(destination: &PathData, name: &str) -> PathData {
+    // The root has no name.
+    if destination.is_dir() && !name.is_empty() {
+        destination.child(name)
+    } else {
+        destination.clone()
+    }
+}
+
+/// Runs `-mv`.
+pub(crate) async fn mv(shell: &Shell) -> Result<(), Failure> {
+    let (last, sources) = shell
+        .args
+        .args
+        .split_last()
+        .expect("at least two arguments");
+    let destination = shell.expand_one(last).await?;
+    let sources = shell.expand_all(sources).await;
+    check_destination(&destination, sources.len(), false).await?;
+    for source in sources {
+        if shell.is_over() {
+            break;
+        }
+        shell.report_error(rename(&source, &destination).await);
+    }
+    Ok(())
+}
+
+async fn rename(source: &PathData, destination: &PathData) -> Result<(), Failure> {
+    source.require()?;
+    let target = target_of(destination, source.name());
+    check_not_into_itself(source, &target)?;
+    if source.fs == target.fs && source.path == target.path {
+        return Err(Failure::exists(&target.shown));
+    }
+    source.rename(&target).await
+}
+
+/// Runs `-touchz`.
+pub(crate) async fn touchz(shell: &Shell) -> Result<(), Failure> {
+    for path in shell.expand_all(&shell.args.args).await {
+        if shell.is_over() {
+            break;
+        }
+        let outcome = match &path.status {
+            Some(status) if status.is_dir => Err(Failure::is_directory(&path.shown)),
+            Some(status) if status.length > 0 => {
+                Err(Failure::path(&path.shown, "Not a zero-length file"))
+            }
+            // Recreating it, as FsShell does, would destroy what another client has written since.
+            Some(_) => path.set_times(Some(humanize::now_ms()), None).await,
+            None => make_empty(shell, &path).await,
+        };
+        shell.report_error(outcome);
+    }
+    Ok(())
+}
+
+async fn make_empty(shell: &Shell, path: &PathData) -> Result<(), Failure> {
+    if path.represents_directory() {
+        return Err(path.parent_missing());
+    }
+    let _unfinished = shell.interrupt.begin()?;
+    match path.create_empty(false).await {
+        Err(Failure::NotFound(_)) => Err(path.parent_missing()),
+        outcome => outcome,
+    }
+}
+
+/// Runs `-touch`.
+pub(crate) async fn touch(shell: &Shell) -> Result<(), Failure> {
+    let given = shell.args.value("t").map(timestamp).transpose()?;
+    let (access, change) = (shell.args.has("a"), shell.args.has("m"));
+    let (access, change) = (access || !change, change || !access);
+    for path in shell.expand_all(&shell.args.args).await {
+        if shell.is_over() {
+            break;
+        }
+        let outcome = async {
+            let time = match (&path.status, given) {
+                (None, _) if shell.args.has("c") => return check_parent(&path).await,
+                (None, given) => {
+                    make_empty(shell, &path).await?;
+                    // A new file already has the present time.
+                    match given {
+                        Some(time) => time,
+                        None => return Ok(()),
+                    }
+                }
+                (Some(_), given) => given.unwrap_or_else(humanize::now_ms),
+            };
+            let (modified, accessed) = (change.then_some(time), access.then_some(time));
+            path.set_times(modified, accessed).await
+        };
+        shell.report_error(outcome.await);
+    }
+    Ok(())
+}
+
+/// `yyyyMMdd:HHmmss` in local time, as milliseconds since 1970.
+fn timestamp(text: &str) -> Result<u64, Failure> {
+    NaiveDateTime::parse_from_str(text, "%Y%m%d:%H%M%S")
+        .ok()
+        .and_then(|time| Local.from_local_datetime(&time).earliest())
+        .and_then(|time| u64::try_from(time.timestamp_millis()).ok())
+        .ok_or_else(|| {
+            Failure::Usage(format!(
+                "Unable to parse the specified timestamp {text}. The expected format is yyyyMMdd:HHmmss"
+            ))
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timestamps_are_hadoop_s() {
+        let ms = timestamp("20261121:000405").unwrap();
+        assert_eq!(humanize::listing_time(ms), "2026-11-21 00:04");
+        assert!(timestamp("2026-11-21").is_err());
+    }
+}

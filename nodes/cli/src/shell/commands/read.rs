@@ -1,0 +1,162 @@
+//! `-cat`, `-text`, `-head`, `-tail`: printing content.
+
+use crate::shell::context::Shell;
+use crate::shell::failure::Failure;
+use crate::shell::fs::Reader;
+use crate::shell::fs::path::PathData;
+use bytes::Bytes;
+use std::time::Duration;
+
+/// Bytes that `-head` and `-tail` print.
+const GLIMPSE: u64 = 1024;
+/// Pause between two checks of a followed file, without `-s` (Hadoop: 5 s).
+const FOLLOW_MS: u64 = 5000;
+/// First bytes of formats that Hadoop's `-text` decodes and Hadal does not.
+const ENCODED: [(&[u8], &str); 4] = [
+    (b"\x1f\x8b", "gzip"),
+    (b"SEQ", "sequence file"),
+    (b"Obj\x01", "Avro"),
+    (b"BZh", "bzip2"),
+];
+
+/// Prints the files that `arguments` stand for: `-cat`, or with `text` `-text`.
+pub(crate) async fn print_all(
+    shell: &Shell,
+    arguments: &[String],
+    text: bool,
+) -> Result<(), Failure> {
+    for path in shell.existing(arguments).await {
+        if shell.is_over() {
+            break;
+        }
+        shell.report_error(print(shell, &path, text).await);
+    }
+    Ok(())
+}
+
+async fn print(shell: &Shell, path: &PathData, text: bool) -> Result<(), Failure> {
+    let mut file = Reader::open(path).await?;
+    let mut first = text;
+    while let Some(bytes) = file.next().await? {
+        if std::mem::replace(&mut first, false)
+            && let Some(form) = encoding(&bytes)
+        {
+            return Err(Failure::unsupported(&format!(
+                "-text of `{}', encoded as {form},",
+                path.shown
+            )));
+        }
+        shell.console.bytes(&bytes);
+    }
+    Ok(())
+}
+
+fn encoding(bytes: &Bytes) -> Option<&'static str> {
+    let found = ENCODED.iter().find(|(magic, _)| bytes.starts_with(magic));
+    found.map(|(_, form)| *form)
+}
+
+/// The argument of `-head` and `-tail`, which FsShell does not treat as a pattern.
+async fn only_file(shell: &Shell) -> Result<PathData, Failure> {
+    let path = shell.literally(&shell.args.args[0]).await?;
+    path.require()?;
+    Ok(path)
+}
+
+/// Runs `-head`.
+pub(crate) async fn head(shell: &Shell) -> Result<(), Failure> {
+    let path = only_file(shell).await?;
+    let mut file = Reader::open(&path).await?;
+    let mut left = usize::try_from(GLIMPSE).expect("small");
+    while left > 0 {
+        let Some(mut bytes) = file.next().await? else {
+            break;
+        };
+        bytes.truncate(left);
+        left -= bytes.len();
+        shell.console.bytes(&bytes);
+    }
+    Ok(())
+}
+
+/// Runs `-tail`.
+pub(crate) async fn tail(shell: &Shell) -> Result<(), Failure> {
+    let pause: i64 = match shell.args.value("s") {
+        Some(text) => shell.number(text, "Illegal sleep interval, milliseconds expected")?,
+        None => 0,
+    };
+    let pause = if pause > 0 {
+        pause.unsigned_abs()
+    } else {
+        FOLLOW_MS
+    };
+    let path = only_file(shell).await?;
+    let mut file = Reader::open(&path).await?;
+    file.start_at(file.length.saturating_sub(GLIMPSE))?;
+    print_rest(shell, &mut file).await?;
+    if shell.args.has("f") {
+        follow(shell, &path, file, Duration::from_millis(pause)).await?;
+    }
+    Ok(())
+}
+
+async fn print_rest(shell: &Shell, file: &mut Reader) -> Result<(), Failure> {
+    while let Some(bytes) = file.next().await? {
+        shell.console.bytes(&bytes);
+    }
+    Ok(())
+}
+
+/// Prints what is appended to the file at `path`, whichever file that is, like `tail -F`: log files are truncated, or
+/// renamed and begun anew.
+async fn follow(
+    shell: &Shell,
+    path: &PathData,
+    mut file: Reader,
+    pause: Duration,
+) -> Result<(), Failure> {
+    let told = |what: &str| shell.console.error(format!("tail: {}: {what}", path.shown));
+    let mut is_missing = false;
+    loop {
+        shell.console.flush();
+        tokio::time::sleep(pause).await;
+        let mut next = match Reader::open(path).await {
+            Err(Failure::NotFound(_)) => {
+                if !std::mem::replace(&mut is_missing, true) {
+                    told("has become inaccessible: No such file or directory");
+                }
+                continue;
+            }
+            opened => opened?,
+        };
+        is_missing = false;
+        if next.inode != file.inode {
+            // Print what was appended to the old file before it was renamed.
+            match file.resume().await {
+                Ok(()) => print_rest(shell, &mut file).await?,
+                Err(Failure::NotFound(_)) => {}
+                Err(failure) => return Err(failure),
+            }
+            told("has been replaced; following new file");
+        } else if next.length < file.position {
+            told("file truncated");
+        } else {
+            next.start_at(file.position)?;
+        }
+        print_rest(shell, &mut next).await?;
+        file = next;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn encoded_files_are_known_by_their_first_bytes() {
+        let of = |bytes: &'static [u8]| encoding(&Bytes::from_static(bytes));
+        assert_eq!(of(b"\x1f\x8b\x08"), Some("gzip"));
+        assert_eq!(of(b"SEQ\x06org"), Some("sequence file"));
+        assert_eq!(of(b"plain"), None);
+    }
+}

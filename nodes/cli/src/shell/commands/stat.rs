@@ -1,0 +1,182 @@
+//! `-stat`, `-test`, `-checksum`: information about single paths.
+
+use super::ls::to_json;
+use crate::common::humanize;
+use crate::shell::context::{Shell, paths};
+use crate::shell::failure::Failure;
+use crate::shell::fs::path::PathData;
+use futures_util::StreamExt;
+use hadal_client::FileStatus;
+use serde_json::json;
+use std::pin::pin;
+
+/// The format of `-stat` if none is given.
+const DEFAULT_FORMAT: &str = "%y";
+
+/// Runs `-stat`.
+pub(crate) async fn stat(shell: &Shell) -> Result<(), Failure> {
+    let (format, arguments) = match &shell.args.args[..] {
+        [format, paths @ ..] if format.contains('%') => (format.as_str(), paths),
+        paths => (DEFAULT_FORMAT, paths),
+    };
+    if arguments.is_empty() {
+        return Err(Failure::Usage(
+            "Not enough arguments: expected 1 but got 0".into(),
+        ));
+    }
+    let tops = shell.existing(arguments).await;
+    let mut found = pin!(paths(shell, tops, shell.args.has("R")));
+    while let Some(path) = found.next().await {
+        let status = path.require()?;
+        if shell.console.json {
+            shell.row(to_json(&path, status))
+        } else {
+            // The format may contain newlines, so only the name is masked.
+            let name = shell.console.name(path.name());
+            shell.console.line(formatted(format, &name, status));
+        }
+    }
+    Ok(())
+}
+
+/// Formats a status.
+fn formatted(format: &str, name: &str, status: &FileStatus) -> String {
+    let mut text = String::new();
+    let mut chars = format.chars();
+    while let Some(c) = chars.next() {
+        if c != '%' {
+            text.push(c);
+            continue;
+        }
+        text += &match chars.next() {
+            Some('a') => format!("{:o}", status.permission),
+            Some('A') => humanize::permission(status.permission),
+            Some('b') => status.length.to_string(),
+            Some('F') => match status.is_dir {
+                true => "directory",
+                false => "regular file",
+            }
+            .to_owned(),
+            Some('g') => status.group.clone(),
+            Some('n') => name.to_owned(),
+            Some('o') => status.block_size.to_string(),
+            Some('r') => status.replication.to_string(),
+            Some('u') => status.owner.clone(),
+            Some('x') => humanize::stat_time(status.accessed_ms),
+            Some('X') => status.accessed_ms.to_string(),
+            Some('y') => humanize::stat_time(status.modified_ms),
+            Some('Y') => status.modified_ms.to_string(),
+            Some(other) => other.to_string(),
+            None => break,
+        };
+    }
+    text
+}
+
+/// Runs `-test`.
+pub(crate) async fn test(shell: &Shell) -> Result<(), Failure> {
+    let asked: Vec<&str> = ["d", "e", "f", "s", "w", "r", "z"]
+        .into_iter()
+        .filter(|flag| shell.args.has(flag))
+        .collect();
+    let [flag] = asked[..] else {
+        return Err(Failure::Usage(match asked.len() {
+            0 => "No test flag given".into(),
+            _ => "Only one test flag is allowed".into(),
+        }));
+    };
+    let paths = shell.expand_all(&shell.args.args).await;
+    for path in paths {
+        let holds = match &path.status {
+            None => false,
+            Some(status) => match flag {
+                "d" => status.is_dir,
+                "f" => !status.is_dir,
+                "s" => status.length > 0,
+                "z" => status.length == 0,
+                "r" => path.is_accessible(false).await?,
+                "w" => path.is_accessible(true).await?,
+                _ => true,
+            },
+        };
+        if !holds {
+            shell.fail();
+        }
+    }
+    Ok(())
+}
+
+/// Runs `-checksum`.
+pub(crate) async fn checksum(shell: &Shell) -> Result<(), Failure> {
+    for path in shell.existing(&shell.args.args).await {
+        if shell.is_over() {
+            break;
+        }
+        shell.report_error(checksum_of(shell, &path).await);
+    }
+    Ok(())
+}
+
+async fn checksum_of(shell: &Shell, path: &PathData) -> Result<(), Failure> {
+    if path.is_dir() {
+        return Err(Failure::is_directory(&path.shown));
+    }
+    let checksum = path.checksum().await?;
+    if shell.console.json {
+        let (algorithm, value) = checksum
+            .as_ref()
+            .map(|it| (&it.algorithm, it.hex()))
+            .unzip();
+        shell.row(json!({ "path": path.path, "algorithm": algorithm, "checksum": value }));
+        return Ok(());
+    }
+    let checksum = checksum.map_or_else(|| "NONE".into(), |it| it.to_string());
+    if shell.args.has("v") {
+        let block = path.require()?.block_size;
+        shell.line(format!("{}\t{checksum}\tBlockSize={block}", path.shown));
+    } else {
+        shell.line(format!("{}\t{checksum}", path.shown));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hadal_types::InodeId;
+
+    #[test]
+    fn formats_are_filled_in() {
+        let status = FileStatus {
+            name: "f".into(),
+            inode: InodeId(7),
+            is_dir: false,
+            length: 12,
+            replication: 3,
+            block_size: 1 << 20,
+            modified_ms: 1_795_219_445_678,
+            accessed_ms: 1000,
+            permission: 0o1640,
+            owner: "me".into(),
+            group: "us".into(),
+            children: 0,
+            under_construction: false,
+            locations: None,
+        };
+        let text = |format| formatted(format, "f", &status);
+        assert_eq!(text(DEFAULT_FORMAT), "2026-11-21 00:04:05");
+        assert_eq!(
+            text("%F %a %A %u:%g %b %r %o %n"),
+            "regular file 1640 rw-r----T me:us 12 3 1048576 f"
+        );
+        assert_eq!(
+            text("%Y %X %x 100%% %"),
+            "1795219445678 1000 1970-01-01 00:00:01 100% "
+        );
+        let directory = FileStatus {
+            is_dir: true,
+            ..status
+        };
+        assert_eq!(formatted("%F", "d", &directory), "directory");
+    }
+}

@@ -1,0 +1,191 @@
+//! Errors of the verbs, with FsShell's messages.
+
+use crate::common::paths::{EMPTY_PATH, name_of};
+use hadal_client::{ClientError, FaultClass};
+use std::io::{self, ErrorKind};
+
+/// Why a verb failed, for one path or altogether. Paths are as the user wrote them.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    /// The command line is invalid: exit code 255 and the usage line.
+    Usage(String),
+    /// No path can be processed, for example because there is no certificate.
+    Fatal(String),
+    /// A message, printed as it is.
+    Told(String),
+    /// A signal ended the command. Nothing is printed.
+    Stopped,
+    NotFound(String),
+    Exists(String),
+    NotEmpty(String),
+    /// Any other error of the cluster. Its message is passed on.
+    Client(ClientError),
+}
+
+/// The format of FsShell's `PathIOException`.
+fn about(path: &str, problem: &str) -> String {
+    format!("`{path}': {problem}")
+}
+
+impl Failure {
+    pub(crate) fn path(path: &str, problem: &str) -> Self {
+        Self::Told(about(path, problem))
+    }
+
+    pub(crate) fn between(source: &str, target: &str, problem: &str) -> Self {
+        Self::Told(format!("`{source}' to {}", about(target, problem)))
+    }
+
+    pub(crate) fn not_found(path: &str) -> Self {
+        Self::NotFound(path.to_owned())
+    }
+
+    pub(crate) fn exists(path: &str) -> Self {
+        Self::Exists(path.to_owned())
+    }
+
+    pub(crate) fn is_directory(path: &str) -> Self {
+        Self::path(path, "Is a directory")
+    }
+
+    pub(crate) fn not_directory(path: &str) -> Self {
+        Self::path(path, "Is not a directory")
+    }
+
+    pub(crate) fn empty_path() -> Self {
+        Self::Usage(EMPTY_PATH.into())
+    }
+
+    /// An error of the local disk.
+    pub(crate) fn local(path: &str, error: &io::Error) -> Self {
+        match error.kind() {
+            ErrorKind::NotFound => Self::not_found(path),
+            ErrorKind::AlreadyExists => Self::exists(path),
+            ErrorKind::DirectoryNotEmpty => Self::NotEmpty(path.to_owned()),
+            ErrorKind::PermissionDenied => Self::path(path, "Permission denied"),
+            ErrorKind::IsADirectory => Self::is_directory(path),
+            ErrorKind::NotADirectory => Self::not_directory(path),
+            _ => Self::path(path, &error.to_string()),
+        }
+    }
+
+    /// A local name that is not UTF-8.
+    pub(crate) fn not_utf8(path: &str) -> Self {
+        let problem = "the name is not valid UTF-8, which Hadal requires; rename the file";
+        Self::path(path, problem)
+    }
+
+    /// A feature of Hadoop that Hadal does not support.
+    pub(crate) fn unsupported(what: &str) -> Self {
+        Self::Told(format!(
+            "UnsupportedOperationException: {what} is not supported in this version"
+        ))
+    }
+
+    /// Whether other paths would fail for the same reason.
+    pub(crate) fn is_fatal(&self) -> bool {
+        matches!(
+            self,
+            Self::Usage(_)
+                | Self::Fatal(_)
+                | Self::Client(ClientError::Unreachable { .. } | ClientError::Setup(_))
+        )
+    }
+
+    /// Prefixes the message with what was being done.
+    pub(crate) fn context(self, doing: &str) -> Self {
+        if self.is_fatal() {
+            return self;
+        }
+        Self::Told(format!("{doing}: {}", self.message()))
+    }
+
+    /// Replaces the temporary name that was operated on with the one that the user gave.
+    pub(crate) fn renamed(self, temporary: &str, path: &str) -> Self {
+        if self.is_fatal() || !matches!(self, Self::Client(_)) {
+            return self;
+        }
+        let text = self.message().replace(temporary, path);
+        Self::Told(text.replace(name_of(temporary), name_of(path)))
+    }
+
+    /// The message that follows the verb's name.
+    pub(crate) fn message(&self) -> String {
+        match self {
+            Self::Usage(text) | Self::Fatal(text) | Self::Told(text) => text.clone(),
+            Self::Stopped => "Interrupted".into(),
+            Self::NotFound(path) => about(path, "No such file or directory"),
+            Self::Exists(path) => about(path, "File exists"),
+            Self::NotEmpty(path) => about(path, "Directory is not empty"),
+            Self::Client(error) => {
+                let text = error.to_string();
+                let line = text.lines().next().unwrap_or_default();
+                match error.class() {
+                    Some(FaultClass::Unsupported) => {
+                        format!("UnsupportedOperationException: {line}")
+                    }
+                    _ => line.to_owned(),
+                }
+            }
+        }
+    }
+}
+
+/// Adds the path on which an operation failed.
+pub(crate) trait At<T> {
+    /// `path` is as the user wrote it.
+    fn at(self, path: &str) -> Result<T, Failure>;
+}
+
+impl<T> At<T> for Result<T, ClientError> {
+    fn at(self, path: &str) -> Result<T, Failure> {
+        self.map_err(|error| match error.class() {
+            Some(FaultClass::NotFound) => Failure::not_found(path),
+            Some(FaultClass::AlreadyExists) => Failure::exists(path),
+            Some(FaultClass::IsDirectory) => Failure::is_directory(path),
+            Some(FaultClass::NotEmpty) => Failure::NotEmpty(path.to_owned()),
+            _ => Failure::Client(error),
+        })
+    }
+}
+
+impl<T> At<T> for io::Result<T> {
+    fn at(self, path: &str) -> Result<T, Failure> {
+        self.map_err(|error| Failure::local(path, &error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hadal_client::Fault;
+
+    #[test]
+    fn faults_read_as_fsshell_s_errors() {
+        for (class, text) in [
+            (FaultClass::NotFound, "`/a': No such file or directory"),
+            (FaultClass::AlreadyExists, "`/a': File exists"),
+            (FaultClass::IsDirectory, "`/a': Is a directory"),
+            (FaultClass::NotEmpty, "`/a': Directory is not empty"),
+            (FaultClass::AccessDenied, "first line"),
+            (
+                FaultClass::Unsupported,
+                "UnsupportedOperationException: first line",
+            ),
+        ] {
+            let error: ClientError = Fault::new(class, "first line\nsecond").into();
+            assert_eq!(Err::<(), _>(error).at("/a").unwrap_err().message(), text);
+        }
+    }
+
+    #[test]
+    fn temporary_names_are_not_spoken_of() {
+        let told = "quota of /d exceeded by /d/.a.1._COPYING_, .a.1._COPYING_";
+        let error: ClientError = Fault::new(FaultClass::AccessDenied, told).into();
+        let failure = Err::<(), _>(error).at("/d/a").unwrap_err();
+        assert_eq!(
+            failure.renamed("/d/.a.1._COPYING_", "/d/a").message(),
+            "quota of /d exceeded by /d/a, a"
+        );
+    }
+}

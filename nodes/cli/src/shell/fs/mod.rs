@@ -1,0 +1,90 @@
+//! The file systems under the verbs: the cluster's nameservices, and the local disk.
+
+pub(super) mod local;
+mod local_reader;
+mod operations;
+pub(crate) mod path;
+mod reader;
+pub(super) mod system;
+
+pub(super) use reader::Reader;
+
+use super::failure::Failure;
+use crate::common::paths::home_of;
+use crate::common::{session, uri};
+use hadal_config::Config;
+use hadal_config::config::Cluster;
+use path::{PathData, absolute};
+use std::sync::{Arc, Mutex, PoisonError};
+use system::{Client, FileSystem};
+
+/// Finds the file system of an argument. A nameservice is connected on first use, so a command on
+/// local paths needs neither a cluster nor a certificate.
+pub(crate) struct FileSystems {
+    config: Config,
+    /// The URI given with `-fs` or `fs.defaultFS`.
+    default: Option<String>,
+    clients: Mutex<Vec<Arc<Client>>>,
+}
+
+impl FileSystems {
+    pub(crate) fn new(config: Config, default: Option<String>) -> Self {
+        Self {
+            config,
+            default,
+            clients: Mutex::default(),
+        }
+    }
+
+    /// The path that `written` names, taken literally. Its status is not looked up.
+    pub(crate) fn resolve(&self, written: &str) -> Result<PathData, Failure> {
+        if written.is_empty() {
+            return Err(Failure::empty_path());
+        }
+        let default = self.default.as_deref();
+        let has_scheme = uri::path_start(written) > 0;
+        if uri::is_local(written) || !has_scheme && default.is_some_and(uri::is_local) {
+            let path = uri::local_path_of(written).map_err(Failure::Usage)?;
+            return PathData::local(written, path);
+        }
+        let named = uri::nameservice_of(written, &self.config.cluster);
+        let client = self.connect(named.as_ref().unwrap_or(&self.config.cluster))?;
+        let cluster = &client.config.cluster;
+        let path = absolute(written, &home_of(&client.user), cluster)?;
+        let mut spellings = std::iter::once(written).chain(default);
+        let uri = match spellings.find(|it| uri::has_authority(it) && !uri::is_local(it)) {
+            Some(spelled) => spelled[..uri::path_start(spelled)].into(),
+            None => uri::default_fs(cluster)
+                .expect("a connected cluster has a NameNode")
+                .into(),
+        };
+        let fs = FileSystem::Cluster { uri, client };
+        Ok(PathData::new(fs, written, path))
+    }
+
+    fn connect(&self, cluster: &Cluster) -> Result<Arc<Client>, Failure> {
+        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = clients.iter();
+        if let Some(client) = open.find(|it| it.config.cluster.nameservice == cluster.nameservice) {
+            return Ok(Arc::clone(client));
+        }
+        let config = Config {
+            cluster: cluster.clone(),
+            ..self.config.clone()
+        };
+        let (dfs, user) = session::connect_as(&config)
+            .map_err(|error| Failure::Fatal(crate::common::exit::told(&error)))?;
+        let client = Arc::new(Client { dfs, config, user });
+        clients.push(Arc::clone(&client));
+        Ok(client)
+    }
+
+    /// Closes all connections.
+    pub(crate) async fn close(&self) {
+        let clients =
+            std::mem::take(&mut *self.clients.lock().unwrap_or_else(PoisonError::into_inner));
+        for client in clients {
+            client.dfs.close().await;
+        }
+    }
+}

@@ -1,0 +1,286 @@
+//! The operations on a [`PathData`]. Each dispatches on the path's file system, so that a command is
+//! written only once. Errors name the path as the user wrote it.
+
+use super::local;
+use super::path::{Kind, Listing, PathData};
+use super::system::FileSystem;
+use crate::common::paths::normalize;
+use crate::common::session;
+use crate::shell::failure::{At, Failure};
+use hadal_client::{ContentSummary, CreateOptions, FaultClass, FileChecksum, FsStats, inode_path};
+use nix::unistd::AccessFlags;
+use std::fs::{File, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+impl PathData {
+    /// The local file `path`, called `shown` in output.
+    pub(crate) fn local(shown: &str, path: &str) -> Result<Self, Failure> {
+        let base = match path.chars().next() {
+            None => return Err(Failure::empty_path()),
+            Some('/') => String::new(),
+            Some(_) => FileSystem::Local.working_directory()?,
+        };
+        Ok(Self::new(FileSystem::Local, shown, normalize(&base, path)))
+    }
+
+    /// Runs a blocking operation on this local path.
+    pub(super) async fn on_disk<T: Send + 'static>(
+        &self,
+        operation: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Failure> {
+        debug_assert!(self.fs.is_local());
+        let path = self.path.clone();
+        let done = tokio::task::spawn_blocking(move || operation(Path::new(&path))).await;
+        done.map_err(io::Error::other).flatten().at(&self.shown)
+    }
+
+    /// This path with its current status.
+    pub(crate) async fn refresh(self) -> Result<Self, Failure> {
+        let found = match self.fs.client() {
+            Some(client) => client.dfs.try_file_status(&self.path).await.at(&self.shown),
+            None => self.on_disk(local::status).await.map(Some),
+        };
+        let status = match found {
+            Err(Failure::NotFound(_)) => None,
+            found => found?,
+        };
+        Ok(Self { status, ..self })
+    }
+
+    /// A path that keeps meaning this file if it is renamed. Local files have no such path.
+    pub(crate) fn pinned(&self) -> Result<Self, Failure> {
+        let mut pinned = self.clone();
+        if !self.fs.is_local() {
+            pinned.path = inode_path(self.require()?.inode);
+        }
+        Ok(pinned)
+    }
+
+    /// Lists this directory. A file has no entries.
+    pub(crate) async fn list(&self) -> Result<Listing, Failure> {
+        if !self.is_dir() {
+            return Ok(Listing::default());
+        }
+        let Some(client) = self.fs.client() else {
+            let directory = self.clone();
+            return self.on_disk(move |_| local::list(&directory)).await;
+        };
+        let statuses = client.dfs.list(&self.path).await.at(&self.shown)?;
+        if let Some(bad) = statuses.iter().find(|status| !is_name(&status.name)) {
+            let problem = format!("the NameNode listed the invalid name {:?}", bad.name);
+            return Err(Failure::path(&self.shown, &problem));
+        }
+        let entry = |status| self.entry(status, Kind::Regular);
+        Ok(Listing {
+            entries: statuses.into_iter().map(entry).collect(),
+            invalid: Vec::new(),
+        })
+    }
+
+    /// Creates this directory, and with `parents` the missing ones above it.
+    pub(crate) async fn mkdir(&self, parents: bool) -> Result<(), Failure> {
+        match self.fs.client() {
+            Some(client) => {
+                let permission = 0o777 & !client.config.client.umask.0;
+                let made = client.dfs.mkdirs(&self.path, permission, parents).await;
+                made.at(&self.shown).map(drop)
+            }
+            None if parents => self.on_disk(|path| std::fs::create_dir_all(path)).await,
+            None => self.on_disk(|path| std::fs::create_dir(path)).await,
+        }
+    }
+
+    /// Creates an empty file, and with `parents` the missing directories above it. Fails if the
+    /// path exists.
+    pub(crate) async fn create_empty(&self, parents: bool) -> Result<(), Failure> {
+        let Some(client) = self.fs.client() else {
+            if let Some(parent) = self.parent().filter(|_| parents) {
+                parent.mkdir(true).await?;
+            }
+            return self.on_disk(|path| File::create_new(path).map(drop)).await;
+        };
+        let options = CreateOptions {
+            create_parent: parents,
+            ..session::create_options(&client.config, 0o666 & !client.config.client.umask.0)
+        };
+        let created = client.dfs.create(&self.path, &options).await;
+        let mut file = created.at(&self.shown)?;
+        let closed = file.close().await.at(&self.shown);
+        if closed.is_err() {
+            client.discard(file).await;
+        }
+        closed
+    }
+
+    /// Removes this path. A local symbolic link is removed itself, never its target.
+    pub(crate) async fn delete(&self, recursive: bool) -> Result<(), Failure> {
+        if self.path == "/" {
+            let problem = "Cannot remove the root directory";
+            return Err(Failure::path(&self.shown, problem));
+        }
+        let Some(client) = self.fs.client() else {
+            return self
+                .on_disk(move |path| local::delete(path, recursive))
+                .await;
+        };
+        let deleted = client.dfs.delete(&self.path, recursive).await;
+        if deleted.at(&self.shown)? {
+            Ok(())
+        } else {
+            Err(Failure::not_found(&self.shown))
+        }
+    }
+
+    /// Renames this path. Fails if `target` exists or is on another file system.
+    pub(crate) async fn rename(&self, target: &Self) -> Result<(), Failure> {
+        if self.fs != target.fs {
+            let problem = "Does not match target filesystem";
+            return Err(Failure::path(&self.shown, problem));
+        }
+        let renamed = match self.fs.client() {
+            Some(client) => {
+                let renamed = client.dfs.rename(&self.path, &target.path, false).await;
+                renamed.at(&self.shown)
+            }
+            None => {
+                let to = target.path.clone();
+                self.on_disk(move |from| local::rename_new(from, Path::new(&to)))
+                    .await
+            }
+        };
+        renamed.map_err(|failure| match failure {
+            Failure::Exists(_) => Failure::exists(&target.shown),
+            other => other,
+        })
+    }
+
+    pub(crate) async fn set_permission(&self, bits: u16) -> Result<(), Failure> {
+        let Some(client) = self.fs.client() else {
+            let mode = Permissions::from_mode(bits.into());
+            return self
+                .on_disk(|path| std::fs::set_permissions(path, mode))
+                .await;
+        };
+        let set = client.dfs.set_permission(&self.path, bits).await;
+        set.at(&self.shown)
+    }
+
+    /// `None` keeps the current owner or group.
+    pub(crate) async fn set_owner(
+        &self,
+        owner: Option<&str>,
+        group: Option<&str>,
+    ) -> Result<(), Failure> {
+        let Some(client) = self.fs.client() else {
+            let (owner, group) = (owner.map(str::to_owned), group.map(str::to_owned));
+            return self
+                .on_disk(move |path| local::set_owner(path, owner.as_deref(), group.as_deref()))
+                .await;
+        };
+        let set = client.dfs.set_owner(&self.path, owner, group).await;
+        set.at(&self.shown)
+    }
+
+    /// Times are in ms since 1970. `None` keeps the current one.
+    pub(crate) async fn set_times(
+        &self,
+        modified_ms: Option<u64>,
+        accessed_ms: Option<u64>,
+    ) -> Result<(), Failure> {
+        let Some(client) = self.fs.client() else {
+            return self
+                .on_disk(move |path| local::set_times(path, modified_ms, accessed_ms))
+                .await;
+        };
+        let set = client.dfs.set_times(&self.path, modified_ms, accessed_ms);
+        set.await.at(&self.shown)
+    }
+
+    /// Shortens this file. Returns `false` if its last block is still being recovered.
+    pub(crate) async fn truncate(&self, length: u64) -> Result<bool, Failure> {
+        let Some(client) = self.fs.client() else {
+            let cut = move |path: &Path| File::options().write(true).open(path)?.set_len(length);
+            return self.on_disk(cut).await.map(|()| true);
+        };
+        let done = client.dfs.truncate(&self.path, length).await;
+        done.at(&self.shown)
+    }
+
+    /// Whether the user may read this path, or with `write` write it.
+    pub(crate) async fn is_accessible(&self, write: bool) -> Result<bool, Failure> {
+        let Some(client) = self.fs.client() else {
+            let access = if write {
+                AccessFlags::W_OK
+            } else {
+                AccessFlags::R_OK
+            };
+            return self
+                .on_disk(move |path| local::is_accessible(path, access))
+                .await;
+        };
+        let access = if write { 2 } else { 4 };
+        match client.dfs.check_access(&self.path, access).await {
+            Err(error) if error.is_not_found() => Ok(false),
+            Err(error) if error.class() == Some(FaultClass::AccessDenied) => Ok(false),
+            checked => checked.at(&self.shown).map(|()| true),
+        }
+    }
+
+    /// Counts and sizes of everything at and below this path.
+    pub(crate) async fn summary(&self) -> Result<ContentSummary, Failure> {
+        match self.fs.client() {
+            Some(client) => client.dfs.content_summary(&self.path).await.at(&self.shown),
+            None => self.on_disk(local::summary).await,
+        }
+    }
+
+    /// Capacity and usage of the file system that holds this path.
+    pub(crate) async fn capacity(&self) -> Result<FsStats, Failure> {
+        match self.fs.client() {
+            Some(client) => client.dfs.fs_stats().await.at(&self.shown),
+            None => self.on_disk(local::capacity).await,
+        }
+    }
+
+    /// The checksum of this file. Local files have none.
+    pub(crate) async fn checksum(&self) -> Result<Option<FileChecksum>, Failure> {
+        let Some(client) = self.fs.client() else {
+            return Ok(None);
+        };
+        let checksum = client.dfs.file_checksum(&self.path).await;
+        checksum.at(&self.shown).map(Some)
+    }
+
+    /// Whether both paths name the same file, also through local links.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.fs == other.fs
+            && (self.path == other.path
+                || self.fs.is_local() && local::is_same_file(&self.path, &other.path))
+    }
+
+    /// Whether `directory` is above this path.
+    pub(crate) fn is_below(&self, directory: &Self) -> bool {
+        std::iter::successors(self.parent(), Self::parent).any(|above| above.is_same(directory))
+    }
+}
+
+/// Whether a name from the NameNode is a single path component. It becomes part of local paths, so
+/// it must not lead elsewhere.
+fn is_name(name: &str) -> bool {
+    !matches!(name, "" | "." | "..") && !name.contains(['/', '\0'])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_leave_their_directory_are_rejected() {
+        assert!(is_name("a") && is_name("..a") && is_name("a b"));
+        for bad in ["", ".", "..", "a/b", "/a", "a\0"] {
+            assert!(!is_name(bad), "{bad:?}");
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Reads a file of any file system from start to end.
+
+use super::local_reader::LocalReader;
+use super::path::PathData;
+use crate::shell::failure::{At, Failure};
+use bytes::Bytes;
+use hadal_client::{Dfs, DfsInputStream, TokioRuntime, inode_path};
+use hadal_types::InodeId;
+use std::os::unix::fs::MetadataExt;
+
+/// An open file, or standard input.
+pub(crate) struct Reader {
+    shown: String,
+    source: Source,
+    /// Offset of the next byte.
+    pub(crate) position: u64,
+    /// Length when the file was opened. 0 for pipes and standard input.
+    pub(crate) length: u64,
+    /// `None` for standard input.
+    pub(crate) inode: Option<InodeId>,
+}
+
+enum Source {
+    Cluster(Dfs, Box<DfsInputStream<TokioRuntime>>),
+    Local(LocalReader),
+}
+
+impl Reader {
+    /// Opens a file whose status has been looked up.
+    pub(crate) async fn open(path: &PathData) -> Result<Self, Failure> {
+        if path.is_dir() {
+            return Err(Failure::is_directory(&path.shown));
+        }
+        let (length, inode, source) = match path.fs.client() {
+            Some(client) => {
+                let file = Box::new(client.dfs.open(&path.path).await.at(&path.shown)?);
+                let dfs = client.dfs.clone();
+                (file.length(), file.inode(), Source::Cluster(dfs, file))
+            }
+            None => {
+                let (file, metadata) = path.on_disk(LocalReader::open).await?;
+                (metadata.len(), InodeId(metadata.ino()), Source::Local(file))
+            }
+        };
+        Ok(Self {
+            shown: path.shown.clone(),
+            source,
+            position: 0,
+            length,
+            inode: Some(inode),
+        })
+    }
+
+    pub(crate) fn standard_input() -> Self {
+        Self {
+            shown: "-".into(),
+            source: Source::Local(LocalReader::standard_input()),
+            position: 0,
+            length: 0,
+            inode: None,
+        }
+    }
+
+    /// Skips to `position`. Call it before the first read.
+    pub(crate) fn start_at(&mut self, position: u64) -> Result<(), Failure> {
+        debug_assert_eq!(self.position, 0);
+        self.position = position;
+        match &mut self.source {
+            Source::Cluster(_, file) => file.seek(position),
+            // A pipe cannot seek, not even to its start.
+            Source::Local(_) if position == 0 => {}
+            Source::Local(file) => file.seek(position).at(&self.shown)?,
+        }
+        Ok(())
+    }
+
+    /// The next bytes, or `None` at the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
+        let bytes = match &mut self.source {
+            Source::Cluster(_, file) => file.read_chunk().await.at(&self.shown)?,
+            Source::Local(file) => file.next().await.at(&self.shown)?,
+        };
+        self.position += bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        Ok(bytes)
+    }
+
+    /// After the end was reached, continues with the bytes appended since, even if the file has
+    /// been renamed. Fails with [`Failure::NotFound`] if the cluster has deleted it.
+    pub(crate) async fn resume(&mut self) -> Result<(), Failure> {
+        match &mut self.source {
+            Source::Cluster(dfs, file) => {
+                **file = dfs.open(&inode_path(file.inode())).await.at(&self.shown)?;
+                file.seek(self.position);
+                Ok(())
+            }
+            Source::Local(file) => file.seek(self.position).at(&self.shown),
+        }
+    }
+}

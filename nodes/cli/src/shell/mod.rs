@@ -1,0 +1,180 @@
+//! `hadal dfs`: files and directories, with the commands and messages of FsShell.
+
+pub(crate) mod commands;
+pub(crate) mod context;
+mod failure;
+mod fs;
+mod glob;
+mod interrupt;
+pub(crate) mod syntax;
+
+use crate::common::console::Console;
+use crate::common::exit::USAGE;
+use crate::common::global::Global;
+use crate::common::session;
+use crate::common::signals::Signals;
+use anyhow::Result;
+use context::Shell;
+use failure::Failure;
+use fs::FileSystems;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use syntax::{DfsArgs, VerbArgs};
+
+/// How long a command may clean up after a signal.
+const TIDY_UP: Duration = Duration::from_secs(3);
+
+/// Runs `hadal dfs`.
+pub(crate) fn run(global: &Global, console: Arc<Console>, args: DfsArgs) -> Result<i32> {
+    let Some(args) = args.0 else {
+        console.error(commands::help::all_usages());
+        return Ok(USAGE);
+    };
+    let verb = args.verb;
+    match verb.name {
+        "help" => return Ok(commands::help::help(&console, &args.args)),
+        "usage" => return Ok(commands::help::usage(&console, &args.args)),
+        _ => {}
+    }
+    if !verb.supported {
+        let failure = Failure::unsupported(&format!("dfs -{}", verb.name));
+        console.error(format!("{}: {}", verb.name, failure.message()));
+        return Ok(1);
+    }
+    if let Some(problem) = check_count(&args) {
+        console.error(verb.usage_error(&problem));
+        return Ok(USAGE);
+    }
+    let (config, default) = global.load_for_files(&console)?;
+    let shell = Arc::new(Shell::new(FileSystems::new(config, default), console, args));
+    let runtime = session::runtime()?;
+    let code = runtime.block_on(async {
+        let code = until_signalled(&shell, Signals::listen()?).await;
+        shell.file_systems.close().await;
+        Ok(code)
+    });
+    // Do not wait for a thread that reads standard input.
+    runtime.shutdown_background();
+    code
+}
+
+/// Runs the verb until it is done or a signal arrives. After a signal, unfinished files are removed first. A second
+/// signal ends the command at once.
+async fn until_signalled(shell: &Arc<Shell>, mut signals: Signals) -> i32 {
+    let mut work = pin!(run_verb(shell));
+    let code = tokio::select! {
+        code = &mut work => return code,
+        code = signals.next() => code,
+    };
+    shell.console.flush();
+    shell.interrupt.stop();
+    // For files that are copied one after the other, `work` itself cleans up.
+    let tidy = async {
+        tokio::select! {
+            () = shell.interrupt.tidy() => {}
+            _ = &mut work => shell.interrupt.tidy().await,
+        }
+    };
+    tokio::select! {
+        () = tidy => {}
+        code = signals.next() => std::process::exit(code),
+        () = tokio::time::sleep(TIDY_UP) => shell
+            .console
+            .error("interrupted; temporary files may be left behind (.*._COPYING_)"),
+    }
+    code
+}
+
+/// The error message if the number of arguments is wrong.
+fn check_count(args: &VerbArgs) -> Option<String> {
+    let (verb, got) = (args.verb, args.args.len());
+    if got < verb.min {
+        Some(format!(
+            "Not enough arguments: expected {} but got {got}",
+            verb.min
+        ))
+    } else if got > verb.max {
+        Some(format!(
+            "Too many arguments: expected {} but got {got}",
+            verb.max
+        ))
+    } else {
+        None
+    }
+}
+
+async fn run_verb(shell: &Arc<Shell>) -> i32 {
+    if let Some(deprecated) = shell.verb().deprecated() {
+        let replacement = deprecated.replacement;
+        shell.remark(&format!("DEPRECATED: Please use '{replacement}' instead."));
+    }
+    let outcome = match shell.verb().name {
+        "appendToFile" => commands::copy::append(shell).await,
+        "cat" => commands::read::print_all(shell, &shell.args.args, false).await,
+        "checksum" => commands::stat::checksum(shell).await,
+        "chgrp" => commands::attributes::chgrp(shell).await,
+        "chmod" => commands::attributes::chmod(shell).await,
+        "chown" => commands::attributes::chown(shell).await,
+        "concat" => commands::length::concat(shell).await,
+        "count" => commands::space::count(shell).await,
+        "cp" => commands::copy::cp(shell).await,
+        "df" => commands::space::df(shell).await,
+        "du" | "dus" => commands::space::du(shell).await,
+        "find" => commands::find::run(shell).await,
+        "get" | "copyToLocal" => commands::copy::get(shell, false).await,
+        "getmerge" => commands::copy::getmerge(shell).await,
+        "head" => commands::read::head(shell).await,
+        "ls" | "lsr" => commands::ls::run(shell).await,
+        "mkdir" => commands::namespace::mkdir(shell).await,
+        "moveFromLocal" => commands::copy::put(shell, true).await,
+        "moveToLocal" => commands::copy::get(shell, true).await,
+        "mv" => commands::namespace::mv(shell).await,
+        "put" | "copyFromLocal" => commands::copy::put(shell, false).await,
+        "rm" | "rmr" => commands::namespace::rm(shell).await,
+        "rmdir" => commands::namespace::rmdir(shell).await,
+        "setrep" => commands::attributes::setrep(shell).await,
+        "stat" => commands::stat::stat(shell).await,
+        "tail" => commands::read::tail(shell).await,
+        "test" => commands::stat::test(shell).await,
+        "text" => commands::read::print_all(shell, &shell.args.args, true).await,
+        "touch" => commands::namespace::touch(shell).await,
+        "touchz" => commands::namespace::touchz(shell).await,
+        "truncate" => commands::length::truncate(shell).await,
+        name => Err(Failure::unsupported(&format!("dfs -{name}"))),
+    };
+    shell.report_error(outcome);
+    if shell.console.json && has_json(shell.verb().name) {
+        shell.console.json(&shell.take_rows());
+    }
+    shell.console.flush();
+    shell.exit_code()
+}
+
+/// Verbs that can print JSON.
+fn has_json(verb: &str) -> bool {
+    matches!(
+        verb,
+        "ls" | "lsr" | "du" | "dus" | "df" | "count" | "stat" | "checksum" | "find"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_supported_verb_is_run_by_its_own_name() {
+        let source = include_str!("mod.rs");
+        for verb in crate::shell::syntax::VERBS
+            .iter()
+            .filter(|verb| verb.supported)
+        {
+            let name = format!("\"{}\"", verb.name);
+            let mut arms = source.lines().filter_map(|line| line.split_once(" => "));
+            assert!(
+                arms.any(|(names, _)| names.contains(&name)),
+                "nothing runs -{}",
+                verb.name
+            );
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! `hadal oev`: the offline edits viewer, one segment file of a JournalNode or shared directory as XML, JSON or counts.
+//!
+//! The structure is HDFS's (`EDITS`, `RECORD`, `OPCODE`, `DATA`), and so are the names of operations that HDFS has,
+//! too. The fields are those of Hadal's edits, which refer to inodes where HDFS uses paths.
+
+use super::{ViewerFiles, xml_value};
+use crate::common::console::Console;
+use anyhow::{Context, Result, bail};
+use bytes::Bytes;
+use clap::{Args, ValueEnum};
+use hadal_proto::edit::{Edit, EditOp, PipelineMember};
+use hadal_proto::{DecodeError, decode_kept};
+use hadal_types::{
+    Block, BlockId, ClientId, Epoch, FormatRange, FormatVersion, GenerationStamp, InodeId, TxId,
+};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::io::Write;
+use store_journal::{Record, SegmentView};
+
+/// Options of `oev`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct OevArgs {
+    #[command(flatten)]
+    files: ViewerFiles,
+    /// As what
+    #[arg(short = 'p', long, value_enum, ignore_case = true, default_value_t = Processor::Xml)]
+    processor: Processor,
+}
+
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+enum Processor {
+    /// One RECORD element per edit
+    Xml,
+    /// One object per line
+    Json,
+    /// How many edits of each kind
+    Stats,
+}
+
+/// The fields of an edit by name, in order.
+type Fields = Vec<(&'static str, Value)>;
+
+/// Runs the viewer. Everything before the first damage is written; then the damage is an error.
+pub(crate) fn run(console: &Console, args: &OevArgs) -> Result<i32> {
+    let input = &args.files.input;
+    let shown = || input.display().to_string();
+    let bytes = std::fs::read(input).with_context(|| format!("cannot read {}", shown()))?;
+    let view = SegmentView::new(Bytes::from(bytes)).with_context(shown)?;
+    args.files
+        .show(console, |out| write(out, view, args.processor))
+}
+
+fn write(out: &mut dyn Write, view: SegmentView, processor: Processor) -> Result<()> {
+    let version = view.header().version;
+    if processor == Processor::Xml {
+        writeln!(
+            out,
+            "<?xml version=\"1.0\" encoding=\"UTF-8\" standalone=\"yes\"?>"
+        )?;
+        writeln!(out, "<EDITS>\n  <EDITS_VERSION>{version}</EDITS_VERSION>")?;
+    }
+    let mut counts: BTreeMap<&'static str, u64> = BTreeMap::new();
+    let mut damage = None;
+    for record in view {
+        let (record, edit) = match record.map(|record| (edit_of(record.payload.clone()), record)) {
+            Ok((Ok(edit), record)) => (record, edit),
+            Ok((Err(error), record)) => {
+                damage = Some(format!("edit {} cannot be decoded: {error}", record.txid));
+                break;
+            }
+            Err(error) => {
+                damage = Some(error.to_string());
+                break;
+            }
+        };
+        let (opcode, fields) = fields(&record, &edit);
+        match processor {
+            Processor::Xml => xml(out, opcode, &fields)?,
+            Processor::Json => {
+                let data: Map<String, Value> = fields
+                    .into_iter()
+                    .map(|(name, value)| (name.to_owned(), value))
+                    .collect();
+                writeln!(out, "{}", json!({ "OPCODE": opcode, "DATA": data }))?;
+            }
+            Processor::Stats => *counts.entry(opcode).or_default() += 1,
+        }
+    }
+    match processor {
+        Processor::Xml => writeln!(out, "</EDITS>")?,
+        Processor::Json => {}
+        Processor::Stats => {
+            for (opcode, count) in counts {
+                writeln!(out, "    {opcode:<30}: {count}")?;
+            }
+        }
+    }
+    match damage {
+        Some(damage) => bail!("{damage}; what stands before it was written"),
+        None => Ok(()),
+    }
+}
+
+fn edit_of(payload: Bytes) -> Result<Edit, DecodeError> {
+    decode_kept(payload, FormatRange::KNOWN)
+}
+
+fn xml(out: &mut dyn Write, opcode: &str, fields: &Fields) -> std::io::Result<()> {
+    writeln!(out, "  <RECORD>\n    <OPCODE>{opcode}</OPCODE>\n    <DATA>")?;
+    for (name, value) in fields {
+        xml_value(out, "      ", name, value)?;
+    }
+    writeln!(out, "    </DATA>\n  </RECORD>")
+}
+
+/// Converts a field for output.
+trait Shown {
+    fn shown(&self) -> Value;
+}
+
+macro_rules! shown_as_numbers {
+    ($($ty:ty: $number:expr),* $(,)?) => {
+        $(impl Shown for $ty {
+            fn shown(&self) -> Value {
+                let number: fn(&$ty) -> u64 = $number;
+                json!(number(self))
+            }
+        })*
+    };
+}
+
+shown_as_numbers! {
+    u16: |number| u64::from(*number),
+    u64: |number| *number,
+    InodeId: |inode| inode.0,
+    BlockId: |block| block.0,
+    GenerationStamp: |stamp| stamp.0,
+    Epoch: |epoch| epoch.0,
+    TxId: |txid| txid.0,
+    FormatVersion: |version| u64::from(version.0),
+}
+
+impl Shown for String {
+    fn shown(&self) -> Value {
+        json!(self)
+    }
+}
+
+impl Shown for ClientId {
+    fn shown(&self) -> Value {
+        json!(format!("{:032x}", self.0))
+    }
+}
+
+impl Shown for Block {
+    fn shown(&self) -> Value {
+        json!({
+            "BLOCK_ID": self.id.0,
+            "NUM_BYTES": self.length,
+            "GENSTAMP": self.generation_stamp.0,
+        })
+    }
+}
+
+impl Shown for PipelineMember {
+    fn shown(&self) -> Value {
+        json!(self.name)
+    }
+}
+
+impl<T: Shown> Shown for Option<T> {
+    fn shown(&self) -> Value {
+        self.as_ref().map_or(Value::Null, Shown::shown)
+    }
+}
+
+impl<T: Shown> Shown for Vec<T> {
+    fn shown(&self) -> Value {
+        self.iter().map(Shown::shown).collect()
+    }
+}
+
+/// One row per operation: its type, its opcode, and the names of its fields.
+macro_rules! opcode_and_fields {
+    ($op:expr; $($(#[$attribute:meta])* $variant:ident $opcode:literal { $($field:ident $name:literal),* })*) => {
+        match $op {
+            $($(#[$attribute])* EditOp::$variant { $($field),* } => ($opcode, vec![$(($name, $field.shown())),*]),)*
+        }
+    };
+}
+
+/// The opcode of an edit, and its fields.
+fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
+    let mut fields: Fields = vec![
+        ("TXID", json!(record.txid.0)),
+        ("EPOCH", json!(record.epoch.0)),
+        ("TIMESTAMP", json!(edit.time_ms)),
+    ];
+    if edit.client.0 != 0 {
+        fields.push(("RPC_CLIENTID", edit.client.shown()));
+        fields.push(("RPC_CALLID", json!(edit.call.0)));
+    }
+    let (opcode, own): (&'static str, Fields) = opcode_and_fields! { &edit.op;
+        StartSegment "OP_START_LOG_SEGMENT" { epoch "WRITER_EPOCH" }
+        EndSegment "OP_END_LOG_SEGMENT" {}
+        Mkdir "OP_MKDIR" {
+            parent "PARENTID", inode "INODEID", name "NAME", permission "MODE", owner "USERNAME", group "GROUPNAME"
+        }
+        Create "OP_ADD" {
+            parent "PARENTID", inode "INODEID", name "NAME", permission "MODE", owner "USERNAME", group "GROUPNAME",
+            replication "REPLICATION", block_size "BLOCKSIZE", holder "CLIENT_NAME", replaced "REPLACED"
+        }
+        AddBlock "OP_ADD_BLOCK" { inode "INODEID", block "BLOCK_ID", generation_stamp "GENSTAMP", previous "PREVIOUS", pipeline "PIPELINE" }
+        AbandonBlock "OP_ABANDON_BLOCK" { inode "INODEID", block "BLOCK_ID" }
+        Close "OP_CLOSE" { inode "INODEID", last "BLOCK" }
+        UpdateLength "OP_UPDATE_LENGTH" { inode "INODEID", block "BLOCK" }
+        AllocateStamp "OP_SET_GENSTAMP_V2" { generation_stamp "GENSTAMPV2" }
+        UpdatePipeline "OP_UPDATE_BLOCKS" { inode "INODEID", block "BLOCK", pipeline "PIPELINE" }
+        Rename "OP_RENAME" { inode "INODEID", to_parent "DST_PARENTID", to_name "DST_NAME", replaced "REPLACED" }
+        Delete "OP_DELETE" { inode "INODEID" }
+        SetPermission "OP_SET_PERMISSIONS" { inode "INODEID", permission "MODE" }
+        SetOwner "OP_SET_OWNER" { inode "INODEID", owner "USERNAME", group "GROUPNAME" }
+        SetTimes "OP_TIMES" { inode "INODEID", modified_ms "MTIME", accessed_ms "ATIME" }
+        SetReplication "OP_SET_REPLICATION" { inode "INODEID", replication "REPLICATION" }
+        ReassignLease "OP_REASSIGN_LEASE" { inode "INODEID", holder "NEWHOLDER" }
+        Append "OP_APPEND" { inode "INODEID", holder "CLIENT_NAME", block "BLOCK", pipeline "PIPELINE" }
+        BeginAppend "OP_BEGIN_APPEND" { inode "INODEID", generation_stamp "GENSTAMPV2" }
+        Truncate "OP_TRUNCATE" { inode "INODEID", length "NEWLENGTH", recovering "BLOCK" }
+        Concat "OP_CONCAT_DELETE" { target "INODEID", sources "SOURCE" }
+        Outcome "OP_OUTCOME" {}
+        Detach "OP_DETACH" { inode "INODEID" }
+        Reclaim "OP_RECLAIM" { most "COUNT" }
+        SetBack "OP_SET_BACK" {
+            epoch "NEWEST_EPOCH", txid "NEWEST_TXID", txid_epoch "NEWEST_TXID_EPOCH", block "BLOCK_ID",
+            generation_stamp "GENSTAMP"
+        }
+        KeepOlder "OP_KEEP_OLDER" { epoch "NEWEST_EPOCH", block "BLOCK_ID", generation_stamp "GENSTAMP" }
+        StartUpgrade "OP_ROLLING_UPGRADE_START" {}
+        FinishUpgrade "OP_ROLLING_UPGRADE_FINALIZE" { version "FORMAT_VERSION" }
+        RollBack "OP_ROLLING_UPGRADE_ROLLBACK" { epoch "NEWEST_EPOCH", block "BLOCK_ID", generation_stamp "GENSTAMP" }
+        #[cfg(debug_assertions)]
+        Note "OP_NOTE" { text "TEXT" }
+    };
+    fields.extend(own);
+    (opcode, fields)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hadal_types::CallId;
+
+    fn shown(op: EditOp) -> String {
+        let record = Record {
+            epoch: Epoch(3),
+            txid: TxId(9),
+            payload: Bytes::new(),
+        };
+        let edit = Edit {
+            time_ms: 5,
+            client: ClientId(0xab),
+            call: CallId(4),
+            op,
+        };
+        let (opcode, fields) = fields(&record, &edit);
+        let mut out = Vec::new();
+        xml(&mut out, opcode, &fields).unwrap();
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn an_edit_is_a_record_with_its_data() {
+        let text = shown(EditOp::Close {
+            inode: InodeId(7),
+            last: Some(Block {
+                id: BlockId(1),
+                generation_stamp: GenerationStamp(2),
+                length: 30,
+            }),
+        });
+        let expected = "  <RECORD>\n    <OPCODE>OP_CLOSE</OPCODE>\n    <DATA>\n      <TXID>9</TXID>\n      <EPOCH>3</EPOCH>\n      \
+                        <TIMESTAMP>5</TIMESTAMP>\n      <RPC_CLIENTID>000000000000000000000000000000ab</RPC_CLIENTID>\n      \
+                        <RPC_CALLID>4</RPC_CALLID>\n      <INODEID>7</INODEID>\n      <BLOCK>\n        <BLOCK_ID>1</BLOCK_ID>\n        \
+                        <GENSTAMP>2</GENSTAMP>\n        <NUM_BYTES>30</NUM_BYTES>\n      </BLOCK>\n    </DATA>\n  </RECORD>\n";
+        assert_eq!(text, expected);
+    }
+
+    #[test]
+    fn names_are_escaped_and_what_is_absent_is_left_out() {
+        let text = shown(EditOp::Rename {
+            inode: InodeId(7),
+            to_parent: InodeId(1),
+            to_name: "a<b>&\u{1}".into(),
+            replaced: None,
+        });
+        assert!(
+            text.contains("<DST_NAME>a&lt;b&gt;&amp;\\0001;</DST_NAME>"),
+            "{text}"
+        );
+        assert!(!text.contains("REPLACED"), "{text}");
+        let text = shown(EditOp::Concat {
+            target: InodeId(7),
+            sources: vec![InodeId(8), InodeId(9)],
+        });
+        assert_eq!(text.matches("<SOURCE>").count(), 2, "{text}");
+    }
+}
