@@ -48,6 +48,7 @@ mod inode;
 mod inode_page;
 mod inode_view;
 mod lease;
+mod lease_monitor;
 mod namesystem;
 mod ops;
 mod output;

@@ -12,24 +12,23 @@ use crate::history::History;
 use crate::holders::Holders;
 use crate::image::Loaded;
 use crate::lease::Leases;
-use crate::ops::{Attempts, HeldRecoveries};
+use crate::lease_monitor::LeaseMonitor;
+use crate::ops::HeldRecoveries;
 use crate::output::{Event, Output};
 use crate::path::Resolved;
 use crate::retry::RetryCache;
 use crate::standby_reads::StandbyReads;
 use crate::state::{Counters, Format, State, View};
 use crate::tree::Tree;
+use crate::upgrade::UpgradeProgress;
 use crate::walks::Walks;
 use alloc::borrow::Cow;
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hadal_blocks::{BlockConfig, BlockEvent, BlockManager, Helpers, HostLists, Sorted, Sorting};
 use hadal_proto::edit::{Edit, EditOp};
-use hadal_types::{
-    BlockId, CallId, ClientId, Epoch, FormatVersion, HaState, InodeId, Planted, Tick, TxId,
-};
+use hadal_types::{BlockId, CallId, ClientId, Epoch, HaState, InodeId, Planted, Tick, TxId};
 
 /// The namespace of one NameNode: tree, leases, retry cache, edits and commit barrier, with the block manager
 /// underneath. The crate's documentation shows how a driver uses it.
@@ -41,17 +40,13 @@ pub struct Namesystem {
     holders: Holders,
     pub(crate) ha: HaState,
     pub(crate) epoch: Epoch,
-    /// Files that the NameNode itself recovers, and the state of each recovery.
-    pub(crate) recoveries: BTreeMap<InodeId, Attempts>,
+    pub(crate) lease_monitor: LeaseMonitor,
     pub(crate) held_recoveries: HeldRecoveries,
-    /// Where the lease monitor goes on in `recoveries`.
-    pub(crate) next_recovery: InodeId,
+    pub(crate) upgrade: UpgradeProgress,
     /// Used while standby or observer.
     pub(crate) standby_reads: StandbyReads,
     /// Effects of the edit that is being applied. Empty in between; it keeps its memory for the next edit.
     effects: Vec<Effect>,
-    /// The lease monitor's next turn; `NEVER` unless active.
-    next_lease_check: Tick,
     has_caught_up: bool,
     pub(crate) active_hint: String,
     pub(crate) last_checkpoint: TxId,
@@ -62,12 +57,6 @@ pub struct Namesystem {
     pub(crate) reclaimed: TxId,
     /// The next `Reclaim` edit is made no sooner than this.
     pub(crate) next_reclaim: Tick,
-    /// The namespace to which a rollback returns, until the driver takes it.
-    pub(crate) rollback_view: Option<View>,
-    /// The edit that last changed the namespace's version or upgrade.
-    pub(crate) format_since: TxId,
-    /// The newest version that all NameNodes and JournalNodes speak.
-    pub(crate) format_limit: FormatVersion,
 }
 
 /// Life cycle: format, image, journal.
@@ -124,7 +113,7 @@ impl Namesystem {
         let blocks = BlockManager::new(blocks, config.info.clone(), seed);
         let mut barrier = Barrier::default();
         barrier.commit(state.counters.txid);
-        let format_limit = config.formats.newest;
+        let upgrade = UpgradeProgress::new(config.formats.newest);
         let mut namesystem = Self {
             config,
             state,
@@ -133,12 +122,11 @@ impl Namesystem {
             holders: Holders::default(),
             ha: HaState::Initializing,
             epoch: Epoch(0),
-            recoveries: BTreeMap::new(),
-            held_recoveries: HeldRecoveries::new(),
-            next_recovery: InodeId(0),
+            lease_monitor: LeaseMonitor::new(),
+            held_recoveries: HeldRecoveries::default(),
+            upgrade,
             standby_reads: StandbyReads::default(),
             effects: Vec::new(),
-            next_lease_check: Tick::NEVER,
             has_caught_up: false,
             active_hint: String::new(),
             last_checkpoint: TxId(0),
@@ -146,9 +134,6 @@ impl Namesystem {
             walks: Walks::default(),
             reclaimed: TxId(0),
             next_reclaim: Tick::default(),
-            rollback_view: None,
-            format_since: TxId(0),
-            format_limit,
         };
         namesystem.update_block_format();
         namesystem
@@ -339,7 +324,7 @@ impl Namesystem {
     /// together, before its next call.
     #[must_use]
     pub fn waits_for_commits(&self) -> bool {
-        let awaited = self.reclaimed.max(self.format_since);
+        let awaited = self.reclaimed.max(self.upgrade.last_edit);
         self.barrier.holds_answers() || self.needs_higher_epoch() || self.committed() < awaited
     }
 
@@ -411,9 +396,9 @@ impl Namesystem {
         }
         self.finish_walks(now, wall_ms);
         self.reclaim(now, wall_ms);
-        if self.next_lease_check <= now {
+        if self.lease_monitor.next_check <= now {
             let pause_ms = self.check_leases(now, wall_ms);
-            self.next_lease_check = now.after_ms(pause_ms);
+            self.lease_monitor.next_check = now.after_ms(pause_ms);
         }
         self.answer_standby_reads(now);
         self.expire_standby_reads(now);
@@ -423,7 +408,7 @@ impl Namesystem {
     /// The latest time for the next [`Self::handle_timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Tick> {
-        let leases = Some(self.next_lease_check).filter(|at| *at < Tick::NEVER);
+        let leases = Some(self.lease_monitor.next_check).filter(|at| *at < Tick::NEVER);
         [
             leases,
             self.blocks.poll_timeout(),
@@ -497,10 +482,10 @@ impl Namesystem {
             // If a recovery was waiting for this, the lease monitor resumes it at its next turn.
             match &event {
                 BlockEvent::Completed { inode, .. } => {
-                    self.recoveries.entry(*inode).and_modify(Attempts::wake);
+                    self.lease_monitor.wake(*inode);
                 }
                 BlockEvent::Registered { .. } => {
-                    self.recoveries.values_mut().for_each(Attempts::wake);
+                    self.lease_monitor.wake_all();
                 }
                 _ => {}
             }

@@ -22,7 +22,6 @@ mod truncate;
 mod write;
 
 pub(crate) use held_recoveries::HeldRecoveries;
-pub(crate) use recovery::Attempts;
 
 use crate::caller::Caller;
 use crate::context::Context;

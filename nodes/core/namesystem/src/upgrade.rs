@@ -8,17 +8,39 @@ use hadal_proto::Fault;
 use hadal_proto::admin::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::upgrade::{OpenUpgrade, UpgradeAction, UpgradeStatus};
-use hadal_types::{FormatVersion, Tick};
+use hadal_types::{FormatVersion, Tick, TxId};
+
+/// What this NameNode knows about a rolling upgrade, beyond what the namespace records.
+pub(crate) struct UpgradeProgress {
+    /// The namespace that a rollback restores, until the driver takes it.
+    rollback_view: Option<View>,
+    /// The last edit that began or ended an upgrade.
+    pub(crate) last_edit: TxId,
+    /// The newest format version that all NameNodes and JournalNodes support.
+    format_limit: FormatVersion,
+}
+
+impl UpgradeProgress {
+    pub(crate) fn new(format_limit: FormatVersion) -> Self {
+        Self {
+            rollback_view: None,
+            last_edit: TxId(0),
+            format_limit,
+        }
+    }
+}
 
 impl Namesystem {
     /// Takes note of an applied edit that begins or ends an upgrade.
     pub(crate) fn note_upgrade_edit(&mut self, op: &EditOp) {
         match op {
-            EditOp::StartUpgrade => self.rollback_view = Some(self.state.view()),
-            EditOp::FinishUpgrade { .. } | EditOp::RollBack { .. } => self.rollback_view = None,
+            EditOp::StartUpgrade => self.upgrade.rollback_view = Some(self.state.view()),
+            EditOp::FinishUpgrade { .. } | EditOp::RollBack { .. } => {
+                self.upgrade.rollback_view = None
+            }
             _ => return,
         }
-        self.format_since = self.applied();
+        self.upgrade.last_edit = self.applied();
         self.update_block_format();
     }
 
@@ -30,7 +52,7 @@ impl Namesystem {
     /// The namespace right after the edit that began a rolling upgrade: once after each such edit. The driver writes it as the image
     /// for a rollback. On an active NameNode the edit may not be committed yet.
     pub fn take_rollback_view(&mut self) -> Option<View> {
-        self.rollback_view.take()
+        self.upgrade.rollback_view.take()
     }
 
     /// The version in which the namespace is stored, and the rolling upgrade that is open. `None` while the last change of them is
@@ -38,12 +60,12 @@ impl Namesystem {
     #[must_use]
     pub fn settled_format(&self) -> Option<(FormatVersion, Option<OpenUpgrade>)> {
         let format = &self.state.format;
-        (self.committed() >= self.format_since).then_some((format.version, format.upgrade))
+        (self.committed() >= self.upgrade.last_edit).then_some((format.version, format.upgrade))
     }
 
     /// Sets the newest version that all NameNodes and JournalNodes speak. The next `finalize` goes no further.
     pub fn limit_format(&mut self, version: FormatVersion) {
-        self.format_limit = version;
+        self.upgrade.format_limit = version;
     }
 
     /// How far the rolling upgrade is, but for its image.
@@ -86,7 +108,7 @@ impl Namesystem {
                     .config
                     .formats
                     .newest
-                    .min(self.format_limit)
+                    .min(self.upgrade.format_limit)
                     .min(self.blocks.newest_format());
                 let version = everybody.max(before.format);
                 self.own_edit(wall_ms, EditOp::FinishUpgrade { version });

@@ -2,7 +2,6 @@
 
 use super::Namesystem;
 use crate::committed_view::CommittedView;
-use crate::ops::Attempts;
 use crate::output::{Answer, Event};
 use alloc::format;
 use alloc::string::String;
@@ -30,10 +29,8 @@ impl Namesystem {
         // Clients could renew only at the active NameNode before this one.
         self.state.leases.renew_all(now);
         let recovering = self.state.leases.recovering();
-        self.recoveries = recovering
-            .map(|inode| (inode, Attempts::new(now)))
-            .collect();
-        self.next_lease_check = now.after_ms(self.config.lease_check_ms);
+        let first_check = now.after_ms(self.config.lease_check_ms);
+        self.lease_monitor.start(now, first_check, recovering);
         self.blocks.become_active(now, epoch);
         self.committed_view = self.config.alone.then(|| CommittedView::new(&self.state));
         self.own_edit(wall_ms, EditOp::StartSegment { epoch });
@@ -66,7 +63,9 @@ impl Namesystem {
         }
         let message = format!("{} lost the active role; try again", self.config.name);
         let lost = Fault::new(FaultClass::Retry, message);
-        self.fail_held_recoveries(&lost);
+        for ticket in self.held_recoveries.take_all() {
+            self.barrier.send(ticket, Answer::Client(Err(lost.clone())));
+        }
         for (ticket, answer) in self.walks.abandon(&lost) {
             count += 1;
             self.barrier.send(ticket, answer);
@@ -81,9 +80,8 @@ impl Namesystem {
             HaState::Standby
         };
         self.epoch = Epoch(0);
-        self.recoveries.clear();
+        self.lease_monitor.stop();
         self.committed_view = None;
-        self.next_lease_check = Tick::NEVER;
         self.blocks.become_standby(now, self.ha);
         self.drain_block_events();
         dirty

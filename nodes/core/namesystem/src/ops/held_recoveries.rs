@@ -10,7 +10,6 @@ use crate::output::Answer;
 use crate::permission::Intent;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use hadal_proto::Fault;
 use hadal_proto::client::{Reply, Request, Response};
 use hadal_types::{BlockId, BlockState, InodeId, Tick};
 
@@ -18,7 +17,31 @@ use hadal_types::{BlockId, BlockState, InodeId, Tick};
 const HOLD_MS: u64 = 5_000;
 
 /// The ticket and deadline of the call that started the recovery of each file.
-pub(crate) type HeldRecoveries = BTreeMap<InodeId, (u64, Tick)>;
+#[derive(Debug, Default)]
+pub(crate) struct HeldRecoveries(BTreeMap<InodeId, (u64, Tick)>);
+
+impl HeldRecoveries {
+    fn hold(&mut self, now: Tick, inode: InodeId, ticket: u64) {
+        let earlier = self.0.insert(inode, (ticket, now.after_ms(HOLD_MS)));
+        debug_assert!(earlier.is_none(), "a block enters recovery once");
+    }
+
+    fn take(&mut self, inode: InodeId) -> Option<u64> {
+        self.0.remove(&inode).map(|(ticket, _)| ticket)
+    }
+
+    fn expired(&self, now: Tick) -> Vec<InodeId> {
+        let expired = self.0.iter().filter(|(_, (_, deadline))| *deadline <= now);
+        expired.map(|(inode, _)| *inode).collect()
+    }
+
+    /// Removes all held calls and returns their tickets.
+    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = u64> + use<> {
+        core::mem::take(&mut self.0)
+            .into_values()
+            .map(|(ticket, _)| ticket)
+    }
+}
 
 impl Namesystem {
     /// The last block of the file, if `request` recovers a lease and that block looks unwritten.
@@ -38,15 +61,13 @@ impl Namesystem {
         let Some(stored) = stored.filter(|it| it.state == BlockState::UnderRecovery) else {
             return false;
         };
-        let call = (ticket, now.after_ms(HOLD_MS));
-        let earlier = self.held_recoveries.insert(stored.inode, call);
-        debug_assert!(earlier.is_none(), "a block enters recovery once");
+        self.held_recoveries.hold(now, stored.inode, ticket);
         true
     }
 
     /// Answers the call that waits for this file, if there is one.
     pub(super) fn release_held_recovery(&mut self, inode: InodeId, is_closed: bool) {
-        if let Some((ticket, _)) = self.held_recoveries.remove(&inode) {
+        if let Some(ticket) = self.held_recoveries.take(inode) {
             let txid = self.applied();
             let response = Response::Flag { value: is_closed };
             let answer = Answer::Client(Ok(Reply { txid, response }));
@@ -55,18 +76,8 @@ impl Namesystem {
     }
 
     pub(super) fn expire_held_recoveries(&mut self, now: Tick) {
-        let held = self.held_recoveries.iter();
-        let expired = held.filter(|(_, (_, deadline))| *deadline <= now);
-        for inode in expired.map(|(inode, _)| *inode).collect::<Vec<_>>() {
+        for inode in self.held_recoveries.expired(now) {
             self.release_held_recovery(inode, false);
-        }
-    }
-
-    /// Fails all held calls, because this NameNode is no longer active.
-    pub(crate) fn fail_held_recoveries(&mut self, fault: &Fault) {
-        for (ticket, _) in core::mem::take(&mut self.held_recoveries).into_values() {
-            let answer = Answer::Client(Err(fault.clone()));
-            self.barrier.send(ticket, answer);
         }
     }
 }

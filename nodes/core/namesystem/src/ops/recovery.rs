@@ -10,66 +10,16 @@ use crate::output::Event;
 use crate::permission::{Access, Intent, WRITE};
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 use hadal_blocks::RecoveryError;
 use hadal_proto::client::{RENEWED_FILES_MAX, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, inode_path};
 use hadal_types::{Block, BlockId, BlockState, ClientId, InodeId, Tick};
 
-/// Shortest wait between two attempts to recover a file (ms). Each further attempt waits twice as long, up to
-/// [`RETRY_MAX_MS`], so that many files that cannot be recovered cost little. The block manager refuses to run two
-/// recoveries of one block at a time.
-const RETRY_MS: u64 = 10_000;
-/// Longest wait between two attempts (ms).
-const RETRY_MAX_MS: u64 = 300_000;
-
-/// Most files under recovery that the lease monitor looks at in one turn.
-const FILES_PER_TURN: usize = 10_000;
 /// Most leases of clients that it looks at in one turn.
 const LEASES_PER_TURN: usize = 1_000;
 /// Pause between two turns while more is due, in ms. Other callers have their turn.
 const BUSY_PAUSE_MS: u64 = 2;
-
-/// The attempts to recover one file.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Attempts {
-    /// The lease monitor makes no attempt before this.
-    pub(crate) next: Tick,
-    /// Attempts that did not close the file.
-    failed: u32,
-}
-
-impl Attempts {
-    /// No attempt yet.
-    pub(crate) fn new(now: Tick) -> Self {
-        Self {
-            next: now,
-            failed: 0,
-        }
-    }
-
-    /// After the first attempt. `started` says whether a block recovery is running now.
-    pub(crate) fn first(now: Tick, started: bool) -> Self {
-        let mut attempts = Self::new(now);
-        if started {
-            attempts.next = now.after_ms(RETRY_MS);
-        } else {
-            attempts.back_off(now);
-        }
-        attempts
-    }
-
-    /// Makes the next attempt due now.
-    pub(crate) fn wake(&mut self) {
-        self.next = Tick::default();
-    }
-
-    fn back_off(&mut self, now: Tick) {
-        self.next = now.after_ms((RETRY_MS << self.failed.min(8)).min(RETRY_MAX_MS));
-        self.failed = self.failed.saturating_add(1);
-    }
-}
 
 /// The call that found the file open and may take it over (HDFS's `RecoverLeaseOp`).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -221,33 +171,20 @@ impl Namesystem {
         }
         let most = self.config.lease_checks_max.max(1);
         let limit_ms = self.config.lease_hard_limit_ms;
-        // If very many files wait, each turn looks at some of them.
-        let from = self.next_recovery;
-        let behind = self.recoveries.range(from..);
-        let before = self.recoveries.range(..from);
-        let mut due = Vec::new();
-        for (inode, attempts) in behind.chain(before).take(FILES_PER_TURN) {
-            if due.len() == most {
-                break;
-            }
-            self.next_recovery = InodeId(inode.0 + 1);
-            if attempts.next <= now {
-                due.push(*inode);
-            }
-        }
+        let mut due = self.lease_monitor.due(now, most);
         let (expired, mut more) = self.state.leases.expired(now, limit_ms, LEASES_PER_TURN);
         let expired = expired.into_iter();
-        let is_new = |inode: &InodeId| !self.recoveries.contains_key(inode);
+        let is_new = |inode: &InodeId| !self.lease_monitor.contains(*inode);
         due.extend(expired.filter(is_new).take(most - due.len()));
         more |= due.len() == most;
         for inode in due {
             if self.state.leases.holder(inode).is_none() {
-                self.recoveries.remove(&inode);
+                self.lease_monitor.remove(inode);
                 continue;
             }
             // An error only means "not yet".
             if self.release_lease(now, wall_ms, inode).is_err() {
-                self.retry_later(now, inode);
+                self.lease_monitor.back_off(now, inode);
             }
         }
         if more {
@@ -255,12 +192,6 @@ impl Namesystem {
         } else {
             self.config.lease_check_ms
         }
-    }
-
-    /// Makes the lease monitor come back to this file later.
-    fn retry_later(&mut self, now: Tick, inode: InodeId) {
-        let attempts = self.recoveries.entry(inode);
-        attempts.or_insert(Attempts::new(now)).back_off(now);
     }
 
     /// Closes an open file without its writer (HDFS's `internalReleaseLease`). Returns `true` if it is closed now,
@@ -272,7 +203,7 @@ impl Namesystem {
         inode: InodeId,
     ) -> Result<bool, Fault> {
         let Some(holder) = self.state.leases.holder(inode) else {
-            self.recoveries.remove(&inode);
+            self.lease_monitor.remove(inode);
             return Ok(true);
         };
         let entry = self.state.tree.get(inode).expect("open files exist");
@@ -295,15 +226,15 @@ impl Namesystem {
                 self.drop_last(wall_ms, inode, holder, last.id);
                 Ok(true)
             }
-            Some(BlockState::Committed) if ready && self.has_waited(now, inode) => {
+            Some(BlockState::Committed) if ready && self.lease_monitor.has_waited(now, inode) => {
                 // Its writer said that the block was finished, but no finished replica was reported. Perhaps its
                 // DataNodes restarted and have unfinished replicas (RWR). Block recovery finishes those.
                 self.recover_block(now, wall_ms, inode, holder, last)
             }
             Some(BlockState::Complete | BlockState::Committed) => {
                 self.take_over(wall_ms, inode, holder);
-                if !self.recoveries.contains_key(&inode) {
-                    self.retry_later(now, inode);
+                if !self.lease_monitor.contains(inode) {
+                    self.lease_monitor.back_off(now, inode);
                 }
                 Err(in_progress(format!(
                     "Failed to release lease for file {}. Committed blocks are waiting to be minimally replicated. Try again later.",
@@ -312,12 +243,6 @@ impl Namesystem {
             }
             _ => self.recover_block(now, wall_ms, inode, holder, last),
         }
-    }
-
-    /// Whether an attempt failed before and its wait is over.
-    fn has_waited(&self, now: Tick, inode: InodeId) -> bool {
-        let attempts = self.recoveries.get(&inode);
-        attempts.is_some_and(|attempts| attempts.failed > 0 && attempts.next <= now)
     }
 
     fn recover_block(
@@ -333,8 +258,7 @@ impl Namesystem {
             // Neither counts as a failed attempt.
             Err(RecoveryError::Running { .. } | RecoveryError::AwaitsOthers(_)) => {
                 self.take_over(wall_ms, inode, holder);
-                let attempts = self.recoveries.entry(inode);
-                attempts.or_insert(Attempts::new(now)).next = now.after_ms(RETRY_MS);
+                self.lease_monitor.await_recovery(now, inode);
                 return Ok(false);
             }
             Err(RecoveryError::GivenUp(_)) => {
@@ -343,7 +267,7 @@ impl Namesystem {
             }
             Err(error) => {
                 self.take_over(wall_ms, inode, holder);
-                self.retry_later(now, inode);
+                self.lease_monitor.back_off(now, inode);
                 return Err(in_progress(format!("{error}")));
             }
         }
@@ -361,7 +285,7 @@ impl Namesystem {
         self.blocks
             .start_recovery(now, txid, last.id, recovery_id, truncate_to)
             .expect("checked just now");
-        self.retry_later(now, inode);
+        self.lease_monitor.back_off(now, inode);
         self.event(Event::LeaseRecoveryStarted {
             inode,
             holder,
@@ -417,7 +341,7 @@ impl Namesystem {
             entry.inode.file()?.blocks.last()
         });
         self.own_edit(wall_ms, EditOp::Close { inode, last });
-        if self.recoveries.remove(&inode).is_none() {
+        if !self.lease_monitor.remove(inode) {
             self.event(Event::LeaseRecoveryStarted {
                 inode,
                 holder,

@@ -4,7 +4,7 @@
 //! shorter copy a new block id.)
 
 use super::illegal;
-use super::recovery::{Attempts, Opening};
+use super::recovery::Opening;
 use crate::context::Context;
 use crate::inode::BlocksRef;
 use crate::lease::TRUNCATE_HOLDER;
@@ -65,8 +65,8 @@ impl Namesystem {
             let started = self
                 .blocks
                 .start_recovery(context.now, txid, block.id, stamp, to);
-            self.recoveries
-                .insert(inode, Attempts::first(context.now, started.is_ok()));
+            self.lease_monitor
+                .first_attempt(context.now, inode, started.is_ok());
             if started.is_ok() {
                 self.event(Event::LeaseRecoveryStarted {
                     inode,

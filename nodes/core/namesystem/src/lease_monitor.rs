@@ -1,0 +1,147 @@
+//! The schedule of lease recoveries. `ops::recovery` carries them out.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use hadal_types::{InodeId, Tick};
+
+/// Shortest wait between two attempts to recover a file (ms). Each further attempt waits twice as long, up to
+/// [`RETRY_MAX_MS`], so that many files that cannot be recovered cost little. The block manager refuses to run two
+/// recoveries of one block at a time.
+const RETRY_MS: u64 = 10_000;
+
+/// Longest wait between two attempts (ms).
+const RETRY_MAX_MS: u64 = 300_000;
+
+/// Most files under recovery that the lease monitor looks at in one turn.
+const FILES_PER_TURN: usize = 10_000;
+
+/// The attempts to recover one file.
+#[derive(Clone, Copy, Debug)]
+struct Attempts {
+    /// The lease monitor makes no attempt before this.
+    next: Tick,
+    /// Attempts that did not close the file.
+    failed: u32,
+}
+
+impl Attempts {
+    /// No attempt yet.
+    fn new(now: Tick) -> Self {
+        Self {
+            next: now,
+            failed: 0,
+        }
+    }
+
+    fn back_off(&mut self, now: Tick) {
+        self.next = now.after_ms((RETRY_MS << self.failed.min(8)).min(RETRY_MAX_MS));
+        self.failed = self.failed.saturating_add(1);
+    }
+}
+
+/// The files whose leases the NameNode is recovering, and when to try each of them again.
+#[derive(Debug)]
+pub(crate) struct LeaseMonitor {
+    files: BTreeMap<InodeId, Attempts>,
+    /// Where the next check resumes in `files`.
+    cursor: InodeId,
+    /// The time of the next check. `NEVER` unless this NameNode is active.
+    pub(crate) next_check: Tick,
+}
+
+impl LeaseMonitor {
+    pub(crate) fn new() -> Self {
+        Self {
+            files: BTreeMap::new(),
+            cursor: InodeId(0),
+            next_check: Tick::NEVER,
+        }
+    }
+
+    /// Starts monitoring, with the files that the previous active NameNode was recovering.
+    pub(crate) fn start(
+        &mut self,
+        now: Tick,
+        first_check: Tick,
+        files: impl Iterator<Item = InodeId>,
+    ) {
+        self.files = files.map(|inode| (inode, Attempts::new(now))).collect();
+        self.next_check = first_check;
+    }
+
+    pub(crate) fn stop(&mut self) {
+        self.files.clear();
+        self.next_check = Tick::NEVER;
+    }
+
+    /// Returns up to `limit` files whose next attempt is due. If very many files are waiting, each call
+    /// examines only some of them and the next call continues from there.
+    pub(crate) fn due(&mut self, now: Tick, limit: usize) -> Vec<InodeId> {
+        let from = self.cursor;
+        let files = self.files.range(from..).chain(self.files.range(..from));
+        let mut due = Vec::new();
+        for (inode, attempts) in files.take(FILES_PER_TURN) {
+            if due.len() == limit {
+                break;
+            }
+            self.cursor = InodeId(inode.0 + 1);
+            if attempts.next <= now {
+                due.push(*inode);
+            }
+        }
+        due
+    }
+
+    pub(crate) fn contains(&self, inode: InodeId) -> bool {
+        self.files.contains_key(&inode)
+    }
+
+    /// Stops tracking a file. Returns whether it was tracked.
+    pub(crate) fn remove(&mut self, inode: InodeId) -> bool {
+        self.files.remove(&inode).is_some()
+    }
+
+    /// Records the first attempt for a file. `is_running` says whether it started a block recovery.
+    pub(crate) fn first_attempt(&mut self, now: Tick, inode: InodeId, is_running: bool) {
+        self.files.remove(&inode);
+        if is_running {
+            self.await_recovery(now, inode);
+        } else {
+            self.back_off(now, inode);
+        }
+    }
+
+    /// Gives a running block recovery time to finish, without counting a failed attempt.
+    pub(crate) fn await_recovery(&mut self, now: Tick, inode: InodeId) {
+        self.attempts(now, inode).next = now.after_ms(RETRY_MS);
+    }
+
+    /// Counts a failed attempt and schedules the next one.
+    pub(crate) fn back_off(&mut self, now: Tick, inode: InodeId) {
+        self.attempts(now, inode).back_off(now);
+    }
+
+    /// Whether an earlier attempt failed and its backoff has expired.
+    pub(crate) fn has_waited(&self, now: Tick, inode: InodeId) -> bool {
+        let attempts = self.files.get(&inode);
+        attempts.is_some_and(|attempts| attempts.failed > 0 && attempts.next <= now)
+    }
+
+    /// Makes the next attempt for a file due immediately.
+    pub(crate) fn wake(&mut self, inode: InodeId) {
+        if let Some(attempts) = self.files.get_mut(&inode) {
+            attempts.next = Tick::default();
+        }
+    }
+
+    /// Makes the next attempt for every file due immediately.
+    pub(crate) fn wake_all(&mut self) {
+        for attempts in self.files.values_mut() {
+            attempts.next = Tick::default();
+        }
+    }
+
+    fn attempts(&mut self, now: Tick, inode: InodeId) -> &mut Attempts {
+        self.files.entry(inode).or_insert(Attempts::new(now))
+    }
+}
