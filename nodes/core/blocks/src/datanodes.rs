@@ -44,13 +44,15 @@ impl BlockManager {
                 info: self.info.clone(),
                 software: env!("CARGO_PKG_VERSION").to_string(),
                 claim: self.claim(committed),
-                rolled_back: self.rolled_back.clone(),
+                rolled_back: self.upgrades.rolled_back.clone(),
             }),
             Request::Register { registration } => {
                 let outcome = self.register(from, origin, &registration, committed);
                 let fault = outcome.as_ref().err();
                 let refusal = fault.filter(|fault| fault.class != FaultClass::Retry);
-                self.note_refusal(from, &registration, refusal);
+                if let Some(event) = self.refusals.note(self.now, from, &registration, refusal) {
+                    self.event(event);
+                }
                 outcome
             }
             Request::Heartbeat { heartbeat } => self.heartbeat(from, &heartbeat, committed),
@@ -288,7 +290,8 @@ impl BlockManager {
         let claim = self.claim(committed);
         let node = match self.caller(from, heartbeat.uuid) {
             Ok(node)
-                if !self.nodes.node(node).register_again && !self.must_bring_back(heartbeat) =>
+                if !self.nodes.node(node).register_again
+                    && !self.upgrades.must_bring_back(heartbeat) =>
             {
                 node
             }
@@ -300,7 +303,7 @@ impl BlockManager {
                     commands: alloc::vec![self.order_to_register()],
                     report_slot: None,
                     keys: Vec::new(),
-                    format: self.format_at(committed),
+                    format: self.upgrades.format_at(committed),
                 });
             }
         };
@@ -317,9 +320,9 @@ impl BlockManager {
         entry
             .outbox
             .acknowledge(heartbeat.acknowledged, heartbeat.executed);
-        self.note_newest(&heartbeat.newest);
+        self.newer.note(&heartbeat.newest);
         self.with_first_step(|this| this.note_storages(node, &heartbeat.storages))?;
-        let finalized = self.finalized_upgrade(heartbeat, committed);
+        let finalized = self.upgrades.finalized_upgrade(heartbeat, committed);
         let commands = self.commands(node, committed, finalized);
         let report_slot = self.offer_slot(node, heartbeat);
         self.check_safe_mode();
@@ -328,7 +331,7 @@ impl BlockManager {
             commands,
             report_slot,
             keys: Vec::new(),
-            format: self.format_at(committed),
+            format: self.upgrades.format_at(committed),
         })
     }
 
@@ -352,7 +355,7 @@ impl BlockManager {
             let storage = self.nodes.storage(*storage);
             storage.reported && !storage.gone && (storage.content_stale || storage.has_unknown)
         });
-        let upgrade = self.upgrade_at(committed);
+        let upgrade = self.upgrades.upgrade_at(committed);
         let (config, partitions) = (&self.config, &self.partitions);
         let entry = &mut self.nodes.nodes[node as usize];
         // A report made before the DataNode acknowledged this epoch would not end content-stale: until then it may

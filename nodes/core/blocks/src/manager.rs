@@ -7,11 +7,11 @@ use crate::helpers::Helpers;
 use crate::partition::{Counters, Partition, PartitionCommand};
 use crate::refused_datanodes::Refusals;
 use crate::registry::Registry;
-use crate::rounds::CopyRound;
+use crate::rounds::ReplicationCursor;
 use crate::safe_mode::{Progress, SafeMode};
 use crate::session::Admission;
 use crate::set_back::Newer;
-use crate::upgrade::EndedUpgrade;
+use crate::upgrade::Upgrades;
 use crate::view::{Effect, View};
 use crate::{BlockConfig, BlockEvent};
 use alloc::collections::VecDeque;
@@ -19,7 +19,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cell::RefCell;
 use hadal_proto::datanode::Claim;
-use hadal_proto::upgrade::{OpenUpgrade, RolledBack};
 use hadal_types::{
     Block, BlockId, DigestKey, Epoch, FormatVersion, GenerationStamp, HaState, InodeId,
     NamespaceInfo, PARTITION_COUNT, Random, Tick, TxId, mix, partition_of, unmix,
@@ -55,8 +54,7 @@ pub struct BlockManager {
     /// DataNodes that are leaving, and are still to be checked in this round.
     pub(crate) checks: VecDeque<Check>,
     pub(crate) backlog: Backlog,
-    /// The round of copies under way.
-    pub(crate) copying: Option<CopyRound>,
+    pub(crate) replication: ReplicationCursor,
     /// In a `RefCell` because placement and [`Self::locate`] draw random numbers behind `&self`.
     pub(crate) random: RefCell<Random>,
     /// Open block streams per live DataNode, as of the last round.
@@ -79,19 +77,10 @@ pub struct BlockManager {
     pub(crate) scan: Option<(usize, u64)>,
     /// A storage reported to this active NameNode: look at the postponed blocks again.
     pub(crate) recheck: bool,
-    /// Where the next round of copies begins, per priority: partition and key.
-    pub(crate) bookmarks: [(usize, u64); crate::redundancy::LEVELS],
     /// Reports that wait for edits, in all partitions.
     pub(crate) queued: u64,
     pub(crate) newer: Newer,
-    /// The version in which the namespace is stored.
-    pub(crate) format: FormatVersion,
-    /// The rolling upgrade that is open.
-    pub(crate) upgrade: Option<OpenUpgrade>,
-    /// The upgrade that was open before.
-    pub(crate) ended_upgrade: Option<EndedUpgrade>,
-    /// The upgrades that were taken back, oldest first.
-    pub(crate) rolled_back: Vec<RolledBack>,
+    pub(crate) upgrades: Upgrades,
     /// DataNodes whose last report overfilled that queue.
     overflow: Vec<u32>,
     events: VecDeque<BlockEvent>,
@@ -124,7 +113,7 @@ impl BlockManager {
             recounts: VecDeque::new(),
             checks: VecDeque::new(),
             backlog: Backlog::default(),
-            copying: None,
+            replication: ReplicationCursor::default(),
             random: RefCell::new(Random::new(seed)),
             average_streams: 0.0,
             role: HaState::Initializing,
@@ -138,13 +127,9 @@ impl BlockManager {
             round: Tick(0),
             scan: None,
             recheck: false,
-            bookmarks: [(0, 0); crate::redundancy::LEVELS],
             queued: 0,
             newer: Newer::default(),
-            format: FormatVersion::RELEASED,
-            upgrade: None,
-            ended_upgrade: None,
-            rolled_back: Vec::new(),
+            upgrades: Upgrades::new(),
             overflow: Vec::new(),
             events: VecDeque::new(),
             effects: Vec::new(),
@@ -233,7 +218,7 @@ impl BlockManager {
         self.role = role;
         self.epoch = epoch;
         self.scan = None;
-        self.copying = None;
+        self.replication.round = None;
         for at in 0..self.partitions.len() {
             self.with_partition(at, |partition, view, out| {
                 partition.forget_decisions(view, out);
@@ -462,7 +447,7 @@ impl BlockManager {
                     self.nodes.storage_mut(storage).has_unknown = true;
                 }
             }
-            Effect::Newer { storage, block } => self.note_newer(storage, &block),
+            Effect::Newer { storage, block } => self.newer.note_replica(storage, &block),
             Effect::Completed { block, inode } => self.event(BlockEvent::Completed {
                 block: block.id,
                 inode,

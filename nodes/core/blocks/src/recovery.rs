@@ -193,7 +193,8 @@ impl BlockManager {
             awaits_others,
             truncate_to,
             upgrade: self
-                .upgrade
+                .upgrades
+                .open
                 .filter(|upgrade| block <= upgrade.last_block)
                 .map(|upgrade| upgrade.txid),
         };

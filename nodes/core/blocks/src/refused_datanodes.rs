@@ -1,6 +1,6 @@
 //! DataNodes that asked to register and were refused, for the operator.
 
-use crate::{BlockEvent, BlockManager};
+use crate::BlockEvent;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -29,25 +29,23 @@ impl Refusals {
         let is_shown = move |refusal: &&Refusal| now.ms_since(refusal.at) < SHOWN_MS;
         self.0.values().filter(is_shown)
     }
-}
 
-impl BlockManager {
-    /// Notes the outcome of a registration, for [`Self::refused`].
-    pub(crate) fn note_refusal(
+    /// Records the outcome of a registration. Returns an event to log if the reason for the refusal is new.
+    pub(crate) fn note(
         &mut self,
+        now: Tick,
         from: &str,
         registration: &Registration,
         fault: Option<&Fault>,
-    ) {
-        let now = self.now;
-        let refusals = &mut self.refusals.0;
+    ) -> Option<BlockEvent> {
+        let refusals = &mut self.0;
         let Some(fault) = fault else {
             refusals.remove(from);
-            return;
+            return None;
         };
         refusals.retain(|_, refusal| now.ms_since(refusal.at) < SHOWN_MS);
         if refusals.len() >= REFUSALS_MAX && !refusals.contains_key(from) {
-            return;
+            return None;
         }
         let status = DatanodeStatus {
             uuid: registration.uuid,
@@ -68,15 +66,15 @@ impl BlockManager {
         };
         let before = refusals.insert(from.to_string(), Refusal { status, at: now });
         let is_news = before.is_none_or(|before| before.status.held_up[0] != fault.message);
-        if is_news {
-            let (name, reason) = (from.to_string(), fault.message.clone());
-            self.event(BlockEvent::Refused { name, reason });
-        }
+        is_news.then(|| BlockEvent::Refused {
+            name: from.to_string(),
+            reason: fault.message.clone(),
+        })
     }
 
     /// DataNodes that were refused lately.
-    pub(crate) fn refused(&self, now: Tick) -> Vec<DatanodeStatus> {
-        let shown = self.refusals.shown(now);
+    pub(crate) fn statuses(&self, now: Tick) -> Vec<DatanodeStatus> {
+        let shown = self.shown(now);
         let status = |refusal: &Refusal| DatanodeStatus {
             last_contact_ms: now.ms_since(refusal.at),
             ..refusal.status.clone()
@@ -85,7 +83,7 @@ impl BlockManager {
     }
 
     /// How many DataNodes were refused lately.
-    pub(crate) fn refused_count(&self) -> u64 {
-        self.refusals.shown(self.now).count() as u64
+    pub(crate) fn count(&self, now: Tick) -> u64 {
+        self.shown(now).count() as u64
     }
 }

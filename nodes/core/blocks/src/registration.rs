@@ -27,13 +27,13 @@ impl BlockManager {
     ) -> Result<Response, Fault> {
         self.check_registration(from, registration)?;
         self.check_rivals(origin, registration)?;
-        self.note_newest(&registration.newest);
+        self.newer.note(&registration.newest);
         let is_new = |report: &StorageReport| {
             let known = self.nodes.storage_of(registration.uuid, report.storage);
             known.is_none()
         };
         if registration.storages.iter().any(is_new) {
-            self.note_brought(&registration.newest);
+            self.newer.note_brought(&registration.newest);
         }
         self.replace_former(registration);
         let known = self.nodes.find(registration.uuid);
@@ -98,7 +98,7 @@ impl BlockManager {
         Ok(Response::Registered {
             info: self.info.clone(),
             keys: Vec::new(),
-            format: self.format_at(committed),
+            format: self.upgrades.format_at(committed),
         })
     }
 
@@ -140,12 +140,12 @@ impl BlockManager {
             ));
         }
         let formats = registration.formats;
-        if !formats.contains(self.format) {
+        if !formats.contains(self.upgrades.format) {
             return Err(Fault::new(
                 FaultClass::IncorrectVersion,
                 format!(
                     "the namespace is stored in format version {}, and datanode {name} speaks {formats}: upgrade its software",
-                    self.format
+                    self.upgrades.format
                 ),
             ));
         }

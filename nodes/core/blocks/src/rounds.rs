@@ -1,6 +1,7 @@
 //! Periodic work: checks of DataNodes, ordering of copies, background scans.
 
 use crate::BlockManager;
+use crate::partition::Partition;
 use crate::redundancy::{LEVELS, Pending};
 use crate::steps::Budget;
 use alloc::vec::Vec;
@@ -31,6 +32,74 @@ pub(crate) struct CopyRound {
     /// Where it began there. It goes on from the start behind the last block, and ends here.
     first: (usize, u64),
     wrapped: bool,
+}
+
+/// The position of the replication scheduler in the queues of under-replicated blocks.
+#[derive(Debug, Default)]
+pub(crate) struct ReplicationCursor {
+    /// The round in progress.
+    pub(crate) round: Option<CopyRound>,
+    /// For each priority, the partition and key after which the next round starts.
+    bookmarks: [(usize, u64); LEVELS],
+}
+
+impl ReplicationCursor {
+    /// Starts a round that may schedule `parts` parts of transfers.
+    fn begin(&mut self, parts: usize) {
+        self.round = Some(CopyRound {
+            parts,
+            looks: parts.min(COPIES_PER_ROUND_MAX) * LOOKS_PER_BLOCK,
+            copies: COPIES_PER_ROUND_MAX,
+            level: 0,
+            first: self.bookmarks[0],
+            wrapped: false,
+        });
+    }
+
+    /// The next block of a round; `None` if all were looked at.
+    fn next(&mut self, partitions: &[Partition], round: &mut CopyRound) -> Option<(usize, u64)> {
+        // The last level has nothing to copy from.
+        while round.level < LEVELS - 1 {
+            let next = Self::next_at(partitions, round.level, self.bookmarks[round.level]);
+            match next {
+                Some(next) if !round.wrapped || next <= round.first => {
+                    self.bookmarks[round.level] = next;
+                    return Some(next);
+                }
+                None if !round.wrapped && round.first != (0, 0) => {
+                    round.wrapped = true;
+                    self.bookmarks[round.level] = (0, 0);
+                }
+                _ => {
+                    if next.is_none() {
+                        self.bookmarks[round.level] = (0, 0);
+                    }
+                    round.level += 1;
+                    round.first = self.bookmarks[round.level];
+                    round.wrapped = false;
+                }
+            }
+        }
+        None
+    }
+
+    /// The next block of a priority after a position.
+    fn next_at(
+        partitions: &[Partition],
+        level: usize,
+        (partition, key): (usize, u64),
+    ) -> Option<(usize, u64)> {
+        (partition..PARTITION_COUNT).find_map(|at| {
+            let after = if at == partition {
+                Bound::Excluded(key)
+            } else {
+                Bound::Unbounded
+            };
+            let level = &partitions[at].levels.0[level];
+            let next = level.range((after, Bound::Unbounded)).next()?;
+            Some((at, *next))
+        })
+    }
 }
 
 impl BlockManager {
@@ -173,27 +242,25 @@ impl BlockManager {
     fn begin_copies(&mut self) {
         let multiplier = self.config.replication_work_multiplier as usize;
         let parts = self.nodes.alive.len() * multiplier * COPY_PARTS as usize;
-        self.copying = Some(CopyRound {
-            parts,
-            looks: parts.min(COPIES_PER_ROUND_MAX) * LOOKS_PER_BLOCK,
-            copies: COPIES_PER_ROUND_MAX,
-            level: 0,
-            first: self.bookmarks[0],
-            wrapped: false,
-        });
+        self.replication.begin(parts);
     }
 
     /// Goes on with the round of copies.
     pub(crate) fn continue_copies(&mut self, budget: &mut Budget) {
-        let Some(mut round) = self.copying.take().filter(|_| self.is_populated()) else {
+        let Some(mut round) = self
+            .replication
+            .round
+            .take()
+            .filter(|_| self.is_populated())
+        else {
             return;
         };
         while round.parts > 0 && round.looks > 0 && round.copies > 0 {
             if budget.is_spent() {
-                self.copying = Some(round);
+                self.replication.round = Some(round);
                 return;
             }
-            let Some((partition, key)) = self.next_to_copy(&mut round) else {
+            let Some((partition, key)) = self.replication.next(&self.partitions, &mut round) else {
                 return;
             };
             budget.spend(LOOK_COST);
@@ -202,47 +269,6 @@ impl BlockManager {
             round.parts -= parts.min(round.parts);
             round.copies -= usize::from(parts > 0);
         }
-    }
-
-    /// The next block of a round; `None` if all were looked at.
-    fn next_to_copy(&mut self, round: &mut CopyRound) -> Option<(usize, u64)> {
-        // The last level has nothing to copy from.
-        while round.level < LEVELS - 1 {
-            let next = self.next_at(round.level, self.bookmarks[round.level]);
-            match next {
-                Some(next) if !round.wrapped || next <= round.first => {
-                    self.bookmarks[round.level] = next;
-                    return Some(next);
-                }
-                None if !round.wrapped && round.first != (0, 0) => {
-                    round.wrapped = true;
-                    self.bookmarks[round.level] = (0, 0);
-                }
-                _ => {
-                    if next.is_none() {
-                        self.bookmarks[round.level] = (0, 0);
-                    }
-                    round.level += 1;
-                    round.first = self.bookmarks[round.level];
-                    round.wrapped = false;
-                }
-            }
-        }
-        None
-    }
-
-    /// The next block of a priority after a position.
-    fn next_at(&self, level: usize, (partition, key): (usize, u64)) -> Option<(usize, u64)> {
-        (partition..PARTITION_COUNT).find_map(|at| {
-            let after = if at == partition {
-                Bound::Excluded(key)
-            } else {
-                Bound::Unbounded
-            };
-            let level = &self.partitions[at].levels.0[level];
-            let next = level.range((after, Bound::Unbounded)).next()?;
-            Some((at, *next))
-        })
     }
 
     /// How many parts of a transfer the copy of a block of this length takes.

@@ -9,7 +9,6 @@
 //! A deposed NameNode does hear of newer things. Therefore the finding is journaled, and counts only once that edit is
 //! committed: the journal refuses the edits of a deposed writer.
 
-use crate::upgrade::rolled_back;
 use crate::{BlockEvent, BlockManager};
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -17,6 +16,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::admin::SET_BACK;
 use hadal_proto::datanode::Newest;
+use hadal_proto::upgrade::RolledBack;
 use hadal_types::{Block, BlockId, Epoch, GenerationStamp, Planted, TxId, U48, mix};
 
 /// Most newer replicas that are counted for the message to the operator.
@@ -83,13 +83,31 @@ fn raise_ids(newest: &mut Newest, told: &Newest) {
 }
 
 impl Newer {
-    fn note(&mut self, told: &Newest) {
+    /// A DataNode reported the newest things it knows.
+    pub(crate) fn note(&mut self, told: &Newest) {
         let newest = &mut self.newest;
         newest.epoch = newest.epoch.max(told.epoch);
         raise_ids(newest, told);
         // Txids of metadata that were given up cannot be compared with those of this namespace.
         if told.txid_epoch > self.last_given_up.epoch && told.txid > newest.txid {
             (newest.txid, newest.txid_epoch) = (told.txid, told.txid_epoch);
+        }
+    }
+
+    /// A DataNode registers with a storage that this NameNode does not know.
+    pub(crate) fn note_brought(&mut self, newest: &Newest) {
+        raise_ids(&mut self.brought, newest);
+    }
+
+    /// A replica that is newer than the namespace was reported.
+    pub(crate) fn note_replica(&mut self, storage: u32, block: &Block) {
+        self.note(&Newest {
+            block: block.id,
+            generation_stamp: block.generation_stamp,
+            ..Newest::default()
+        });
+        if self.replicas.len() < COUNTED_MAX {
+            self.replicas.insert((mix(block.id), storage));
         }
     }
 
@@ -115,7 +133,7 @@ impl BlockManager {
         if core::mem::replace(&mut newer.last_given_up, last) != last {
             newer.kept = given_up.to_vec();
             newer.replicas.clear();
-            self.rolled_back = given_up.iter().filter_map(rolled_back).collect();
+            self.upgrades.rolled_back = given_up.iter().filter_map(rolled_back).collect();
         }
         if newer.newest.txid_epoch <= newer.last_given_up.epoch {
             (newer.newest.txid, newer.newest.txid_epoch) = Default::default();
@@ -172,28 +190,6 @@ impl BlockManager {
         newest.block >= self.next_block || newest.generation_stamp > self.stamp
     }
 
-    /// A DataNode registers with a storage that this NameNode does not know.
-    pub(crate) fn note_brought(&mut self, newest: &Newest) {
-        raise_ids(&mut self.newer.brought, newest);
-    }
-
-    /// A DataNode reported the newest things it knows.
-    pub(crate) fn note_newest(&mut self, newest: &Newest) {
-        self.newer.note(newest);
-    }
-
-    /// A replica that is newer than the namespace was reported.
-    pub(crate) fn note_newer(&mut self, storage: u32, block: &Block) {
-        self.newer.note(&Newest {
-            block: block.id,
-            generation_stamp: block.generation_stamp,
-            ..Newest::default()
-        });
-        if self.newer.replicas.len() < COUNTED_MAX {
-            self.newer.replicas.insert((mix(block.id), storage));
-        }
-    }
-
     /// Ends the time for which replicas of given-up metadata are kept. From then on they are replicas without a block, and
     /// are deleted.
     pub fn forget_given_up(&mut self, wall_ms: u64) {
@@ -230,4 +226,13 @@ impl BlockManager {
             self.txid,
         )
     }
+}
+
+/// The upgrade that was taken back when these metadata were given up.
+fn rolled_back(given_up: &GivenUpMetadata) -> Option<RolledBack> {
+    Some(RolledBack {
+        upgrade: given_up.upgrade?,
+        last_stamp: given_up.after_stamp,
+        given_up_stamp: given_up.last_stamp,
+    })
 }

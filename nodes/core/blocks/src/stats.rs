@@ -236,7 +236,7 @@ impl BlockManager {
         stats.pending_deletion = counts.pending_deletion;
         stats.pending_datanode_messages = counts.queued_reports;
         stats.live_datanodes = counts.live_datanodes;
-        stats.refused_datanodes = self.refused_count();
+        stats.refused_datanodes = self.refusals.count(self.now);
         stats.newer_replicas = counts.future;
     }
 
@@ -293,7 +293,7 @@ impl BlockManager {
                 }
             })
             .collect();
-        report.extend(self.refused(now));
+        report.extend(self.refusals.statuses(now));
         report.sort_by(|a, b| a.name.cmp(&b.name));
         report
     }

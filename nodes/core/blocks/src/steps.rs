@@ -115,7 +115,7 @@ impl BlockManager {
     pub(crate) fn has_steps(&self) -> bool {
         self.under_way() > 0
             || !self.checks.is_empty()
-            || self.copying.is_some()
+            || self.replication.round.is_some()
             || self.has_backlog()
     }
 

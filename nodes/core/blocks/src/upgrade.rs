@@ -1,19 +1,10 @@
 //! Rolling upgrades. While one is open, DataNodes keep the replicas that they delete (HDFS: their trash), so that the cluster can go back.
 
-use crate::{BlockManager, GivenUpMetadata};
+use crate::BlockManager;
 use alloc::vec::Vec;
 use hadal_proto::datanode::{Action, Heartbeat};
 use hadal_proto::upgrade::{OpenUpgrade, RolledBack};
 use hadal_types::{Block, BlockId, FormatVersion, TxId};
-
-/// The upgrade that was taken back when these metadata were given up.
-pub(crate) fn rolled_back(given_up: &GivenUpMetadata) -> Option<RolledBack> {
-    Some(RolledBack {
-        upgrade: given_up.upgrade?,
-        last_stamp: given_up.after_stamp,
-        given_up_stamp: given_up.last_stamp,
-    })
-}
 
 /// The orders to delete these replicas. Those of blocks that existed when the upgrade began are set aside, but for spare ones. (HDFS keeps
 /// these, too. So its balancer cannot empty a DataNode while an upgrade is open.)
@@ -39,45 +30,58 @@ pub(crate) fn deletions(
 
 /// An upgrade that an edit ended. If that edit is lost, the next active NameNode goes on with the upgrade.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct EndedUpgrade {
+struct EndedUpgrade {
     upgrade: OpenUpgrade,
     end: TxId,
     /// The version in which the namespace was stored until then.
     format: FormatVersion,
 }
 
-impl BlockManager {
-    /// The namespace is stored in this version, and this rolling upgrade is open. To be called after [`Self::applied`] for the edit that
-    /// changed it.
-    pub fn set_format(&mut self, version: FormatVersion, upgrade: Option<OpenUpgrade>) {
+/// The format version and the rolling upgrades, as DataNodes need to know them.
+#[derive(Debug)]
+pub(crate) struct Upgrades {
+    /// The format version in which the namespace is stored.
+    pub(crate) format: FormatVersion,
+    /// The rolling upgrade in progress.
+    pub(crate) open: Option<OpenUpgrade>,
+    /// The upgrade before it.
+    ended: Option<EndedUpgrade>,
+    /// The upgrades that were rolled back, oldest first.
+    pub(crate) rolled_back: Vec<RolledBack>,
+}
+
+impl Upgrades {
+    pub(crate) fn new() -> Self {
+        Self {
+            format: FormatVersion::RELEASED,
+            open: None,
+            ended: None,
+            rolled_back: Vec::new(),
+        }
+    }
+
+    fn set(&mut self, txid: TxId, version: FormatVersion, upgrade: Option<OpenUpgrade>) {
         let format = core::mem::replace(&mut self.format, version);
-        if let Some(before) = core::mem::replace(&mut self.upgrade, upgrade)
+        if let Some(before) = core::mem::replace(&mut self.open, upgrade)
             && upgrade.is_none()
         {
-            self.ended_upgrade = Some(EndedUpgrade {
+            self.ended = Some(EndedUpgrade {
                 upgrade: before,
-                end: self.txid,
+                end: txid,
                 format,
             });
         }
     }
 
-    /// Whether a rollback of the open upgrade would need this block as it is now.
-    #[must_use]
-    pub fn is_needed_for_rollback(&self, block: BlockId) -> bool {
-        let upgrade = self.upgrade.as_ref();
-        upgrade.is_some_and(|upgrade| block <= upgrade.last_block)
-    }
-
     /// The last upgrade, if its end is not committed yet.
     fn ending_at(&self, committed: TxId) -> Option<EndedUpgrade> {
-        self.ended_upgrade.filter(|ended| committed < ended.end)
+        self.ended.filter(|ended| committed < ended.end)
     }
 
     /// The upgrade for which deleted replicas are kept. One stays open until its end is committed.
     pub(crate) fn upgrade_at(&self, committed: TxId) -> Option<OpenUpgrade> {
         let ending = self.ending_at(committed);
-        ending.map_or(self.upgrade, |ended| Some(ended.upgrade))
+        ending.map_or(self.open, |ended| Some(ended.upgrade))
     }
 
     /// The version in which DataNodes store their replicas.
@@ -98,5 +102,20 @@ impl BlockManager {
         let open = self.upgrade_at(committed).map(|upgrade| upgrade.txid);
         let mut kept = heartbeat.set_aside.iter().copied();
         kept.find(|upgrade| Some(*upgrade) != open && *upgrade <= committed)
+    }
+}
+
+impl BlockManager {
+    /// The namespace is stored in this version, and this rolling upgrade is open. To be called after [`Self::applied`] for the edit that
+    /// changed it.
+    pub fn set_format(&mut self, version: FormatVersion, upgrade: Option<OpenUpgrade>) {
+        self.upgrades.set(self.txid, version, upgrade);
+    }
+
+    /// Whether a rollback of the open upgrade would need this block as it is now.
+    #[must_use]
+    pub fn is_needed_for_rollback(&self, block: BlockId) -> bool {
+        let upgrade = self.upgrades.open.as_ref();
+        upgrade.is_some_and(|upgrade| block <= upgrade.last_block)
     }
 }
