@@ -5,7 +5,7 @@
 FROM docker.io/library/rust:1.95-slim-trixie AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --package hadal && strip --strip-debug target/release/hadal
+RUN cargo build --release --locked --package hadal
 
 FROM docker.io/library/debian:trixie-slim
 COPY --from=build /source/target/release/hadal /usr/bin/hadal
