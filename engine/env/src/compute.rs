@@ -1,21 +1,22 @@
-//! Long computations outside a shard's thread.
+//! Runs long computations off the shard's thread.
 
 use core::future::Future;
 
-/// Runs pure work (no clock, socket, file or task in it) on other threads, so that a long computation does not hold up the
-/// shard and can use all cores. A driver cuts the work into pieces that share nothing, begins a few at a time, and combines
-/// the results.
+/// Runs pure work (which uses no clocks, sockets, files or tasks) on other threads, so that a long
+/// computation can use all cores without blocking the shard. A driver splits the work into
+/// independent pieces, starts a few at a time, and combines the results.
 ///
-/// The default methods run the work on the thread that awaits it. The simulator needs that: it must repeat the same order of
-/// events.
+/// The default methods run the work on the thread that awaits it. The simulator relies on this to
+/// keep the order of events deterministic.
 pub trait Compute {
-    /// How many pieces run at a time. To keep all cores busy, begin twice as many pieces; more only take memory.
+    /// Returns how many pieces can run in parallel. Start twice this many to keep all cores busy;
+    /// any more just use memory.
     fn parallelism(&self) -> usize {
         1
     }
 
-    /// Begins `work`. The future returns its result; when that is dropped, the work may still run to its end. A panic in it
-    /// ends the process, like one on a shard.
+    /// Starts `work` and returns a future for its result. If the future is dropped, the work may
+    /// still run to completion. A panic in `work` terminates the process, as it would on a shard.
     fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -23,14 +24,15 @@ pub trait Compute {
         async move { work() }
     }
 
-    /// Whether more threads of this machine want to run than it has processors, at this moment.
+    /// Returns whether this machine currently has more runnable threads than CPUs.
     fn are_processors_short(&self) -> bool {
         false
     }
 
-    /// As [`Self::compute`], for work that can take seconds and is not urgent. It has a lower priority, and pauses while others
-    /// want the processors. `step` does a part of the work, and returns the result when all is done. Pauses come between steps,
-    /// so a step should take well below a millisecond.
+    /// Like [`Self::compute`], but for non-urgent work that may take seconds. The work runs at a
+    /// lower priority and pauses while other threads need the CPUs. `step` does part of the work
+    /// and returns the result once all of it is done. Pauses happen only between steps, so each
+    /// step should take well under a millisecond.
     fn compute_gently<T: Send + 'static>(
         &self,
         mut step: impl FnMut() -> Option<T> + Send + 'static,

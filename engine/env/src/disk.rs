@@ -6,28 +6,28 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Alignment in bytes of offsets, lengths and addresses of direct I/O.
+/// The alignment that direct I/O requires for offsets, lengths and addresses, in bytes.
 pub const ALIGN: usize = 4096;
 
-/// A kind of disk operation, to say which one failed.
+/// Identifies the disk operation that failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskOp {
     /// Opening or creating a file.
     Open,
-    /// Reading.
+    /// Reading from a file.
     Read,
-    /// Writing.
+    /// Writing to a file.
     Write,
-    /// Making written bytes or names durable. Never retry it: after a failed sync the kernel may have dropped the data, and the
-    /// next sync would succeed without them.
+    /// Making written data or directory entries durable. Never retry a failed sync: the kernel may
+    /// have dropped the data, and the next sync would succeed without saving it.
     Sync,
     /// Reserving space.
     Allocate,
     /// Changing a file's length.
     Truncate,
-    /// Renaming.
+    /// Renaming a file.
     Rename,
-    /// Removing.
+    /// Removing a file or directory.
     Remove,
     /// Creating or listing a directory, or reading metadata.
     Directory,
@@ -38,16 +38,16 @@ pub enum DiskOp {
 /// A failed disk operation.
 #[derive(Debug)]
 pub struct DiskError {
-    /// The operation.
+    /// The operation that failed.
     pub op: DiskOp,
-    /// The file or directory.
+    /// The file or directory that the operation was applied to.
     pub path: PathBuf,
-    /// The error of the operating system.
+    /// The underlying OS error.
     pub source: io::Error,
 }
 
 impl DiskError {
-    /// Adds operation and path to an error of the operating system.
+    /// Wraps an OS error with the operation and path.
     #[must_use]
     pub fn new(op: DiskOp, path: impl Into<PathBuf>, source: io::Error) -> Self {
         Self {
@@ -57,13 +57,13 @@ impl DiskError {
         }
     }
 
-    /// The file or directory does not exist.
+    /// Returns whether the file or directory does not exist.
     #[must_use]
     pub fn is_not_found(&self) -> bool {
         self.source.kind() == io::ErrorKind::NotFound
     }
 
-    /// The file system (or quota) is full.
+    /// Returns whether the file system is full or the quota is exhausted.
     #[must_use]
     pub fn is_full(&self) -> bool {
         matches!(
@@ -72,13 +72,13 @@ impl DiskError {
         )
     }
 
-    /// The file system does not have this operation.
+    /// Returns whether the file system does not support the operation.
     #[must_use]
     pub fn is_unsupported(&self) -> bool {
         self.source.kind() == io::ErrorKind::Unsupported
     }
 
-    /// Another process holds the lock.
+    /// Returns whether another process holds the lock.
     #[must_use]
     pub fn is_locked(&self) -> bool {
         self.op == DiskOp::Lock && self.source.kind() == io::ErrorKind::WouldBlock
@@ -115,35 +115,36 @@ pub enum Create {
     /// The file must exist.
     #[default]
     No,
-    /// Created when missing.
+    /// The file is created if it is missing.
     IfMissing,
-    /// Must not exist yet.
+    /// The file is created and must not already exist.
     New,
 }
 
 /// How to open a file. Files are always readable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct OpenOptions {
-    /// Also writable.
+    /// Whether to open the file for writing as well.
     pub write: bool,
-    /// Whether it is created.
+    /// Whether to create the file.
     pub create: Create,
-    /// Bypass the page cache (`O_DIRECT`): offsets, lengths and buffers must be multiples of [`ALIGN`].
+    /// Bypass the page cache (`O_DIRECT`): offsets, lengths and buffers must be multiples of
+    /// [`ALIGN`].
     pub direct: bool,
-    /// Written bytes are durable when a write returns (`O_DSYNC`).
+    /// Make each write durable before it returns (`O_DSYNC`).
     pub dsync: bool,
-    /// Reads are scattered, so the kernel should not read ahead.
+    /// Expect random access, so that the kernel does not read ahead.
     pub random: bool,
 }
 
 impl OpenOptions {
-    /// Read only.
+    /// Opens an existing file for reading only.
     #[must_use]
     pub fn read() -> Self {
         Self::default()
     }
 
-    /// Read and write an existing file.
+    /// Opens an existing file for reading and writing.
     #[must_use]
     pub fn write() -> Self {
         Self {
@@ -152,7 +153,7 @@ impl OpenOptions {
         }
     }
 
-    /// Read and write; created when missing.
+    /// Opens a file for reading and writing, creating it if it is missing.
     #[must_use]
     pub fn create() -> Self {
         Self {
@@ -162,7 +163,7 @@ impl OpenOptions {
         }
     }
 
-    /// Read and write; must not exist yet.
+    /// Creates a file for reading and writing. The file must not already exist.
     #[must_use]
     pub fn create_new() -> Self {
         Self {
@@ -172,7 +173,7 @@ impl OpenOptions {
         }
     }
 
-    /// With `O_DIRECT`.
+    /// Enables `O_DIRECT`.
     #[must_use]
     pub fn direct(self) -> Self {
         Self {
@@ -181,7 +182,7 @@ impl OpenOptions {
         }
     }
 
-    /// Without read-ahead.
+    /// Disables read-ahead.
     #[must_use]
     pub fn random(self) -> Self {
         Self {
@@ -190,7 +191,7 @@ impl OpenOptions {
         }
     }
 
-    /// With `O_DSYNC`.
+    /// Enables `O_DSYNC`.
     #[must_use]
     pub fn dsync(self) -> Self {
         Self {
@@ -200,53 +201,54 @@ impl OpenOptions {
     }
 }
 
-/// One entry of a directory.
+/// A directory entry.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct DirEntry {
     /// File name without its directory. Entries whose names are not UTF-8 are not listed.
     pub name: String,
-    /// It is a directory.
+    /// Whether the entry is a directory.
     pub is_dir: bool,
-    /// Bytes, for a file.
+    /// The size in bytes, if the entry is a file.
     pub length: u64,
 }
 
-/// Space of a file system, in bytes.
+/// A file system's capacity and free space, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Space {
-    /// Its size.
+    /// The total size of the file system.
     pub capacity: u64,
-    /// Free for this process.
+    /// The free space available to this process.
     pub available: u64,
 }
 
-/// An owned I/O buffer, aligned to [`ALIGN`]. `as_ref` and `as_mut` give its whole capacity.
-/// `Bytes::from_owner(buf).slice(range)` passes its content on without a copy. The buffer returns to
-/// its pool when the last `Bytes` is dropped.
+/// An owned I/O buffer, aligned to [`ALIGN`]. `as_ref` and `as_mut` expose its full capacity. Use
+/// `Bytes::from_owner(buf).slice(range)` to share its contents without copying. The buffer returns
+/// to its pool when the last `Bytes` is dropped.
 pub trait DiskBuf: AsRef<[u8]> + AsMut<[u8]> + Send + Sync + 'static {}
 
-/// A disk: files under paths.
+/// Access to files and directories by path.
 pub trait Disk: Clone + 'static {
     /// An open file.
     type File: File<Buf = Self::Buf>;
-    /// Its buffers.
+    /// The buffer type used for I/O.
     type Buf: DiskBuf;
-    /// Held as long as a directory is locked.
+    /// A guard that keeps a directory locked until it is dropped.
     type Lock: 'static;
 
-    /// A buffer of at least `capacity` bytes, rounded up to [`ALIGN`]. Its content is unspecified.
-    /// Waits while the shard's pool is exhausted. So whoever holds a buffer must not wait for another
-    /// task of the shard that needs one: that could deadlock.
+    /// Returns a buffer of at least `capacity` bytes, rounded up to [`ALIGN`], with unspecified
+    /// contents. Waits if the shard's pool is exhausted. To avoid deadlock, a task that holds a
+    /// buffer must not wait for another task on the same shard that needs one.
     fn buf(&self, capacity: usize) -> impl Future<Output = Self::Buf>;
 
-    /// Opens a file. A created file is durable only after [`Disk::sync_dir`] of its directory.
+    /// Opens a file. A newly created file is durable only after [`Disk::sync_dir`] is called on its
+    /// directory.
     fn open(
         &self,
         path: &Path,
         options: OpenOptions,
     ) -> impl Future<Output = Result<Self::File, DiskError>>;
 
-    /// Creates a directory and those above it, and makes their names durable.
+    /// Creates a directory and any missing parents, and makes them durable.
     fn create_dir_all(&self, path: &Path) -> impl Future<Output = Result<(), DiskError>>;
 
     /// Lists a directory, sorted by name.
@@ -258,35 +260,35 @@ pub trait Disk: Clone + 'static {
     /// Removes a file. Durable after [`Disk::sync_dir`].
     fn remove_file(&self, path: &Path) -> impl Future<Output = Result<(), DiskError>>;
 
-    /// Removes a directory and all below it.
+    /// Removes a directory and all its contents.
     fn remove_dir_all(&self, path: &Path) -> impl Future<Output = Result<(), DiskError>>;
 
     /// Makes creations, renames and removals in a directory durable.
     fn sync_dir(&self, path: &Path) -> impl Future<Output = Result<(), DiskError>>;
 
-    /// Whether something exists at the path.
+    /// Returns whether `path` exists.
     fn exists(&self, path: &Path) -> impl Future<Output = Result<bool, DiskError>>;
 
-    /// Space of the file system that holds `path`.
+    /// Returns the capacity and free space of the file system that holds `path`.
     fn space(&self, path: &Path) -> impl Future<Output = Result<Space, DiskError>>;
 
-    /// Takes an exclusive lock on a file (created when missing) against other processes, until the
-    /// returned value is dropped or the process ends. Fails at once ([`DiskError::is_locked`]) when
-    /// another holds it.
+    /// Takes an exclusive inter-process lock on a file, creating the file if necessary. The lock is
+    /// held until the returned guard is dropped or the process exits. Fails immediately
+    /// ([`DiskError::is_locked`]) if another process holds the lock.
     fn lock(&self, path: &Path) -> impl Future<Output = Result<Self::Lock, DiskError>>;
 }
 
-/// An open file. Operations may run concurrently; their order on disk is then unspecified.
-/// A dropped (cancelled) operation may still take effect later.
+/// An open file. Operations may run concurrently, in which case they reach the disk in an
+/// unspecified order. A dropped (canceled) operation may still take effect later.
 ///
 /// A page that was written through the page cache must not be accessed with direct I/O before the
 /// next sync, and vice versa. The simulated disks panic if that happens.
 pub trait File: 'static {
-    /// Its buffers.
+    /// The buffer type used for I/O.
     type Buf: DiskBuf;
 
-    /// Reads into `buf[range]` from `offset`. Returns the buffer and how many bytes were read: fewer
-    /// than asked only at the end of the file.
+    /// Reads into `buf[range]` from `offset`. Returns the number of bytes read and the buffer. A
+    /// short read happens only at the end of the file.
     fn read_at(
         &self,
         buf: Self::Buf,
@@ -305,23 +307,26 @@ pub trait File: 'static {
     /// Makes written bytes (and the length needed to read them) durable.
     fn sync_data(&self) -> impl Future<Output = Result<(), DiskError>>;
 
-    /// Reserves space and extends the file; new bytes read as zero. Fails with [`DiskError::is_unsupported`] on file systems that
-    /// cannot reserve space. Call [`File::allocate`], which also works there.
+    /// Reserves space and extends the file; the new bytes read as zero. Fails with
+    /// [`DiskError::is_unsupported`] on file systems that cannot reserve space. Prefer
+    /// [`File::allocate`], which works on those too.
     fn reserve(&self, offset: u64, length: u64) -> impl Future<Output = Result<(), DiskError>>;
 
-    /// Extends the file up to `offset + length`; new bytes read as zero. Their space is reserved if the file system can do that.
-    /// NFS before version 4.2, many FUSE file systems and ext3 cannot: there a later write may find the disk full. No other call
-    /// may change the file's length meanwhile.
+    /// Extends the file to `offset + length`; the new bytes read as zero. The space is reserved if
+    /// the file system supports it. NFS before version 4.2, many FUSE file systems and ext3 do not,
+    /// so on those a later write may fail because the disk is full. No other call may change the
+    /// file's length concurrently.
     fn allocate(&self, offset: u64, length: u64) -> impl Future<Output = Result<(), DiskError>> {
         let end = offset.saturating_add(length);
         async move {
             match self.reserve(offset, length).await {
-                // The kernel remembers the refusal, so asking again costs nothing.
+                // The kernel remembers that this is unsupported, so trying again each time is free.
                 Err(error) if error.is_unsupported() => {}
                 outcome => return outcome,
             }
-            // In one step, as a reservation is: a crash leaves the old length or the new one. Writing zeros here would leave others.
-            // The journal writes its zeros afterwards in any case, and replicas need none.
+            // Extend the file in one step, like a reservation, so that a crash leaves either the
+            // old length or the new one. Writing zeros could leave an intermediate length. The
+            // journal writes its own zeros afterward anyway, and replicas do not need them.
             if self.length().await? < end {
                 self.truncate(end).await?;
             }
@@ -329,18 +334,19 @@ pub trait File: 'static {
         }
     }
 
-    /// Whether the page cache holds all of `range` right now. `false` if that is unknown.
+    /// Returns whether all of `range` is currently in the page cache, or `false` if that is
+    /// unknown.
     fn is_cached(&self, _range: Range<u64>) -> bool {
         false
     }
 
-    /// Asks the kernel to start writing `range` to the device, which shortens the next sync. This
-    /// makes nothing durable, and the next sync reports any error.
+    /// Asks the kernel to start writing `range` to the device, which speeds up the next sync. This
+    /// does not make anything durable, and any error is reported by the next sync.
     fn start_writeback(&self, _range: Range<u64>) {}
 
-    /// Sets the length.
+    /// Sets the file's length.
     fn truncate(&self, length: u64) -> impl Future<Output = Result<(), DiskError>>;
 
-    /// The length in bytes.
+    /// Returns the file's length in bytes.
     fn length(&self) -> impl Future<Output = Result<u64, DiskError>>;
 }

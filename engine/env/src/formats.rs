@@ -1,10 +1,10 @@
-//! Which versions this process speaks.
+//! The format versions that this process supports.
 
 use hadal_types::FormatRange;
 
-/// The versions that this process speaks: the released ones.
+/// Returns the format versions that this process supports, which are normally the released ones.
 ///
-/// With `HADAL_NEXT_VERSION=1` a debug build also speaks the version that stands for the next one.
+/// With `HADAL_NEXT_VERSION=1`, a debug build also supports a placeholder for the next version.
 #[must_use]
 pub fn formats() -> FormatRange {
     #[cfg(debug_assertions)]

@@ -1,10 +1,12 @@
-//! The interface between Hadal's drivers and the machine: clock, randomness, tasks, disk and network as traits.
+//! The interface between Hadal's drivers and the machine, with traits for the clock, randomness,
+//! tasks, disk and network.
 //!
-//! There are two implementations. `engine/shard` (with `wire/quic`) is the real machine; `tests/sim` is a deterministic
-//! simulation that runs the same drivers and the same store.
+//! There are two implementations. `engine/shard` (with `wire/quic`) runs on a real machine, and
+//! `tests/sim` is a deterministic simulation that runs the same drivers and the same store.
 //!
-//! The traits have no `Send` bounds, because a shard is one thread. The client library must also run on multi-threaded
-//! runtimes: there the compiler infers `Send`, as long as the code holds nothing thread-bound across an await.
+//! The traits have no `Send` bounds, because a shard is a single thread. The client library must
+//! also run on multi-threaded runtimes. In that case the compiler infers `Send`, as long as the
+//! code does not hold anything thread-bound across an await.
 #![forbid(unsafe_code)]
 
 mod compute;
@@ -35,90 +37,96 @@ use core::task::Poll;
 use hadal_types::Tick;
 use std::sync::Arc;
 
-/// Time. The pure crates never use this: drivers read the clock and pass the values in.
+/// A source of time. The pure crates never use it; drivers read the clock and pass the values in.
 pub trait Clock {
-    /// Monotonic time (`CLOCK_BOOTTIME`: goes on through a suspend).
+    /// Returns the monotonic time. This is `CLOCK_BOOTTIME`, which keeps running while the machine
+    /// is suspended.
     fn now(&self) -> Tick;
 
-    /// Wall time in milliseconds since 1970. Only for inode times and for people: it can jump, so no protocol depends on it.
+    /// Returns the wall-clock time in milliseconds since the Unix epoch. It can jump, so it is used
+    /// only for inode times and display, and no protocol depends on it.
     fn wall_ms(&self) -> u64;
 
-    /// Resolves at `deadline` or as soon after it as the runtime gets to it.
+    /// Resolves at `deadline`, or as soon afterward as the runtime allows.
     fn sleep_until(&self, deadline: Tick) -> impl Future<Output = ()>;
 }
 
-/// Randomness. In the simulator a seeded stream.
+/// A source of randomness. The simulator uses a seeded generator.
 pub trait Random {
-    /// Sixty-four random bits, of cryptographic quality in production.
+    /// Returns 64 random bits, which are cryptographically secure in production.
     fn random_u64(&self) -> u64;
 }
 
-/// What a client needs: time, randomness, network. `hadal_client::TokioRuntime` is the one of applications.
+/// Everything a client needs: time, randomness and a network. Applications use
+/// `hadal_client::TokioRuntime`.
 pub trait Runtime: Clock + Random + Clone + 'static {
-    /// The network.
+    /// The network implementation.
     type Net: Net;
 
     /// This node's endpoint.
     fn net(&self) -> &Self::Net;
 
-    /// Whether this address belongs to this machine, so that its DataNode's files can be read directly. Always false in the
-    /// simulator.
+    /// Returns whether `address` belongs to this machine, in which case the DataNode's files can be
+    /// read directly. Always false in the simulator.
     fn is_here(&self, address: IpAddr) -> bool {
         let _ = address;
         false
     }
 
-    /// Counts a rare event, such as a pipeline recovery, under the name `what`. The simulator reports the counts: runs in which
-    /// an event never happened prove nothing about it. Does nothing on a real machine, which logs such events.
+    /// Counts a rare event, such as a pipeline recovery, under the name `what`. The simulator
+    /// reports these counts, because runs that never trigger an event prove nothing about it. Does
+    /// nothing on a real machine, where such events are logged instead.
     fn count_event(&self, what: &'static str) {
         let _ = what;
     }
 
-    /// Presents `ticket` at the Unix socket `socket` (a name in the abstract namespace), and receives
-    /// the files of the replica that the ticket is for.
+    /// Presents `ticket` at the Unix socket `socket` (a name in the abstract namespace) and
+    /// receives the files of the corresponding replica.
     fn open_local(&self, socket: &str, ticket: u128) -> Opening {
         let error = format!("{socket}: ticket {ticket:x}: there are no local files here");
         Box::pin(ready(Err(error)))
     }
 }
 
-/// Opens [`LocalFiles`]. The error is for a log.
+/// A future that opens [`LocalFiles`]. The error is a message for the log.
 pub type Opening = Pin<Box<dyn Future<Output = Result<LocalFiles, String>> + Send + Sync>>;
-/// Reads from a [`LocalFile`]. The error is for a log.
+/// A future that reads from a [`LocalFile`]. The error is a message for the log.
 pub type Reading = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send + Sync>>;
 
 /// The two files of a replica on this machine.
 pub struct LocalFiles {
-    /// The bytes of the block.
+    /// The block's data.
     pub data: Arc<dyn LocalFile>,
     /// The `.meta` file: headers, tail records, and one CRC32C per chunk.
     pub meta: Arc<dyn LocalFile>,
 }
 
-/// A file of a DataNode on this machine, open for reading.
+/// A local DataNode's file, opened for reading.
 pub trait LocalFile: Send + Sync {
-    /// Begins at once to read `length` bytes at `offset`. Returns fewer at the end of the file.
+    /// Immediately starts reading `length` bytes at `offset`. Returns fewer bytes at the end of the
+    /// file.
     fn read(&self, offset: u64, length: usize) -> Reading;
 
-    /// Sets whether reads that begin from now on bypass the page cache. At first they do not. This is a hint: a file system
-    /// without direct I/O ignores it.
+    /// Sets whether subsequent reads bypass the page cache. By default they do not. This is only a
+    /// hint, and file systems without direct I/O ignore it.
     fn bypass_cache(&self, past: bool);
 }
 
-/// What a daemon's shard needs: a [`Runtime`], tasks, other cores for pure work, and a disk.
+/// Everything a daemon's shard needs: a [`Runtime`], tasks, other cores for pure work, and a disk.
 pub trait Env: Runtime + Compute {
-    /// The disk.
+    /// The disk implementation.
     type Disk: Disk;
 
-    /// The disk of this shard.
+    /// This shard's disk.
     fn disk(&self) -> &Self::Disk;
 
-    /// Runs `task` on this shard. A panic in it stops the whole process with an exit code: it
-    /// never leaves half a node serving. `name` is for logs and the simulator's trace.
+    /// Runs `task` on this shard. If the task panics, the whole process exits with an error code,
+    /// so that a half-working node never keeps serving. `name` is used in logs and the simulator's
+    /// trace.
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static);
 
-    /// Yields: all other ready tasks of this shard run first, and I/O is looked at. For a task that could otherwise run for
-    /// long without an await that waits.
+    /// Yields so that the shard can run its other ready tasks and poll for I/O. Use this in a task
+    /// that could otherwise run for a long time without suspending.
     fn yield_now(&self) -> impl Future<Output = ()> {
         let mut yielded = false;
         poll_fn(move |cx| {
@@ -130,19 +138,21 @@ pub trait Env: Runtime + Compute {
         })
     }
 
-    /// Says that this node serves from now on, for the service manager that started it. Does nothing in the simulator.
+    /// Notifies the service manager that this node is ready to serve. Does nothing in the
+    /// simulator.
     fn serves(&self) {}
 
-    /// The name of a shard of this process that has not taken its turn for seconds, if there is one. In the simulator there never is.
+    /// Returns the name of a shard in this process that has been stalled for several seconds, if
+    /// any. Always `None` in the simulator.
     fn stuck_shard(&self) -> Option<String> {
         None
     }
 
-    /// Logs the reason and ends the process with this exit code. The simulator crashes the node instead, and there the call
-    /// returns: so callers must `return` right after it.
+    /// Logs `reason` and exits the process with `exit_code`. The simulator crashes the node instead
+    /// and then returns from this call, so callers must `return` immediately afterward.
     fn stop(&self, exit_code: i32, reason: &str);
 
-    /// Reports the length of a queue that accepts every push, because something else bounds it to `most` entries. The
-    /// simulator fails a run in which the queue is longer.
+    /// Reports the length of a queue that has no limit of its own because something else should
+    /// keep it to `most` entries. The simulator fails the run if the queue grows longer.
     fn queue_length(&self, _queue: &'static str, _length: usize, _most: usize) {}
 }

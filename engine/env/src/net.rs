@@ -11,31 +11,32 @@ use std::sync::Arc;
 /// Why a network operation failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NetErrorKind {
-    /// No connection could be made: nobody there, or no answer in time.
+    /// The connection could not be established, because nothing is listening or the attempt timed
+    /// out.
     Unreachable,
-    /// The peer's certificate was refused, or it refused ours.
+    /// We rejected the peer's certificate, or the peer rejected ours.
     Untrusted,
-    /// There is no version that both sides speak.
+    /// The two sides have no version in common.
     Incompatible,
-    /// The peer, or this side, closed the connection.
+    /// Either side closed the connection.
     Closed,
-    /// The connection was lost (idle time-out, reset).
+    /// The connection was lost because of an idle timeout or a reset.
     Lost,
-    /// The other side reset or stopped this stream, with its code.
+    /// The peer reset or stopped this stream with the given code.
     Reset(u64),
 }
 
 /// A failed network operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NetError {
-    /// The reason, for programs.
+    /// The machine-readable cause.
     pub kind: NetErrorKind,
-    /// The peer and the message of the transport, for people.
+    /// A human-readable description that includes the peer and the transport's message.
     pub detail: String,
 }
 
 impl NetError {
-    /// Both are nodes of Hadal, but one of them is too old for the other.
+    /// Creates the error for two Hadal nodes where one is too old to talk to the other.
     #[must_use]
     pub fn no_common_version(ours: FormatRange, theirs: FormatRange) -> Self {
         let older = if theirs.newest < ours.oldest {
@@ -49,7 +50,7 @@ impl NetError {
         )
     }
 
-    /// An error of this kind, with details for people.
+    /// Creates an error of the given kind, with human-readable details.
     #[must_use]
     pub fn new(kind: NetErrorKind, detail: impl Into<String>) -> Self {
         Self {
@@ -77,20 +78,21 @@ impl fmt::Display for NetError {
 
 impl std::error::Error for NetError {}
 
-/// Which peer must answer at an address.
+/// The identity that the peer at an address must have.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Expect {
-    /// The role in its certificate.
+    /// The role that the peer's certificate must have.
     pub role: Role,
-    /// The name in its certificate, if it is known beforehand.
+    /// The name that the peer's certificate must have, if known in advance.
     pub name: Option<String>,
-    /// The connection should outlast a pause of the peer's process, if the peer allows that. The
-    /// caller then needs its own timeout, because a dead peer is noticed much later.
+    /// Whether the connection should survive a pause of the peer's process, provided that the peer
+    /// allows it. If set, the caller needs its own timeout, because a dead peer takes much longer
+    /// to detect.
     pub may_pause: bool,
 }
 
 impl Expect {
-    /// Any node of this role.
+    /// Expects any node with this role.
     #[must_use]
     pub fn role(role: Role) -> Self {
         Self {
@@ -100,7 +102,7 @@ impl Expect {
         }
     }
 
-    /// This node.
+    /// Expects the node with this role and name.
     #[must_use]
     pub fn node(role: Role, name: impl Into<String>) -> Self {
         Self {
@@ -109,105 +111,112 @@ impl Expect {
         }
     }
 
-    /// Whether this is the expected peer.
+    /// Returns whether `peer` is the expected peer.
     #[must_use]
     pub fn is_met_by(&self, peer: &Principal) -> bool {
         peer.role == self.role && self.name.as_ref().is_none_or(|name| *name == peer.name)
     }
 }
 
-/// One endpoint: dials and, in daemons, listens.
+/// A network endpoint. It opens outgoing connections and, in daemons, also accepts incoming ones.
 pub trait Net: Clone + 'static {
-    /// A connection.
+    /// The connection type.
     type Conn: Conn;
 
-    /// Connects to `addr` and verifies the peer. Fails after the transport's handshake time-out at the latest.
+    /// Connects to `addr` and verifies the peer. Gives up after the transport's handshake timeout.
     fn connect(
         &self,
         addr: SocketAddr,
         expect: &Expect,
     ) -> impl Future<Output = Result<Self::Conn, NetError>>;
 
-    /// The next incoming, verified connection; `None` once the endpoint is closed. Handshakes run
-    /// concurrently, so a slow peer does not delay the next one.
+    /// Waits for the next verified incoming connection, or returns `None` once the endpoint is
+    /// closed. Handshakes run concurrently, so a slow peer does not delay others.
     fn accept(&self) -> impl Future<Output = Option<Self::Conn>>;
 
-    /// Where this endpoint listens.
+    /// The address that this endpoint listens on.
     fn local_addr(&self) -> SocketAddr;
 
-    /// The versions that this node speaks, reads and can write. Each connection speaks the newest one that the peer knows, too.
+    /// The versions that this node can speak, read and write. Each connection uses the newest
+    /// version that both sides support.
     fn formats(&self) -> FormatRange;
 }
 
-/// A connection between two verified peers. Clones share it; it closes when the last one is dropped.
+/// A connection between two verified peers. Clones share the connection, which closes when the last
+/// clone is dropped.
 pub trait Conn: Clone + 'static {
     /// Sending half of a stream.
     type Send: SendStream;
     /// Receiving half of a stream.
     type Recv: RecvStream;
 
-    /// Who the peer is, from its certificate.
+    /// The peer's identity, taken from its certificate.
     fn peer(&self) -> &Principal;
 
-    /// The peer's present address.
+    /// The peer's current address.
     fn remote_addr(&self) -> SocketAddr;
 
-    /// The version of everything that is said on this connection.
+    /// The format version of all messages on this connection.
     fn version(&self) -> FormatVersion;
 
     /// Opens a stream. The peer sees it only after the first write.
     fn open(&self) -> impl Future<Output = Result<(Self::Send, Self::Recv), NetError>>;
 
-    /// The next stream the peer opened.
+    /// Waits for the peer to open a stream.
     fn accept(&self) -> impl Future<Output = Result<(Self::Send, Self::Recv), NetError>>;
 
-    /// Closes the connection and all its streams at once.
+    /// Closes the connection and all its streams immediately.
     fn close(&self, code: u64, reason: &str);
 
-    /// Resolves when the connection has ended, with the reason.
+    /// Waits until the connection closes, and returns the reason.
     fn closed(&self) -> impl Future<Output = NetError>;
 
-    /// Whether the connection has ended.
+    /// Returns whether the connection has closed.
     fn is_closed(&self) -> bool;
 
-    /// The time for a datagram to the peer and its acknowledgement, as the transport estimates it. `None` if it does not.
+    /// Returns the transport's estimate of the round-trip time, or `None` if it does not have one.
     fn round_trip(&self) -> Option<Duration> {
         None
     }
 
-    /// Limits the lines about what the peers of this endpoint are refused, by [`uptime`](crate::uptime). `None`: each refusal has
-    /// one, as in the simulator, where tests look for them.
+    /// Returns the rate limiter for logging this endpoint's rejected requests, which is driven by
+    /// [`uptime`](crate::uptime). If `None`, every rejection is logged, as in the simulator, where
+    /// tests search for those lines.
     fn refusal_limit(&self) -> Option<Arc<LogLimit>> {
         None
     }
 }
 
-/// Sending half of an ordered, reliable stream. Dropping it without [`SendStream::finish`] resets it.
+/// Sending half of an ordered, reliable stream. Dropping it without [`SendStream::finish`] resets
+/// it.
 pub trait SendStream: 'static {
-    /// Sends `chunk`, without a copy outside the transport. Waits for flow-control credit. Not
-    /// cancel-safe: part of the chunk may have been sent, so a dropped call leaves the stream unusable.
+    /// Sends `chunk`, waiting for flow-control credit as needed. The data is not copied outside the
+    /// transport. Not cancel-safe: part of the chunk may already have been sent, so dropping the
+    /// future leaves the stream unusable.
     fn write_chunk(&mut self, chunk: Bytes) -> impl Future<Output = Result<(), NetError>>;
 
-    /// As [`SendStream::write_chunk`], for several chunks in order. Leaves `Bytes` in `chunks` empty once they are sent.
+    /// Like [`SendStream::write_chunk`], but sends several chunks in order. Each `Bytes` in
+    /// `chunks` is left empty once it has been sent.
     fn write_chunks(&mut self, chunks: &mut [Bytes]) -> impl Future<Output = Result<(), NetError>>;
 
-    /// No more will be sent. What was written is still delivered.
+    /// Signals that no more data will be sent. Data that was already written is still delivered.
     fn finish(&mut self);
 
-    /// Gives up the stream: undelivered bytes are discarded.
+    /// Aborts the stream and discards any undelivered data.
     fn reset(&mut self, code: u64);
 }
 
 /// Receiving half of an ordered, reliable stream.
 pub trait RecvStream: 'static {
-    /// The next bytes in order, at most `max`; `None` at the end. Cancel-safe.
+    /// Reads up to `max` bytes in order, or returns `None` at the end of the stream. Cancel-safe.
     fn read_chunk(&mut self, max: usize) -> impl Future<Output = Result<Option<Bytes>, NetError>>;
 
-    /// The next bytes in order, in the pieces in which they arrived. Fills `pieces` from its start and returns how many it
-    /// set, or `None` at the end. Cancel-safe. For small pieces this is cheaper than [`RecvStream::read_chunk`].
+    /// Reads the next bytes in order, keeping them in the pieces in which they arrived. Fills
+    /// `pieces` from the front and returns the number of entries filled, or `None` at the end of
+    /// the stream. Cancel-safe. For small pieces, this is cheaper than [`RecvStream::read_chunk`].
     ///
     /// # Panics
-    /// When `pieces` is empty.
+    /// Panics if `pieces` is empty.
     fn read_pieces(
         &mut self,
         pieces: &mut [Bytes],
@@ -221,6 +230,6 @@ pub trait RecvStream: 'static {
         }
     }
 
-    /// Tells the sender to stop: what it sends is not wanted.
+    /// Asks the sender to stop sending, because the data is no longer needed.
     fn stop(&mut self, code: u64);
 }

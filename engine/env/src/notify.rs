@@ -1,4 +1,4 @@
-//! Wakes tasks, of one shard or of several.
+//! Wakes tasks within a shard or across shards.
 
 use event_listener::Event;
 use std::sync::Arc;
@@ -6,27 +6,28 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 #[derive(Default)]
 struct Inner {
-    /// Counts notifications, so that one between two waits is not lost.
+    /// Counts notifications, so that none is lost between two waits.
     count: AtomicU64,
-    /// Whether a wait began since the last notification. Most notifications find none, and [`Event::notify`] always takes a lock.
+    /// Whether a task has started waiting since the last notification. Most notifications have no
+    /// waiters and can skip [`Event::notify`], which always takes a lock.
     is_awaited: AtomicBool,
     event: Event,
 }
 
-/// Wakes every task that waits for it. Clones share it.
+/// Wakes all tasks that are waiting on it. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct Notify {
     inner: Arc<Inner>,
 }
 
 impl Notify {
-    /// Creates one.
+    /// Creates a notifier with no waiters.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Wakes all waiting tasks. The next wait with an older mark returns at once.
+    /// Wakes all waiting tasks. Any later wait that uses an older mark returns immediately.
     pub fn notify(&self) {
         self.inner.count.fetch_add(1, Ordering::SeqCst);
         if self.inner.is_awaited.swap(false, Ordering::SeqCst) {
@@ -34,18 +35,18 @@ impl Notify {
         }
     }
 
-    /// A mark of this moment, for [`Notify::changed`].
+    /// Returns a mark for the current point in time, to pass to [`Notify::changed`].
     #[must_use]
     pub fn mark(&self) -> u64 {
         self.inner.count.load(Ordering::SeqCst)
     }
 
-    /// Resolves once there was a notification after `mark`. Cancel-safe.
+    /// Resolves once a notification has been sent after `mark`. Cancel-safe.
     pub async fn changed(&self, mark: u64) {
         while self.mark() == mark {
             let listener = self.inner.event.listen();
             self.inner.is_awaited.store(true, Ordering::SeqCst);
-            // A notification may have come before the listener was there.
+            // Check again, in case a notification arrived before the listener was registered.
             if self.mark() == mark {
                 listener.await;
             }
@@ -59,7 +60,7 @@ mod tests {
     use std::pin::{Pin, pin};
     use std::task::{Context, Wake, Waker};
 
-    /// Counts how often it is woken.
+    /// A waker that counts its wakeups.
     #[derive(Default)]
     struct Task(AtomicU64);
 
@@ -91,8 +92,9 @@ mod tests {
         assert!(!is_ready(pin!(notify.changed(notify.mark())), &task));
     }
 
-    /// A wait is polled whenever its task runs, with wakers that need not compare equal. If they all stayed, a NameNode that
-    /// only answers reads would get slower with each one: it waits for a commit all that time.
+    /// A wait is polled every time its task runs, and the wakers may not compare equal. If they
+    /// were all retained, a NameNode that serves only reads would slow down with every read,
+    /// because it is waiting for a commit the whole time.
     #[test]
     fn a_wait_keeps_its_last_waker_and_none_when_it_is_dropped() {
         let notify = Notify::new();

@@ -7,32 +7,32 @@ use core::ops::Range;
 use std::io;
 use std::net::SocketAddr;
 
-/// The pause after an error of a listener.
+/// How long to back off after a listener error.
 pub const ACCEPT_PAUSE_MS: u64 = 100;
 
 /// A shard that can serve TCP connections.
 pub trait Sockets: Env {
-    /// A socket that listens. Each environment has its own way to make one.
+    /// A listening socket. Each environment has its own way of creating one.
     type Listener: 'static;
     /// A connection that this shard serves.
     type Stream: TcpStream;
-    /// A connection on its way to another shard of the same process.
+    /// A connection that is being moved to another shard in the same process.
     type Detached: 'static;
 
     /// Waits for the next connection.
     fn accept(&self, listener: &Self::Listener) -> impl Future<Output = io::Result<Self::Stream>>;
 
-    /// Stops serving a connection, without closing it.
+    /// Detaches a connection from this shard without closing it.
     fn detach(&self, stream: Self::Stream) -> io::Result<Self::Detached>;
 
     /// Takes over a connection from another shard.
     fn attach(&self, detached: Self::Detached) -> io::Result<Self::Stream>;
 
-    /// Sends `head`, and then the first `length` bytes of `cached` straight from the page cache.
+    /// Sends `head`, followed by the first `length` bytes of `cached` straight from the page cache.
     /// Not cancel-safe.
     ///
-    /// The whole shard waits for any page that is not there, so [`crate::File::is_cached`] must
-    /// have confirmed `cached`. If the peer pauses, that range is loaded again in the background.
+    /// A missing page would block the whole shard, so the caller must first check `cached` with
+    /// [`crate::File::is_cached`]. If the peer stalls, the range is reloaded in the background.
     fn send_file(
         &self,
         stream: &Self::Stream,
@@ -42,14 +42,15 @@ pub trait Sockets: Env {
         length: usize,
     ) -> impl Future<Output = io::Result<()>>;
 
-    /// The addresses of `host:port`.
+    /// Resolves `host:port` to socket addresses.
     fn resolve(&self, host_and_port: &str) -> impl Future<Output = io::Result<Vec<SocketAddr>>>;
 
-    /// Whether the host at `address` reports that nothing listens on that UDP port. Silence, such
-    /// as from a paused process or a firewall, counts as `false`. Takes less than a second.
+    /// Returns whether the host at `address` reports that nothing is listening on that UDP port.
+    /// Returns `false` if there is no response, for example because of a paused process or a
+    /// firewall. Takes less than a second.
     fn is_udp_port_closed(&self, address: SocketAddr) -> impl Future<Output = bool>;
 
-    /// Runs `work` on a thread that may block, for example in a directory service.
+    /// Runs `work` on a thread where it may block, for example on a directory service lookup.
     fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -58,20 +59,20 @@ pub trait Sockets: Env {
 
 /// A TCP connection. One task may read while another writes. Dropping it closes the connection.
 pub trait TcpStream: 'static {
-    /// Appends received bytes to `buffer`, which must have spare capacity. Returns how many; 0 at
-    /// the end of the stream. Cancel-safe.
+    /// Appends received bytes to `buffer`, which must have spare capacity. Returns the number of
+    /// bytes read, or 0 at the end of the stream. Cancel-safe.
     fn read(&self, buffer: &mut BytesMut) -> impl Future<Output = io::Result<usize>>;
 
-    /// Sends at least one byte of `bytes`, and advances it by what was sent. Cancel-safe.
+    /// Sends at least one byte from `bytes` and advances it past the bytes sent. Cancel-safe.
     fn write(&self, bytes: &mut impl Buf) -> impl Future<Output = io::Result<()>>;
 
-    /// Ends the sending direction. What was written is still delivered.
+    /// Shuts down the write half. Data that was already written is still delivered.
     fn shutdown(&self);
 
-    /// The address of the other end.
+    /// The remote address.
     fn peer_addr(&self) -> SocketAddr;
 
-    /// The address of this end.
+    /// The local address.
     fn local_addr(&self) -> SocketAddr;
 }
 
@@ -90,7 +91,8 @@ pub async fn next_connection<E: Sockets>(env: &E, listener: &E::Listener) -> E::
 /// Sends all of `bytes`.
 ///
 /// # Errors
-/// The stream's, or [`io::ErrorKind::TimedOut`] if the peer accepts nothing for `timeout_ms`.
+/// Returns any error from the stream, or [`io::ErrorKind::TimedOut`] if the peer accepts no data
+/// for `timeout_ms`.
 pub async fn write_all(
     clock: &impl Clock,
     stream: &impl TcpStream,
@@ -104,8 +106,9 @@ pub async fn write_all(
     Ok(())
 }
 
-/// Ends a connection on which the peer may still be sending. Closing it at once would make TCP reset
-/// it, and the peer might never see the last reply. Discards up to `limit` bytes for up to `timeout_ms`.
+/// Gracefully closes a connection on which the peer may still be sending, by discarding up to
+/// `limit` bytes for up to `timeout_ms`. Closing immediately would cause a TCP reset, and the peer
+/// might never see the last reply.
 pub async fn linger(clock: &impl Clock, stream: &impl TcpStream, limit: usize, timeout_ms: u64) {
     stream.shutdown();
     let drain = async {

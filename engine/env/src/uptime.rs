@@ -1,4 +1,4 @@
-//! Time for what has no environment.
+//! A clock for code that has no environment.
 
 use hadal_types::Tick;
 use std::sync::LazyLock;
@@ -6,8 +6,8 @@ use std::time::Instant;
 
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Monotonic time since this was first called in the process, for servers that run on real machines only. All others ask their
-/// [`Clock`](crate::Clock).
+/// Returns the monotonic time since this function was first called in the process. Intended for
+/// servers that run only on real machines; all other code should use its [`Clock`](crate::Clock).
 #[must_use]
 pub fn uptime() -> Tick {
     Tick::default() + START.elapsed()

@@ -1,4 +1,4 @@
-//! Waiting for something, but not for ever; and for about a while.
+//! Timeouts and jittered sleeps.
 
 use crate::{Clock, Random};
 use core::future::{Future, poll_fn};
@@ -6,7 +6,7 @@ use core::pin::pin;
 use core::task::Poll;
 use hadal_types::Tick;
 
-/// The value of `future`, or `None` if `deadline` comes first; `future` is dropped then.
+/// Returns the output of `future`, or drops it and returns `None` if `deadline` passes first.
 pub async fn until<C: Clock, T>(
     clock: &C,
     deadline: Tick,
@@ -21,7 +21,8 @@ pub async fn until<C: Clock, T>(
     .await
 }
 
-/// The value of `future`, or `None` if it takes longer than `limit_ms`; `future` is dropped then.
+/// Returns the output of `future`, or drops it and returns `None` if it takes longer than
+/// `limit_ms`.
 pub async fn within<C: Clock, T>(
     clock: &C,
     limit_ms: u64,
@@ -30,7 +31,8 @@ pub async fn within<C: Clock, T>(
     until(clock, clock.now().after_ms(limit_ms), future).await
 }
 
-/// Waits for `average_ms`, give or take half of it. So nodes that lost the same peer do not all come back at once.
+/// Sleeps for `average_ms`, plus or minus 50%. The jitter keeps nodes that lost the same peer from
+/// all reconnecting at once.
 pub async fn pause<C: Clock + Random>(clock: &C, average_ms: u64) {
     let jitter = clock.random_u64() % average_ms.max(1);
     let end = clock.now().after_ms(average_ms / 2 + jitter);

@@ -5,16 +5,17 @@ use hadal_types::Tick;
 use nix::time::{ClockId, clock_gettime};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Longest single sleep of the runtime. Its timers stand still while the machine is suspended, but
-/// deadlines are in `CLOCK_BOOTTIME`, which goes on. So after a resume a deadline is at most this late.
+/// The longest single sleep. The runtime's timers stop while the machine is suspended, but
+/// deadlines use `CLOCK_BOOTTIME`, which keeps running. This cap limits how late a deadline can
+/// fire after a resume.
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 
-/// The kernel's clocks, and random numbers seeded by it.
+/// The kernel's clocks, and a random number generator seeded by the kernel.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShardClock(());
 
 impl ShardClock {
-    /// The clock; it has no state of its own.
+    /// Creates a handle to the clocks. The handle is stateless.
     #[must_use]
     pub fn new() -> Self {
         Self(())

@@ -1,5 +1,5 @@
-//! Long computations outside a shard's thread: on the runtime's blocking threads, which are started on demand and end when
-//! idle.
+//! Runs long computations off the shard's thread. They use the runtime's blocking threads, which
+//! start on demand and exit when idle.
 
 use crate::gentle;
 use crate::panic::ShardMark;
@@ -9,18 +9,20 @@ use nix::unistd::{Pid, SysconfVar, getpid, sysconf};
 use std::future::Future;
 use std::sync::LazyLock;
 
-/// Runs pure work on the processors of this process. Needs a tokio runtime.
+/// Runs pure work on the CPUs available to this process. Requires a tokio runtime.
 ///
-/// A panic in the work ends the process, like one on a shard.
+/// A panic in the work terminates the process, as it would on a shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Cores;
 
-/// The processors this process may run on. Asked of its first thread, since a shard's thread may be pinned to one.
+/// The CPUs that this process may run on. This is the main thread's affinity, because a shard's
+/// thread may be pinned to a single CPU.
 static PROCESSORS: LazyLock<Option<CpuSet>> = LazyLock::new(|| sched_getaffinity(getpid()).ok());
 
-/// How many threads can run at a time: the number of [`PROCESSORS`], or less if a container has a quota.
+/// How many threads can run in parallel: the number of [`PROCESSORS`], or fewer if a container has
+/// a CPU quota.
 static PARALLELISM: LazyLock<usize> = LazyLock::new(|| {
-    // The answer depends on the pinning of the thread that asks.
+    // The result depends on the calling thread's affinity, so query it from an unpinned thread.
     let asking = std::thread::spawn(|| {
         Cores.unpin_thread();
         std::thread::available_parallelism().map_or(1, usize::from)
@@ -28,22 +30,23 @@ static PARALLELISM: LazyLock<usize> = LazyLock::new(|| {
     asking.join().unwrap_or(1)
 });
 
-/// The number of processors that the machine has, whether or not this process may use them.
+/// The number of CPUs in the machine, whether or not this process may use them.
 static ONLINE: LazyLock<i64> = LazyLock::new(|| {
     let count = sysconf(SysconfVar::_NPROCESSORS_ONLN);
     count.ok().flatten().unwrap_or(i64::MAX)
 });
 
 thread_local! {
-    /// Initialised once per thread, to unpin it: a thread that a pinned shard starts inherits the pinning. If unpinning fails,
-    /// the work is only slower.
+    /// Unpins the thread on first access. A thread spawned by a pinned shard inherits the shard's
+    /// affinity. If unpinning fails, the work just runs more slowly.
     static UNPINNED: () = if let Some(processors) = PROCESSORS.as_ref() {
         let _ = sched_setaffinity(Pid::from_raw(0), processors);
     };
 }
 
 impl Cores {
-    /// The processors this process may run on, to pin shards to. Call this before pinning any.
+    /// Returns the CPUs that this process may run on, for pinning shards. Call this before pinning
+    /// any shard.
     #[must_use]
     pub fn processors(&self) -> Vec<usize> {
         let Some(set) = PROCESSORS.as_ref() else {
@@ -53,8 +56,8 @@ impl Cores {
         (0..CpuSet::count()).filter(allowed).collect()
     }
 
-    /// Lets this thread run on all processors of the process. A thread that a pinned shard started would otherwise share its
-    /// processor.
+    /// Lets this thread run on all of the process's CPUs. Otherwise, a thread spawned by a pinned
+    /// shard would compete with the shard for its CPU.
     pub fn unpin_thread(&self) {
         UNPINNED.with(|()| ());
     }
@@ -82,7 +85,8 @@ impl Compute for Cores {
         runnable(&load).is_some_and(|threads| threads > *ONLINE)
     }
 
-    /// On a thread of its own: a priority that was lowered cannot be raised again.
+    /// Uses a dedicated thread, because a thread's priority cannot be raised again once it has been
+    /// lowered.
     fn compute_gently<T: Send + 'static>(
         &self,
         mut step: impl FnMut() -> Option<T> + Send + 'static,
@@ -92,7 +96,8 @@ impl Compute for Cores {
             let _mark = ShardMark::new();
             Self.unpin_thread();
             let result = gentle::run(&mut step);
-            // What the work holds can be large, and the caller may rely on its end.
+            // Drop the closure before signaling completion. It may hold a lot of memory, and the
+            // caller may rely on it being released.
             drop(step);
             // The caller may have dropped its future.
             drop(done.send(result));
@@ -101,7 +106,7 @@ impl Compute for Cores {
     }
 }
 
-/// The number of threads that run or could run, as in `0.61 0.54 0.38 3/412 11206`.
+/// Parses the number of runnable threads from a line such as `0.61 0.54 0.38 3/412 11206`.
 fn runnable(load: &str) -> Option<i64> {
     let threads = load.split(' ').nth(3)?;
     threads.split_once('/')?.0.parse().ok()
@@ -112,7 +117,7 @@ mod tests {
     use super::*;
     use futures_util::future::join_all;
 
-    /// Every piece runs, and on another thread than the one that waits.
+    /// Every piece runs, and none runs on the waiting thread.
     #[test]
     fn every_piece_is_done_elsewhere() {
         let runtime = tokio::runtime::Builder::new_current_thread().build();

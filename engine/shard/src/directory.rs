@@ -1,5 +1,5 @@
-//! Operations on directories. They are rare, and run on tokio's blocking threads, so that a large or
-//! uncached directory does not hold up the shard.
+//! Directory operations. They are rare and run on tokio's blocking threads, so that a large or
+//! uncached directory does not stall the shard.
 
 use crate::Cores;
 use hadal_env::{DirEntry, DiskError, DiskOp};
@@ -8,7 +8,7 @@ use std::io;
 use std::panic::resume_unwind;
 use std::path::Path;
 
-/// Runs `work` on a blocking thread. A panic in it is continued on this one.
+/// Runs `work` on a blocking thread. If it panics, the panic is propagated to the caller.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let unpinned = move || {
         Cores.unpin_thread();
@@ -20,8 +20,9 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     }
 }
 
-/// Creates the missing directories of `path`, and syncs the parent of each directory in it. Also of
-/// those that exist: a process that died may have created them without syncing.
+/// Creates any missing directories in `path` and syncs the parent of every component. This includes
+/// components that already exist, because a process may have created them and then crashed before
+/// syncing.
 pub(crate) fn create_all(path: &Path) -> Result<(), DiskError> {
     let path = std::path::absolute(path)
         .map_err(|source| DiskError::new(DiskOp::Directory, path, source))?;
@@ -39,7 +40,8 @@ pub(crate) fn create_all(path: &Path) -> Result<(), DiskError> {
         let above = part.parent().unwrap_or(part);
         match fs::File::open(above).and_then(|directory| directory.sync_all()) {
             Ok(()) => {}
-            // An existing directory that we may not open, or that cannot be synced, belongs to the system and is durable.
+            // If the directory already existed and its parent cannot be opened or synced, it
+            // belongs to the system and is already durable.
             Err(source) if !created && is_refused(&source) => {}
             Err(source) => return Err(DiskError::new(DiskOp::Sync, above, source)),
         }
@@ -47,7 +49,8 @@ pub(crate) fn create_all(path: &Path) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// Whether opening or syncing a directory is not permitted or not supported. That is no failed sync.
+/// Returns whether the error means that opening or syncing the directory is not permitted or not
+/// supported, as opposed to the sync having failed.
 fn is_refused(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
     matches!(
@@ -56,7 +59,8 @@ fn is_refused(error: &io::Error) -> bool {
     )
 }
 
-/// Lists a directory, sorted by name. Leaves out files that vanish meanwhile, and broken links.
+/// Lists a directory, sorted by name. Skips broken links and files that disappear during the
+/// listing.
 pub(crate) fn list(path: &Path) -> Result<Vec<DirEntry>, DiskError> {
     let failed = |source| DiskError::new(DiskOp::Directory, path, source);
     let mut entries = Vec::new();

@@ -1,4 +1,4 @@
-//! The disk of a shard.
+//! A shard's disk implementation.
 
 use crate::directory::{blocking, create_all, list};
 use crate::page_cache;
@@ -15,11 +15,12 @@ use std::panic::resume_unwind;
 use std::path::Path;
 use std::rc::Rc;
 
-/// The files of this machine, mostly through the shard's io_uring. Bound to the shard's thread.
+/// Accesses local files, mostly through the shard's io_uring. Bound to the shard's thread.
 ///
-/// Opening, renaming, removing, reading and writing go through the ring, unless the kernel can answer
-/// from its caches. Truncating, listing, creating and removing directories and taking a lock run on
-/// blocking threads. Asking for existence, space or a length calls the kernel directly: those are short.
+/// Opens, renames, file removals, reads and writes go through the ring, unless the kernel can serve
+/// them from its caches. Truncation, locking, and listing, creating or removing directories run on
+/// blocking threads. Checks for existence, free space or length are quick, so they call the kernel
+/// directly.
 #[derive(Clone, Debug)]
 pub struct ShardDisk {
     pool: Pool,
@@ -34,15 +35,15 @@ impl ShardDisk {
         }
     }
 
-    /// The pool of its buffers, for metrics and for code that takes buffers without a disk.
+    /// Returns the buffer pool, for metrics and for code that needs buffers but no disk.
     #[must_use]
     pub fn pool(&self) -> &Pool {
         &self.pool
     }
 }
 
-/// An exclusive lock on a file (`flock`). It excludes every other opener of the file, in this process
-/// too. Released when dropped or when the process ends.
+/// An exclusive file lock (`flock`). It conflicts with locks taken through any other open
+/// descriptor, even in this process. Released on drop or when the process exits.
 #[derive(Debug)]
 pub struct DirLock {
     _held: Flock<std::fs::File>,
@@ -63,7 +64,7 @@ impl Disk for ShardDisk {
         let mut flags = 0;
         match options.create {
             Create::No => {}
-            // As raw flags: the library refuses to create a file that is opened read-only.
+            // Use raw flags, because the library will not create a file that is opened read-only.
             Create::IfMissing => flags |= libc::O_CREAT,
             Create::New => flags |= libc::O_CREAT | libc::O_EXCL,
         }
@@ -89,7 +90,7 @@ impl Disk for ShardDisk {
         };
         let file = ShardFile::new(file, path.to_owned(), options.direct);
         if options.random {
-            // Only a hint.
+            // This is only a hint, so ignore errors.
             let _ = fadvise(file.fd(), 0, None, Advice::Random);
         }
         Ok(file)
@@ -168,8 +169,8 @@ impl Disk for ShardDisk {
     }
 }
 
-/// Opens a file in a task of its own, which runs on when the caller drops its call. Else the
-/// descriptor that the kernel returns later would leak.
+/// Opens a file in a separate task, which keeps running if the caller is canceled. Otherwise, the
+/// descriptor that the kernel eventually returns would leak.
 async fn open_detached(
     path: &Path,
     options: tokio_uring::fs::OpenOptions,
@@ -181,7 +182,8 @@ async fn open_detached(
     }
 }
 
-/// A file system without direct I/O answers with a bare `EINVAL`. Names the cause instead.
+/// Replaces the bare `EINVAL` from a file system without direct I/O with an error that explains the
+/// cause.
 fn explain(source: io::Error, options: OpenOptions) -> io::Error {
     if options.direct && source.raw_os_error() == Some(libc::EINVAL) {
         return io::Error::new(

@@ -1,4 +1,4 @@
-//! Clock, randomness, network, disk and tasks of one shard, together.
+//! Bundles a shard's clock, randomness, network, disk and tasks.
 
 use crate::panic::{guard_task, stop_process};
 use crate::{Cores, ShardClock, ShardDisk, systemd, watchdog};
@@ -6,8 +6,8 @@ use hadal_env::{Clock, Compute, Env, Net, Random, Runtime};
 use hadal_types::Tick;
 use std::future::Future;
 
-/// The [`Env`] of drivers that run on a shard, with any network. Clones share everything. Made by
-/// [`crate::ShardHandle::env`].
+/// The [`Env`] for drivers that run on a shard, generic over the network. Clones share all state.
+/// Created by [`crate::ShardHandle::env`].
 #[derive(Clone, Debug)]
 pub struct ShardEnv<N> {
     clock: ShardClock,
@@ -88,8 +88,9 @@ impl<N: Net> Env for ShardEnv<N> {
         drop(tokio::task::spawn_local(guard_task(name, task)));
     }
 
-    /// The default method would not do. It only wakes its own task, and tokio polls up to 61 tasks of the `LocalSet` before the
-    /// shard's main future and quinn's tasks get a turn.
+    /// Overrides the default method, which only wakes its own task. That is not enough, because
+    /// tokio polls up to 61 `LocalSet` tasks before the shard's main future and quinn's tasks get
+    /// to run.
     async fn yield_now(&self) {
         tokio::task::yield_now().await;
     }

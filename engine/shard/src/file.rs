@@ -1,4 +1,4 @@
-//! An open file on the shard's ring.
+//! Files accessed through the shard's ring.
 
 use crate::directory::blocking;
 use crate::page_cache;
@@ -19,8 +19,8 @@ pub struct ShardFile {
     file: tokio_uring::fs::File,
     path: PathBuf,
     direct: bool,
-    /// `errno` of the first failed sync. The kernel reports a lost write only once, and the next sync
-    /// would succeed without having saved anything. So every later sync repeats this error.
+    /// The `errno` of the first failed sync, which every later sync repeats. The kernel reports a
+    /// lost write only once, and the next sync would succeed without having saved anything.
     sync_failed: Cell<Option<i32>>,
 }
 
@@ -38,7 +38,8 @@ impl ShardFile {
         DiskError::new(op, &self.path, source)
     }
 
-    /// Refuses ranges for which the kernel would return a bare `EINVAL`, and names the cause.
+    /// Rejects ranges for which the kernel would return a bare `EINVAL`, with an error that
+    /// explains the cause.
     fn check(
         &self,
         op: DiskOp,
@@ -72,7 +73,7 @@ impl ShardFile {
     }
 
     pub(crate) fn fd(&self) -> BorrowedFd<'_> {
-        // SAFETY: the descriptor stays open as long as `self.file`, which the result borrows.
+        // SAFETY: The result borrows `self.file`, which keeps the descriptor open.
         unsafe { BorrowedFd::borrow_raw(self.file.as_raw_fd()) }
     }
 
@@ -84,7 +85,7 @@ impl ShardFile {
     ) -> (io::Result<usize>, ShardBuf) {
         let mut done = 0;
         if !self.direct {
-            // A task that only reads cached data must still let the others run.
+            // A task that reads only cached data must still yield to other tasks.
             tokio::task::coop::consume_budget().await;
             done = page_cache::read(self.fd(), &mut buf.as_mut()[range.clone()], offset);
         }
@@ -98,7 +99,8 @@ impl ShardFile {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return (Err(error), buf),
             }
-            // A direct read ends inside a block only at the end of the file. Reading on from there would be misaligned.
+            // A direct read stops mid-block only at the end of the file, and another read from
+            // there would be misaligned.
             if self.direct && !done.is_multiple_of(ALIGN) {
                 break;
             }
@@ -125,7 +127,7 @@ impl ShardFile {
                 Err(error) => return (Err(error), buf),
             }
             if self.direct {
-                // Direct I/O must go on at the start of a block, so part of one is written again.
+                // Direct I/O must resume at a block boundary, so rewrite the partial block.
                 done = done / ALIGN * ALIGN;
             }
             if done == before {
@@ -136,8 +138,8 @@ impl ShardFile {
     }
 }
 
-/// File systems say in three ways that they cannot reserve space. Makes them one. `EINVAL` has no other cause here: the range is
-/// never empty, and files are regular.
+/// Maps the three error codes that mean "cannot reserve space" to a single error. `EINVAL` cannot
+/// have another cause here, because the range is never empty and the file is a regular file.
 fn explain_refusal(source: io::Error) -> io::Error {
     match source.raw_os_error() {
         Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::EINVAL) => io::Error::new(
@@ -218,7 +220,8 @@ impl File for ShardFile {
     }
 
     async fn truncate(&self, length: u64) -> Result<(), DiskError> {
-        // io_uring cannot truncate, and freeing the space of a large file takes time: so on a blocking thread.
+        // Use a blocking thread, because io_uring cannot truncate and freeing a large file's space
+        // is slow.
         let result = match self.fd().try_clone_to_owned() {
             Ok(fd) => blocking(move || std::fs::File::from(fd).set_len(length)).await,
             Err(error) => Err(error),

@@ -1,31 +1,34 @@
-//! Long work that is not urgent. It has a low priority, and pauses while others want its processor.
+//! Runs long, non-urgent work at low priority, and pauses it while other threads need its CPU.
 //!
-//! A low priority is not enough on a machine with few processors. While a thread takes all that is left of one, the kernel wakes
-//! most others on the other processors, where they wait for each other. And virtual machines often wait longer for their
-//! disk while all their processors are busy.
+//! Low priority alone is not enough on a machine with few CPUs. While a thread soaks up all the
+//! idle time on one CPU, the kernel wakes most other threads on the remaining CPUs, where they
+//! queue behind each other. Virtual machines also tend to see higher disk latency while all their
+//! CPUs are busy.
 
 use nix::sys::resource::{UsageWho, getrusage};
 use std::time::{Duration, Instant};
 
-/// A thread with this niceness gets a tenth of the time of a normal thread that wants the same processor. `SCHED_IDLE` would
-/// give it nothing on a busy machine, and somebody waits for its work.
+/// At this nice value, a thread gets a tenth of the time of a normal thread competing for the same
+/// CPU. `SCHED_IDLE` would starve it on a busy machine, and a caller is waiting for the result.
 const NICENESS: i32 = 10;
-/// A thread that wakes up takes the processor at once from one that asked for a longer time slice, since Linux 6.12. Normal
-/// slices have up to 2.8 ms. Without this a shard may wait for the end of the slice each time it wakes up.
+/// Since Linux 6.12, a waking thread immediately preempts one that has requested a longer time
+/// slice. Normal slices are at most 2.8 ms. Without this setting, a shard might have to wait for
+/// the slice to end every time it wakes up.
 const SLICE_NS: u64 = 5_000_000;
 
-/// While others want the processor, the work takes at most 1 / `SHARE` of the time.
+/// While the CPU is contended, the work uses at most 1 / `SHARE` of the time.
 const SHARE: u32 = 4;
-/// How long the processor counts as contended after a preemption. Most steps are too short to be preempted even on a busy machine,
-/// and several in a row would be as bad as a long one.
+/// How long the CPU is considered contended after a preemption. Most steps are too short to be
+/// preempted even on a busy machine, but several in a row would be as disruptive as one long step.
 const CONTENDED_FOR: Duration = Duration::from_millis(30);
-/// Shorter pauses are added up first.
+/// Shorter pauses accumulate until they reach this length.
 const PAUSE_MIN: Duration = Duration::from_micros(400);
-/// How far the work may get ahead of its share, or fall behind. A step may have taken long because it had no processor, and a pause
-/// lasts longer than asked if none is free at its end.
+/// How far the work may run ahead of or fall behind its share. A step can take longer because it
+/// was waiting for a CPU, and a pause can overrun if no CPU is free when it ends.
 const SLACK: Duration = Duration::from_millis(4);
 
-/// Calls `step` on this thread until it has a result. The priority of the thread stays low afterwards.
+/// Calls `step` on this thread until it returns a result. The thread's priority remains low
+/// afterward.
 pub(crate) fn run<T>(mut step: impl FnMut() -> Option<T>) -> T {
     lower_priority();
     let mut pauses = Pauses::new(Instant::now(), times_preempted());
@@ -40,13 +43,13 @@ pub(crate) fn run<T>(mut step: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// Decides on the pauses between steps.
+/// Decides when to pause between steps, and for how long.
 struct Pauses {
-    /// How often the thread had been preempted after the last step.
+    /// The thread's preemption count at the end of the last step.
     preempted: i64,
-    /// Until then the work keeps to its share.
+    /// The work is limited to its share until this time.
     contended_until: Instant,
-    /// At this time the steps so far will have taken no more than their share.
+    /// The time at which the steps so far will be back within their share.
     even_at: Instant,
 }
 
@@ -74,7 +77,7 @@ impl Pauses {
     }
 }
 
-/// How often this thread lost its processor to another one.
+/// Returns how many times this thread has been preempted.
 fn times_preempted() -> i64 {
     getrusage(UsageWho::RUSAGE_THREAD).map_or(0, |usage| usage.involuntary_context_switches())
 }
@@ -104,7 +107,7 @@ fn lower_priority() {
         period_ns: 0,
     };
     let (this_thread, flags): (libc::pid_t, libc::c_uint) = (0, 0);
-    // SAFETY: the kernel reads `size` bytes of the attributes, during the call.
+    // SAFETY: The kernel reads `size` bytes of `attributes`, and only during the call.
     let outcome = unsafe {
         libc::syscall(
             libc::SYS_sched_setattr,
@@ -124,8 +127,9 @@ mod tests {
     use crate::Cores;
     use hadal_env::Compute;
 
-    /// Works for a second in steps of 50 us. Returns the percentage of the time that they took, and the longest time between
-    /// two pauses. Others preempt each `nth` step, and each pause ends `late`.
+    /// Simulates one second of work in 50 us steps. Every `nth` step is preempted, and every pause
+    /// overruns by `late`. Returns the percentage of time spent working, and the longest stretch
+    /// between pauses.
     fn work(nth: i64, late: Duration) -> (u128, Duration) {
         let (start, step) = (Instant::now(), Duration::from_micros(50));
         let (mut pauses, mut now) = (Pauses::new(start, 0), start);
@@ -165,7 +169,7 @@ mod tests {
     #[test]
     fn gentle_work_has_a_lower_priority() {
         let runtime = tokio::runtime::Builder::new_current_thread().build();
-        // SAFETY: it takes numbers only.
+        // SAFETY: The call takes only integer arguments.
         let priority = || unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
         let there = runtime
             .unwrap()

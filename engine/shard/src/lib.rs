@@ -1,15 +1,16 @@
-//! The real machine behind `hadal_env`. A shard is a thread with a tokio current-thread runtime and an io_uring; quinn runs
-//! on the same thread, through [`udp::runtime`].
+//! The production implementation of `hadal_env`. A shard is a thread with a tokio current-thread
+//! runtime and an io_uring. quinn runs on the same thread, through [`udp::runtime`].
 //!
-//! [`Shard::spawn`] or [`run_on_this_thread`] starts one. Its main function gets a [`ShardHandle`]. With a
-//! network, [`ShardHandle::env`] gives the [`ShardEnv`] that the drivers of a node run on. [`ShardDisk`] has the files; its
-//! buffers come from a bounded [`Pool`] of huge pages.
-//! Long computations run on other threads, through [`Cores`].
+//! Start a shard with [`Shard::spawn`] or [`run_on_this_thread`]. Its main function receives a
+//! [`ShardHandle`], and [`ShardHandle::env`] combines that with a network to form the [`ShardEnv`]
+//! that a node's drivers run on. [`ShardDisk`] provides file access, with buffers from a bounded
+//! [`Pool`] of huge pages. [`Cores`] runs long computations on other threads.
 //!
-//! A panic in any task of a shard ends the process with [`PANIC_EXIT_CODE`], so that half a node never goes on serving. A
-//! shard that is stuck is named in the log, and systemd's watchdog restarts the process if that lasts.
+//! A panic in any of a shard's tasks terminates the process with [`PANIC_EXIT_CODE`], so that a
+//! half-working node never keeps serving. A stuck shard is reported in the log, and if it stays
+//! stuck, systemd's watchdog restarts the process.
 //!
-//! No other crate of the workspace uses tokio-uring or `unsafe`.
+//! No other crate in the workspace uses tokio-uring or `unsafe`.
 
 mod clock;
 mod cores;

@@ -1,5 +1,5 @@
-//! System calls that use the kernel's caches. For cached data they cost a fraction of a round trip
-//! through the ring, so shards try them first.
+//! System calls that are served from the kernel's caches. For cached data, they cost a fraction of
+//! a round trip through the ring, so shards try them first.
 
 use hadal_env::ALIGN;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
@@ -19,14 +19,14 @@ pub(crate) fn open(path: &Path, flags: OFlags) -> Option<OwnedFd> {
     openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok()
 }
 
-/// Reads up to the first byte that is not cached, and returns how many bytes that were.
+/// Reads up to the first uncached byte, and returns the number of bytes read.
 pub(crate) fn read(file: BorrowedFd<'_>, into: &mut [u8], offset: u64) -> usize {
     let into = &mut [IoSliceMut::new(into)];
     // The caller reads the rest through the ring, which also reports any real error.
     preadv2(file, into, offset, ReadWriteFlags::NOWAIT).unwrap_or(0)
 }
 
-/// Whether every page of `range` is cached.
+/// Returns whether every page of `range` is cached.
 pub(crate) fn holds(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
     let page = sysconf(SysconfVar::PAGE_SIZE)
         .ok()
@@ -37,8 +37,9 @@ pub(crate) fn holds(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
     let (Some(length), Ok(start)) = (length.and_then(NonZeroUsize::new), start.try_into()) else {
         return false;
     };
-    // `cachestat` would need no mapping, but it also counts pages that are still being read.
-    // SAFETY: a new mapping at an address of the kernel's choice, which is never dereferenced.
+    // `cachestat` would not need a mapping, but it also counts pages that are still being read.
+    // SAFETY: This creates a new mapping at an address chosen by the kernel, and it is never
+    // dereferenced.
     let mapped = unsafe {
         mmap(
             None,
@@ -58,7 +59,7 @@ pub(crate) fn holds(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
     status == 0 && pages.iter().all(|flags| flags & 1 == 1)
 }
 
-/// Reads `range` into the cache. This blocks.
+/// Reads `range` into the page cache, blocking until it is loaded.
 pub(crate) fn load(file: OwnedFd, range: Range<u64>) -> io::Result<()> {
     let mut bytes = vec![0; (range.end - range.start) as usize];
     std::fs::File::from(file).read_exact_at(&mut bytes, range.start)
@@ -70,7 +71,7 @@ pub(crate) fn start_writeback(file: &OwnedFd, range: Range<u64>) {
     else {
         return;
     };
-    // Without the flags for waiting, this leaves write errors for the next sync to report.
-    // SAFETY: the call takes no pointers, and `file` keeps the descriptor open.
+    // Without the wait flags, this call leaves write errors for the next sync to report.
+    // SAFETY: The call takes no pointers, and `file` keeps the descriptor open.
     unsafe { libc::sync_file_range(file.as_raw_fd(), start, length, libc::SYNC_FILE_RANGE_WRITE) };
 }

@@ -1,8 +1,9 @@
-//! A panic on a shard's thread ends the process.
+//! Terminates the process when a shard's thread panics.
 //!
-//! There are two layers. The panic hook sees every panic on a shard's thread before the stack unwinds,
-//! also in tasks that libraries spawn, such as quinn's, whose panics the runtime would swallow. If
-//! somebody replaces the hook later, the guard around each task of [`hadal_env::Env::spawn`] still works.
+//! There are two layers. The panic hook sees every panic on a shard's thread before the stack
+//! unwinds. That includes tasks spawned by libraries such as quinn, whose panics the runtime would
+//! otherwise swallow. If the hook is later replaced, the guard around each
+//! [`hadal_env::Env::spawn`] task still works.
 
 use futures_util::FutureExt;
 use std::any::Any;
@@ -14,10 +15,10 @@ use std::pin::pin;
 use std::sync::Once;
 use std::time::Duration;
 
-/// Exit code of the process after a panic on a shard (`EX_SOFTWARE` of sysexits.h).
+/// The process's exit code after a panic on a shard (`EX_SOFTWARE` in sysexits.h).
 pub const PANIC_EXIT_CODE: i32 = 70;
 
-/// How long writing the log may delay the end of a process that panicked.
+/// How long logging may delay the exit after a panic.
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 thread_local! {
@@ -25,7 +26,8 @@ thread_local! {
     static TASK: Cell<&'static str> = const { Cell::new("main") };
 }
 
-/// Marks this thread as a shard's until dropped: a panic on it ends the process. Holds whether it was marked before.
+/// Marks the current thread as a shard thread until dropped, so that a panic on it terminates the
+/// process. Stores whether the thread was already marked.
 pub(crate) struct ShardMark(bool);
 
 impl ShardMark {
@@ -78,7 +80,8 @@ fn end_after_panic(what: &str) -> ! {
         "shard {} task {task} {what}",
         thread.name().unwrap_or("unnamed")
     );
-    // The panic may have come from the logger, whose locks are then held. The process must end even if logging hangs.
+    // The panic may have come from the logger while it held its locks. The process must exit even
+    // if logging hangs.
     drop(
         std::thread::Builder::new()
             .name("exit-timeout".to_owned())
@@ -100,7 +103,7 @@ pub(crate) fn stop_process(exit_code: i32, reason: &str) -> ! {
     std::process::exit(exit_code)
 }
 
-/// Runs a task, and names it in the message if it panics.
+/// Runs a task, and includes its name in the message if it panics.
 pub(crate) async fn guard_task(name: &'static str, task: impl Future<Output = ()>) {
     let mut task = pin!(AssertUnwindSafe(task).catch_unwind());
     let ended = std::future::poll_fn(|cx| {

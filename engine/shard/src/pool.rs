@@ -1,8 +1,8 @@
-//! The I/O buffers of a shard: aligned, in huge pages, bounded, reused.
+//! A shard's bounded pool of aligned, reusable I/O buffers, backed by huge pages.
 //!
-//! This is a slab allocator. A slab is one huge page, cut into buffers of one size class. When all
-//! its buffers are free, it can be cut again for another class. It goes back to the kernel when more
-//! than the bound is mapped.
+//! This is a slab allocator. Each slab is one huge page, divided into buffers of a single size
+//! class. Once all its buffers are free, a slab can be reassigned to another class, or returned to
+//! the kernel if the mapped memory exceeds the bound.
 
 use crate::region::{HUGE_BYTES, Region};
 use futures_util::future::{Either, select};
@@ -16,28 +16,31 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Semaphore;
 use tokio_uring::buf::{IoBuf, IoBufMut};
 
-/// Pages beyond the bound, for buffers of one page only: headers and records. Whoever holds a large buffer often needs such a
-/// page to write it out. If it had to wait for other large buffers to be freed, all could wait for each other.
+/// Extra pages beyond the bound, reserved for single-page buffers such as headers and records. A
+/// task that holds a large buffer often needs one of these to write it out. If it had to wait for
+/// other large buffers to be freed, the tasks could deadlock.
 const RESERVED_PAGES: usize = 64;
-/// Most bytes of buffers that an open block stream holds while it waits for its peer: one buffer of 1 MiB.
+/// The most buffer memory that an open block stream holds while waiting for its peer: one 1 MiB
+/// buffer.
 const STREAM_BYTES: usize = 1 << 20;
 
-/// The bound in bytes for the pool of a node with up to `streams` open block streams: a buffer of 1 MiB for each, but at most
-/// a quarter of the machine's memory, and at least `least_bytes`.
+/// Returns the pool bound, in bytes, for a node with up to `streams` open block streams. This
+/// allows 1 MiB per stream, capped at a quarter of the machine's memory, but is never less than
+/// `least_bytes`.
 #[must_use]
 pub fn pool_bytes_for(streams: usize, memory_bytes: usize, least_bytes: usize) -> usize {
     let wanted = streams.saturating_mul(STREAM_BYTES);
     wanted.min(memory_bytes / 4).max(least_bytes)
 }
 
-/// Size classes in bytes. A larger buffer gets a memory mapping of its own.
+/// Size classes, in bytes. Larger buffers get a dedicated memory mapping.
 const CLASSES: [usize; 5] = [ALIGN, 64 << 10, 256 << 10, 1 << 20, HUGE_BYTES];
 
-/// A pool of I/O buffers. Clones share it; each shard has one.
+/// A pool of I/O buffers. Each shard has one, and clones share it.
 ///
-/// The bound is on the buffers in use, each counted with the size of its class. The mapped memory can
-/// exceed it for a while: free buffers of one class are of no use to another, as long as other buffers of their slab are
-/// in use.
+/// The bound applies to the buffers in use, each of which is charged the full size of its class.
+/// Mapped memory can temporarily exceed the bound, because a slab cannot be reassigned to another
+/// class while any of its buffers is in use.
 #[derive(Clone)]
 pub struct Pool {
     shared: Arc<Shared>,
@@ -45,15 +48,15 @@ pub struct Pool {
 
 struct Shared {
     bound_bytes: usize,
-    /// One permit per free page ([`ALIGN`] bytes). Permits go out in order of requests, so that small ones cannot starve a
-    /// large one.
+    /// One permit per free page ([`ALIGN`] bytes). Permits are granted in FIFO order, so that small
+    /// requests cannot starve a large one.
     pages: Semaphore,
-    /// One permit per free page of [`RESERVED_PAGES`].
+    /// One permit for each of the [`RESERVED_PAGES`] that is free.
     reserved: Semaphore,
     slabs: Mutex<Slabs>,
 }
 
-/// A region of one huge page, cut into buffers of one class.
+/// One huge page, divided into buffers of a single size class.
 struct Slab {
     region: Region,
     class: usize,
@@ -77,14 +80,14 @@ impl Slab {
 
 #[derive(Default)]
 struct Slabs {
-    /// All slabs, by number. `None` where one went back to the kernel.
+    /// All slabs, by index. An entry is `None` if its slab was returned to the kernel.
     slabs: Vec<Option<Slab>>,
-    /// Numbers of the `None` entries, for new slabs.
+    /// Indexes of the `None` entries, which new slabs reuse.
     gaps: Vec<usize>,
-    /// Numbers of the slabs with a free buffer, by class. The lowest is used first, so that those with high numbers become
-    /// unused and can be freed.
+    /// Indexes of the slabs that have a free buffer, by class. The lowest index is used first, so
+    /// that the higher ones drain and can be freed.
     with_room: [BTreeSet<usize>; CLASSES.len()],
-    /// Numbers of the slabs with free buffers only.
+    /// Indexes of the slabs whose buffers are all free.
     unused: BTreeSet<usize>,
     mapped_bytes: usize,
 }
@@ -104,7 +107,8 @@ impl Slabs {
         (number, slot, slab.region.at(slot * CLASSES[class]))
     }
 
-    /// Makes a slab for this class: of new memory, or, once the bound is mapped, of an unused slab of another class.
+    /// Creates a slab for `class`. Maps new memory, or reassigns an unused slab from another class
+    /// if the mapped memory has reached the bound.
     fn cut(&mut self, class: usize, bound_bytes: usize) -> usize {
         let full = self.mapped_bytes + HUGE_BYTES > bound_bytes;
         let number = match self.unused.first() {
@@ -153,7 +157,8 @@ impl Slabs {
 }
 
 impl Pool {
-    /// A pool that hands out at most `bound_bytes` at once (at least one huge page, 2 MiB).
+    /// Creates a pool that hands out at most `bound_bytes` at a time. The minimum bound is one huge
+    /// page (2 MiB).
     #[must_use]
     pub fn new(bound_bytes: usize) -> Self {
         let bound_bytes = bound_bytes.max(HUGE_BYTES) / ALIGN * ALIGN;
@@ -168,11 +173,12 @@ impl Pool {
         }
     }
 
-    /// A buffer of `capacity` bytes, rounded up to [`ALIGN`], and at least that long. Waits while the bound is reached. Requests
-    /// are served in order, except those for one page, for which some pages are reserved. A dropped call has taken nothing.
+    /// Returns a buffer of `capacity` bytes, rounded up to [`ALIGN`], waiting if the pool is at its
+    /// bound. The buffer is never empty. Requests are served in order, except that single-page
+    /// requests can also use a small reserve. Cancel-safe.
     ///
     /// # Panics
-    /// When `capacity` exceeds the bound: the call would wait for ever.
+    /// Panics if `capacity` exceeds the bound, because the call would otherwise wait forever.
     pub async fn buf(&self, capacity: usize) -> ShardBuf {
         let bound_bytes = self.shared.bound_bytes;
         let bytes = capacity
@@ -217,13 +223,13 @@ impl Pool {
         }
     }
 
-    /// Most bytes in use at once.
+    /// The maximum number of bytes that can be in use at once.
     #[must_use]
     pub fn bound_bytes(&self) -> usize {
         self.shared.bound_bytes
     }
 
-    /// Bytes in use now.
+    /// The number of bytes currently in use.
     #[must_use]
     pub fn used_bytes(&self) -> usize {
         let reserved = RESERVED_PAGES - self.shared.reserved.available_permits();
@@ -231,7 +237,8 @@ impl Pool {
         self.shared.bound_bytes - others + reserved * ALIGN
     }
 
-    /// Bytes mapped for size classes, used and free. Larger buffers are mapped while they are used.
+    /// The bytes mapped for size classes, both used and free. This excludes larger buffers, which
+    /// are mapped only while in use.
     #[must_use]
     pub fn mapped_bytes(&self) -> usize {
         self.shared.slabs().mapped_bytes
@@ -253,49 +260,51 @@ impl fmt::Debug for Pool {
     }
 }
 
-/// Where a buffer's memory comes from, and returns to.
+/// The origin of a buffer's memory, which determines how it is released.
 enum Home {
     Slab { slab: usize, slot: usize },
     Own(Region),
     Gone,
 }
 
-/// A buffer of a [`Pool`], for direct I/O. May be dropped on any thread.
+/// A buffer from a [`Pool`], suitable for direct I/O. It can be dropped on any thread.
 pub struct ShardBuf {
     start: NonNull<u8>,
     bytes: usize,
-    /// What it counts against the bound: the size of its class.
+    /// The bytes charged against the bound, which is the size of the buffer's class.
     charged: usize,
-    /// It is one of the reserved pages.
+    /// Whether this buffer uses one of the reserved pages.
     reserved: bool,
     home: Home,
     pool: Arc<Shared>,
 }
 
-// SAFETY: a buffer is the only owner of its bytes: the pool hands a slot out once until it is given
-// back, and what giving back touches is behind a mutex.
+// SAFETY: A buffer has exclusive ownership of its bytes, because the pool does not hand out a slot
+// again until it has been returned. The state that returning it modifies is protected by a mutex.
 unsafe impl Send for ShardBuf {}
-// SAFETY: a shared reference can only read the bytes; writing needs an exclusive one.
+// SAFETY: A shared reference allows only reading the bytes; writing requires an exclusive
+// reference.
 unsafe impl Sync for ShardBuf {}
 
 impl AsRef<[u8]> for ShardBuf {
     fn as_ref(&self) -> &[u8] {
-        // SAFETY: the bytes lie in a live region (the pool is held), were zeroed by the kernel when
-        // mapped and so are initialised, and are ours alone.
+        // SAFETY: The bytes are in a live region, because we hold the pool. They are initialized,
+        // because the kernel zeroed them when they were mapped, and this buffer owns them
+        // exclusively.
         unsafe { slice::from_raw_parts(self.start.as_ptr(), self.bytes) }
     }
 }
 
 impl AsMut<[u8]> for ShardBuf {
     fn as_mut(&mut self) -> &mut [u8] {
-        // SAFETY: as for reading, and the exclusive reference rules out other readers.
+        // SAFETY: The same as for reading, and the exclusive reference rules out other readers.
         unsafe { slice::from_raw_parts_mut(self.start.as_ptr(), self.bytes) }
     }
 }
 
 impl DiskBuf for ShardBuf {}
 
-// SAFETY: the address is that of mapped memory: it does not move with the value, and stays mapped
+// SAFETY: The pointer refers to mapped memory, which does not move with the value and stays mapped
 // until the value is dropped.
 unsafe impl IoBuf for ShardBuf {
     fn stable_ptr(&self) -> *const u8 {
@@ -311,20 +320,21 @@ unsafe impl IoBuf for ShardBuf {
     }
 }
 
-// SAFETY: as above; the value owns its bytes alone, so the kernel may write them.
+// SAFETY: As above. The value owns its bytes exclusively, so the kernel may write to them.
 unsafe impl IoBufMut for ShardBuf {
     fn stable_mut_ptr(&mut self) -> *mut u8 {
         self.start.as_ptr()
     }
 
     unsafe fn set_init(&mut self, _: usize) {
-        // All bytes always are.
+        // All bytes are always initialized.
     }
 }
 
 impl Drop for ShardBuf {
     fn drop(&mut self) {
-        // The memory goes back before the permits: whoever gets those takes the memory at once.
+        // Return the memory before the permits, because the task that gets the permits takes the
+        // memory immediately.
         match std::mem::replace(&mut self.home, Home::Gone) {
             Home::Slab { slab, slot } => {
                 self.pool
@@ -424,7 +434,7 @@ mod tests {
     #[test]
     fn memory_above_the_bound_goes_back_to_the_kernel() {
         let pool = Pool::new(4 << 20);
-        // One small buffer keeps each region busy, so a large one needs a third.
+        // One small buffer keeps each region in use, so the large buffer needs a third region.
         let mut small: Vec<_> = (0..1024).map(|_| now(&pool, 4096)).collect();
         let kept = (small.remove(0), small.pop());
         drop(small);
@@ -453,7 +463,8 @@ mod tests {
         assert_eq!(pool.used_bytes(), 0);
     }
 
-    /// Single pages can be had when the bound is reached, and while others wait for large buffers.
+    /// Single pages are still available when the pool is at its bound and other tasks are waiting
+    /// for large buffers.
     #[test]
     fn single_pages_are_left_when_the_bound_is_reached() {
         let pool = Pool::new(4 << 20);

@@ -1,17 +1,18 @@
-//! Submits io_uring operations at once, also while the shard is busy.
+//! Submits io_uring operations immediately, even while the shard is busy.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
-/// Entries of the submission ring. tokio-uring submits only when the thread parks or the ring is full.
-/// A task that is always ready would keep operations out of the kernel for ever. So the ring is tiny,
-/// and each operation is followed by as many NOPs as it has entries: the last of them finds the ring
-/// full and forces a submit.
+/// The size of the submission ring. tokio-uring submits only when the thread parks or the ring is
+/// full, so a task that is always ready could keep operations from ever reaching the kernel. To
+/// prevent this, the ring is tiny, and each operation is followed by as many NOPs as the ring has
+/// entries. The last NOP finds the ring full and forces a submit.
 pub(crate) const SUBMISSION_ENTRIES: u32 = 4;
 
-/// Entries of the completion ring. NOPs complete at once and stay there until the thread looks. The
-/// kernel keeps entries that do not fit, but slowly: so the ring is large.
+/// The size of the completion ring. NOPs complete immediately and stay in the ring until the thread
+/// reaps them. The kernel does keep completions that overflow the ring, but that path is slow, so
+/// the ring is large.
 pub(crate) const COMPLETION_ENTRIES: u32 = 4096;
 
 /// Runs one operation, and submits it to the kernel right after its first poll.
@@ -34,7 +35,7 @@ fn flush() {
     for _ in 0..SUBMISSION_ENTRIES {
         let mut nop = pin!(tokio_uring::no_op());
         let nop: Pin<&mut _> = nop.as_mut();
-        // The first poll queues it. Nobody needs its result, so it is dropped.
+        // The first poll queues the NOP. Its result is not needed, so the future is dropped.
         match nop.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(_) | Poll::Pending => {}
         }

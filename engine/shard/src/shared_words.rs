@@ -9,9 +9,10 @@ use std::ops::Deref;
 use std::ptr::NonNull;
 use std::sync::atomic::AtomicU64;
 
-/// Words that an untrusted process may also read and write.
+/// An array of words that an untrusted process can also read and write.
 ///
-/// They are mapped, because a `write` would wait for the file's lock, which that process can hold.
+/// The words are memory-mapped because a `write` would wait for the file's lock, which the other
+/// process could be holding.
 #[derive(Debug)]
 pub struct SharedWords(NonNull<[AtomicU64]>);
 
@@ -21,10 +22,10 @@ unsafe impl Send for SharedWords {}
 unsafe impl Sync for SharedWords {}
 
 impl SharedWords {
-    /// Creates `count` zeroed words, and the file through which the other process maps them.
+    /// Creates `count` zeroed words, along with a file that the other process can use to map them.
     ///
     /// # Errors
-    /// Those of the system; `InvalidInput` if `count` is zero.
+    /// Returns `InvalidInput` if `count` is zero, or any error from the OS.
     pub fn new(name: &str, count: usize) -> io::Result<(Self, File)> {
         let bytes = count.checked_mul(size_of::<AtomicU64>());
         let bytes = bytes.and_then(NonZeroUsize::new);
@@ -32,10 +33,11 @@ impl SharedWords {
         let file = memfd_create(name, MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
         let file = File::from(file);
         file.set_len(bytes.get() as u64)?;
-        // Touching a page that was truncated away would kill this process.
+        // Seal the size, because touching a page that had been truncated away would kill this
+        // process.
         fcntl_add_seals(&file, SealFlags::SHRINK | SealFlags::GROW | SealFlags::SEAL)?;
         let access = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
-        // SAFETY: a new mapping at an address of the kernel's choice.
+        // SAFETY: This creates a new mapping at an address chosen by the kernel.
         let start = unsafe { mmap(None, bytes, access, MapFlags::MAP_SHARED, &file, 0) }?;
         let words = NonNull::slice_from_raw_parts(start.cast(), count);
         Ok((Self(words), file))
@@ -46,7 +48,8 @@ impl Deref for SharedWords {
     type Target = [AtomicU64];
 
     fn deref(&self) -> &[AtomicU64] {
-        // SAFETY: the mapping is aligned, lives as long as `self`, and any bits are a valid word.
+        // SAFETY: The mapping is aligned and lives as long as `self`, and every bit pattern is a
+        // valid word.
         unsafe { self.0.as_ref() }
     }
 }

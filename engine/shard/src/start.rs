@@ -1,31 +1,31 @@
-//! Why a shard could not be started, and the remedy.
+//! Shard startup errors and how to fix them.
 
 use std::io;
 
-/// A shard could not be started. The messages are for operators, and say what to change.
+/// A shard could not be started. The messages are written for operators and explain what to change.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The kernel lacks the operations used here.
+    /// The kernel lacks the io_uring operations that Hadal needs.
     #[error(
         "this kernel is Linux {found}; Hadal needs 5.11 or later for io_uring. Run a newer kernel"
     )]
     KernelTooOld {
-        /// Release as `uname -r` shows it.
+        /// The kernel release, as shown by `uname -r`.
         found: String,
     },
-    /// `ENOSYS`: no io_uring, or a seccomp filter pretends so.
+    /// `ENOSYS`: the kernel has no io_uring, or a seccomp filter hides it.
     #[error(
         "io_uring is missing (ENOSYS): the kernel is built without CONFIG_IO_URING, or the container's seccomp profile hides it. \
          Allow io_uring_setup, io_uring_enter and io_uring_register in the profile (docker: --security-opt seccomp=PROFILE)"
     )]
     RingMissing,
-    /// `EPERM`: switched off by sysctl, seccomp or a security module.
+    /// `EPERM`: io_uring is disabled by sysctl, seccomp or a security module.
     #[error(
         "io_uring is forbidden (EPERM; kernel.io_uring_disabled = {disabled}). Run `sysctl kernel.io_uring_disabled=0`; if that is 0 already, \
          allow io_uring_setup, io_uring_enter and io_uring_register in the container's seccomp profile or security module"
     )]
     RingForbidden {
-        /// Value of `kernel.io_uring_disabled`, or why it is not known.
+        /// The value of `kernel.io_uring_disabled`, or the reason it is unknown.
         disabled: String,
     },
     /// `ENOMEM`: the ring's memory counts against the locked-memory limit on older kernels.
@@ -34,24 +34,25 @@ pub enum StartError {
          `ulimit -l 65536`, `LimitMEMLOCK=64M` in the unit, `--ulimit memlock=67108864` for a container"
     )]
     LockedMemory {
-        /// `RLIMIT_MEMLOCK` of this process in bytes.
+        /// This process's `RLIMIT_MEMLOCK`, in bytes.
         limit_bytes: u64,
     },
-    /// The runtime or its ring could not be made for another reason (out of file descriptors, say).
+    /// The runtime or its ring could not be created for another reason, such as running out of file
+    /// descriptors.
     #[error(
         "cannot make the shard's runtime: {0}. If it ran out of file descriptors, raise `ulimit -n`"
     )]
     Runtime(#[source] io::Error),
-    /// The thread could not be bound to its processor.
+    /// The thread could not be pinned to its CPU.
     #[error(
         "cannot pin shard {name} to processor {processor}: {source}. Name a processor this process may use (taskset -p), or start unpinned"
     )]
     Pin {
         /// Name of the shard.
         name: String,
-        /// Processor number asked for.
+        /// The requested CPU number.
         processor: usize,
-        /// What the kernel said.
+        /// The underlying OS error.
         #[source]
         source: io::Error,
     },
@@ -62,14 +63,14 @@ pub enum StartError {
     Thread {
         /// Name of the shard.
         name: String,
-        /// What the kernel said.
+        /// The underlying OS error.
         #[source]
         source: io::Error,
     },
 }
 
 impl StartError {
-    /// Explains an error of `io_uring_setup`.
+    /// Converts an `io_uring_setup` error into one that explains the cause.
     pub(crate) fn from_ring(error: io::Error) -> Self {
         match error.raw_os_error() {
             Some(libc::ENOSYS) => Self::RingMissing,
@@ -91,7 +92,7 @@ impl StartError {
         }
     }
 
-    /// Refuses kernels whose io_uring lacks rename and unlink (new in 5.11).
+    /// Rejects kernels whose io_uring lacks rename and unlink, which were added in 5.11.
     pub(crate) fn check_kernel() -> Result<(), Self> {
         let Ok(name) = nix::sys::utsname::uname() else {
             return Ok(());
@@ -104,7 +105,8 @@ impl StartError {
     }
 }
 
-/// Major and minor number of a kernel release, `None` when it does not look like one.
+/// Parses the major and minor version from a kernel release string, or returns `None` if it is
+/// malformed.
 fn version(release: &str) -> Option<(u32, u32)> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit());
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))

@@ -1,13 +1,15 @@
-//! What the service manager hears of this process. Without systemd nobody listens, and nothing happens.
+//! Sends status notifications to systemd. They have no effect if the process is not running under
+//! systemd.
 
 use sd_notify::NotifyState;
 
-/// The process serves: `systemctl start` returns.
+/// Reports that the process is ready to serve, which lets `systemctl start` return.
 pub(crate) fn tell_ready() {
     tell(NotifyState::Ready);
 }
 
-/// No shard is stuck. A unit with `WatchdogSec` is restarted if it does not hear this for so long.
+/// Reports that no shard is stuck. If the unit sets `WatchdogSec`, systemd restarts it after that
+/// long without this notification.
 pub(crate) fn tell_alive() {
     if sd_notify::watchdog_enabled().is_some() {
         tell(NotifyState::Watchdog);

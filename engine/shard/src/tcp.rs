@@ -1,4 +1,4 @@
-//! TCP on a shard. Like QUIC's sockets, these are driven by the shard's epoll instance.
+//! TCP on a shard. Like the QUIC sockets, these sockets are driven by the shard's epoll instance.
 
 use crate::directory::blocking;
 use crate::{ShardEnv, ShardFile, page_cache};
@@ -16,16 +16,18 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UdpSocket;
 
-/// Connections that may wait to be accepted. The kernel caps this at `net.core.somaxconn`.
+/// The maximum number of connections waiting to be accepted. The kernel caps this at
+/// `net.core.somaxconn`.
 const BACKLOG: i32 = 4096;
 /// How often TCP checks whether a silent peer still exists.
 const KEEPALIVE: Duration = Duration::from_secs(60);
-/// Pages that were cached this long ago may have been evicted.
+/// After this long, pages that were cached may have been evicted.
 const EVICTION_TIME: Duration = Duration::from_millis(100);
 /// How long a probe waits for an ICMP error.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// A listening socket. It can be made on any thread, and belongs to the first shard that accepts on it.
+/// A listening socket. It can be created on any thread, and it belongs to the first shard that
+/// accepts on it.
 #[derive(Debug)]
 pub struct ShardListener {
     socket: std::net::TcpListener,
@@ -33,15 +35,15 @@ pub struct ShardListener {
 }
 
 impl ShardListener {
-    /// Starts to listen.
+    /// Binds to `address` and starts listening.
     ///
     /// # Errors
-    /// Those of the system, usually because the port is taken.
+    /// Returns any error from the OS, most commonly because the port is in use.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
         socket.set_nonblocking(true)?;
-        // Accepted connections inherit these two.
+        // Accepted connections inherit these two options.
         socket.set_tcp_nodelay(true)?;
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
         socket.bind(&address.into())?;
@@ -53,17 +55,17 @@ impl ShardListener {
     }
 }
 
-/// A connection of a shard.
+/// A TCP connection owned by a shard.
 #[derive(Debug)]
 pub struct ShardStream {
-    /// Borrowed only during a poll. tokio's own `&self` methods would need one more system call to
-    /// learn that the socket is drained, and would never yield to other tasks.
+    /// Borrowed only for the duration of a poll. tokio's `&self` methods would need an extra system
+    /// call to learn that the socket is drained, and would never yield to other tasks.
     socket: RefCell<tokio::net::TcpStream>,
     peer: SocketAddr,
     local: SocketAddr,
 }
 
-/// A connection between two shards.
+/// A connection that is being moved from one shard to another.
 #[derive(Debug)]
 pub struct DetachedStream {
     socket: std::net::TcpStream,
@@ -72,7 +74,7 @@ pub struct DetachedStream {
 }
 
 impl ShardStream {
-    /// Runs a system call that sends, without waiting. Returns how many bytes it sent.
+    /// Runs a non-blocking send system call and returns the number of bytes sent.
     fn try_send(
         &self,
         send: impl FnOnce(&tokio::net::TcpStream) -> rustix::io::Result<usize>,
@@ -95,7 +97,7 @@ impl TcpStream for ShardStream {
     }
 
     fn shutdown(&self) {
-        // This fails only if the connection has ended already.
+        // This fails only if the connection is already closed.
         drop(SockRef::from(&*self.socket.borrow()).shutdown(Shutdown::Write));
     }
 
@@ -198,7 +200,8 @@ impl<N: Net> Sockets for ShardEnv<N> {
                 Err(error) => return Err(error),
             }
         }
-        // A fast reader never makes this task wait, and the shard has other work.
+        // Yield explicitly. With a fast reader this task never blocks, and the shard has other work
+        // to do.
         tokio::task::yield_now().await;
         Ok(())
     }
@@ -219,7 +222,7 @@ impl<N: Net> Sockets for ShardEnv<N> {
             };
             let socket = UdpSocket::bind((any, 0)).await?;
             socket.connect(address).await?;
-            // Too short for a QUIC packet, so a running node ignores it.
+            // This is too short to be a QUIC packet, so a running node ignores it.
             socket.send(&[0]).await?;
             socket.ready(Interest::ERROR).await?;
             socket.take_error()

@@ -1,4 +1,4 @@
-//! The thread of a shard.
+//! Starts and runs a shard's thread.
 
 use crate::panic::ShardMark;
 use crate::ring::{COMPLETION_ENTRIES, SUBMISSION_ENTRIES};
@@ -11,10 +11,10 @@ use std::future::Future;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 
-/// Bytes of I/O buffers a shard may have in use at once, unless told otherwise.
+/// The default limit on the I/O buffer memory that a shard may have in use, in bytes.
 pub const DEFAULT_BUFFER_POOL_BYTES: usize = 256 << 20;
 
-/// Bytes of memory this machine has; 0 when the kernel does not say.
+/// Returns this machine's physical memory in bytes, or 0 if the kernel does not report it.
 #[must_use]
 pub fn machine_memory_bytes() -> usize {
     let of = |name| sysconf(name).ok().flatten().unwrap_or(0);
@@ -22,19 +22,19 @@ pub fn machine_memory_bytes() -> usize {
     usize::try_from(pages.saturating_mul(page)).unwrap_or(0)
 }
 
-/// How to start a shard.
+/// Options for starting a shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShardOptions {
-    /// Name of its thread (the kernel shows the first 15 bytes) and in logs.
+    /// The name used for the thread and in logs. The kernel shows only the first 15 bytes.
     pub name: String,
-    /// Processor to pin its thread to; unpinned when absent.
+    /// The CPU to pin the thread to, or `None` to leave it unpinned.
     pub pin: Option<usize>,
-    /// Bound in bytes of the I/O buffers in use at once. Nothing is allocated beforehand.
+    /// The limit on I/O buffer memory in use, in bytes. Nothing is allocated up front.
     pub buffer_pool_bytes: usize,
 }
 
 impl ShardOptions {
-    /// An unpinned shard with the default buffer pool.
+    /// Creates options for an unpinned shard with the default buffer pool.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
         Self {
@@ -44,7 +44,7 @@ impl ShardOptions {
         }
     }
 
-    /// Pinned to this processor.
+    /// Pins the shard to the given CPU.
     #[must_use]
     pub fn pinned(self, processor: usize) -> Self {
         Self {
@@ -53,7 +53,7 @@ impl ShardOptions {
         }
     }
 
-    /// With this bound on its buffers.
+    /// Sets the limit on the shard's I/O buffer memory.
     #[must_use]
     pub fn buffer_pool_bytes(self, bytes: usize) -> Self {
         Self {
@@ -63,7 +63,8 @@ impl ShardOptions {
     }
 }
 
-/// What a shard's main function gets: name, clock and disk. Bound to the shard's thread.
+/// The handle passed to a shard's main function, which provides its name, clock and disk. Bound to
+/// the shard's thread.
 #[derive(Clone, Debug)]
 pub struct ShardHandle {
     name: String,
@@ -77,25 +78,25 @@ impl ShardHandle {
         &self.name
     }
 
-    /// Its clock and random numbers.
+    /// The shard's clock and random number source.
     #[must_use]
     pub fn clock(&self) -> ShardClock {
         ShardClock::new()
     }
 
-    /// Its disk.
+    /// The shard's disk.
     #[must_use]
     pub fn disk(&self) -> &ShardDisk {
         &self.disk
     }
 
-    /// The environment for drivers on this shard, with the network `net`.
+    /// Creates the environment for drivers on this shard, using the network `net`.
     pub fn env<N: Net>(&self, net: N) -> ShardEnv<N> {
         ShardEnv::new(self.disk.clone(), net)
     }
 }
 
-/// A running shard on a thread of its own.
+/// A shard running on its own thread.
 #[derive(Debug)]
 pub struct Shard<T> {
     name: String,
@@ -103,8 +104,9 @@ pub struct Shard<T> {
 }
 
 impl<T: Send + 'static> Shard<T> {
-    /// Starts a thread and runs `main`'s future on it. Returns once its io_uring works, or with the
-    /// reason why it does not. When the future ends, every other task of the shard is dropped and the thread ends.
+    /// Spawns a thread and runs `main`'s future on it. Returns once the shard's io_uring is set up,
+    /// or returns an error that explains why setup failed. When the future completes, the shard's
+    /// other tasks are dropped and the thread exits.
     pub fn spawn<F>(
         options: ShardOptions,
         main: impl FnOnce(ShardHandle) -> F + Send + 'static,
@@ -143,13 +145,13 @@ impl<T: Send + 'static> Shard<T> {
         &self.name
     }
 
-    /// Whether its main future has ended.
+    /// Returns whether the shard's main future has completed.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.thread.is_finished()
     }
 
-    /// Blocks until its main future has ended, and returns its value.
+    /// Blocks until the shard's main future completes, and returns its output.
     pub fn join(self) -> T {
         let ended = self
             .thread
@@ -159,8 +161,8 @@ impl<T: Send + 'static> Shard<T> {
     }
 }
 
-/// Runs a shard on the calling thread until `main`'s future ends, which need not be `Send`.
-/// Must not be called from within an asynchronous runtime.
+/// Runs a shard on the calling thread until `main`'s future completes. The future does not need to
+/// be `Send`. Must not be called from within an async runtime.
 pub fn run_on_this_thread<F: Future>(
     options: ShardOptions,
     main: impl FnOnce(ShardHandle) -> F,
@@ -192,7 +194,8 @@ fn pin_thread(options: &ShardOptions) -> Result<(), StartError> {
     let Some(processor) = options.pin else {
         return Ok(());
     };
-    // Looked up now, because the process's first thread may be this one, and pinned from here on.
+    // Cache the CPU list now, because this may be the process's main thread, which is about to be
+    // pinned.
     let _ = Cores.processors();
     let mut set = CpuSet::new();
     let pinned = set
@@ -205,7 +208,8 @@ fn pin_thread(options: &ShardOptions) -> Result<(), StartError> {
     })
 }
 
-/// The runtime: tokio's current-thread runtime with I/O and time drivers, a `LocalSet`, and the io_uring.
+/// Builds the shard's runtime: a tokio current-thread runtime with I/O and time drivers, a
+/// `LocalSet`, and the io_uring.
 fn runtime() -> Result<tokio_uring::Runtime, StartError> {
     StartError::check_kernel()?;
     let mut ring = tokio_uring::uring_builder();

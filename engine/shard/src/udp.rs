@@ -11,39 +11,41 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Socket buffer size to ask for, in bytes. On loopback the kernel's default loses 1 300 to 2 100
-/// packets per GiB; this loses none.
+/// The socket buffer size to request, in bytes. On loopback, the kernel's default size drops 1,300
+/// to 2,100 packets per GiB, while this size drops none.
 pub const BUFFER_BYTES: usize = 8 << 20;
 
-/// A bound socket and the buffers the kernel granted.
+/// A bound socket and the buffer sizes that the kernel granted.
 #[derive(Debug)]
 pub struct Bound {
-    /// The socket, non-blocking.
+    /// The socket, in non-blocking mode.
     pub socket: UdpSocket,
-    /// Bytes its receive buffer really has.
+    /// The actual size of the receive buffer, in bytes.
     pub recv_buffer_bytes: usize,
-    /// Bytes its send buffer really has.
+    /// The actual size of the send buffer, in bytes.
     pub send_buffer_bytes: usize,
 }
 
 impl Bound {
-    /// Whether the kernel granted what was asked for. If not, raise `net.core.rmem_max` and
-    /// `net.core.wmem_max` by sysctl, or give the process `CAP_NET_ADMIN`.
+    /// Returns whether both buffers are at least `bytes` in size. If they are not, raise the
+    /// `net.core.rmem_max` and `net.core.wmem_max` sysctls, or give the process `CAP_NET_ADMIN`.
     #[must_use]
     pub fn has_buffers_of(&self, bytes: usize) -> bool {
         self.recv_buffer_bytes >= bytes && self.send_buffer_bytes >= bytes
     }
 }
 
-/// Binds a socket and asks for `buffer_bytes` of receive and of send buffer, past the sysctl limit
-/// where the process may (`CAP_NET_ADMIN`), up to it otherwise. Getting less is no error: look at
-/// what was granted, and log it. An IPv6 wildcard address takes IPv4 as well.
+/// Binds a socket and requests receive and send buffers of `buffer_bytes` each. The sizes are
+/// capped at the sysctl limits unless the process has `CAP_NET_ADMIN`. Getting smaller buffers is
+/// not an error, so the caller should check and log the granted sizes. An IPv6 wildcard address
+/// also accepts IPv4.
 pub fn bind(addr: SocketAddr, buffer_bytes: usize) -> io::Result<Bound> {
     bind_socket(new_socket(addr)?, addr, buffer_bytes)
 }
 
-/// As [`bind`], but `count` sockets on one port, for as many threads. A QUIC datagram goes to the socket whose index is the first byte
-/// of its destination connection id, modulo `count`. The sockets must stay open together: closing one changes the indexes.
+/// Like [`bind`], but binds `count` sockets to the same port, one per thread. Each QUIC datagram
+/// goes to the socket whose index is the first byte of its destination connection ID, modulo
+/// `count`. All the sockets must stay open, because closing one changes the indexes.
 pub fn bind_lanes(
     addr: SocketAddr,
     buffer_bytes: usize,
@@ -51,10 +53,11 @@ pub fn bind_lanes(
 ) -> io::Result<Vec<Bound>> {
     let first = bind(addr, buffer_bytes)?;
     if count == NonZeroU8::MIN {
-        // The kernel takes no program for a socket that shares its port with none.
+        // The kernel rejects a BPF program on a socket that does not share its port.
         return Ok(vec![first]);
     }
-    // The port is shared only after it is bound. So a second node gets an error, and not half of the datagrams.
+    // Enable port sharing only after binding, so that a second node gets an error instead of half
+    // the datagrams.
     setsockopt(&first.socket, sockopt::ReusePort, &true)?;
     let addr = first.socket.local_addr()?;
     let mut lanes = vec![first];
@@ -72,12 +75,13 @@ pub fn bind_lanes(
     Ok(lanes)
 }
 
-/// A classic BPF program, which needs no privileges. It sees the payload of a datagram, and returns the index of a socket.
+/// Builds a classic BPF program, which needs no privileges. The program inspects a datagram's
+/// payload and returns a socket index.
 fn lane_of_datagram(count: NonZeroU8) -> [libc::sock_filter; 7] {
     use libc::{
         BPF_A, BPF_ABS, BPF_ALU, BPF_B, BPF_JA, BPF_JMP, BPF_JSET, BPF_LD, BPF_MOD, BPF_RET,
     };
-    // The two forms of a packet's header: RFC 8999, 5.
+    // The long and short header forms; see RFC 8999, section 5.
     const IS_LONG: u32 = 0x80;
     const ID_IN_LONG: u32 = 6;
     const ID_IN_SHORT: u32 = 1;
@@ -118,7 +122,8 @@ fn bind_socket(socket: Socket, addr: SocketAddr, buffer_bytes: usize) -> io::Res
     }
     socket.set_nonblocking(true)?;
     socket.bind(&addr.into())?;
-    // The kernel doubles what is asked for to cover its own bookkeeping, and reports the double.
+    // The kernel doubles the requested size to cover its own bookkeeping, and reports the doubled
+    // value.
     let recv_buffer_bytes = socket.recv_buffer_size()? / 2;
     let send_buffer_bytes = socket.send_buffer_size()? / 2;
     Ok(Bound {
@@ -128,7 +133,8 @@ fn bind_socket(socket: Socket, addr: SocketAddr, buffer_bytes: usize) -> io::Res
     })
 }
 
-/// The runtime for QUIC endpoints. Their tasks, timers and sockets stay on the thread that uses it.
+/// Returns the runtime for QUIC endpoints. It keeps their tasks, timers and sockets on the calling
+/// thread.
 #[must_use]
 pub fn runtime() -> Arc<dyn Runtime> {
     Arc::new(ShardRuntime)
@@ -144,8 +150,8 @@ impl Runtime for ShardRuntime {
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
         if ShardMark::is_set() {
-            // In the same queue as the shard's other tasks, so that they take turns. tokio would
-            // poll a task of its other queue up to 61 times in a row.
+            // Use the same queue as the shard's other tasks, so that they take turns. tokio would
+            // poll a task in its other queue up to 61 times in a row.
             tokio::task::spawn_local(future);
         } else {
             TokioRuntime.spawn(future);

@@ -1,18 +1,19 @@
-//! Finds shards that are stuck and names them in the log. While none is, it tells systemd's watchdog so.
+//! Detects and logs stuck shards. As long as no shard is stuck, it also pings systemd's watchdog.
 
 use crate::{Cores, systemd};
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-/// Time between two beats of a shard, and between two checks of them.
+/// The interval between a shard's heartbeats, and between checks.
 const BEAT: Duration = Duration::from_secs(1);
-/// A shard without a beat for so long is stuck: as long as a DataNode's heartbeat interval.
+/// A shard that has not sent a heartbeat for this long is considered stuck. This equals the
+/// DataNode heartbeat interval.
 const STUCK: Duration = Duration::from_secs(3);
 
-/// The shards of this process.
+/// All shards in this process.
 static SHARDS: Mutex<Vec<Weak<Watched>>> = Mutex::new(Vec::new());
 
-/// The last beat of a shard.
+/// A shard's name and its most recent heartbeat.
 struct Watched {
     name: String,
     last: Mutex<Beat>,
@@ -21,11 +22,11 @@ struct Watched {
 #[derive(Clone, Copy)]
 struct Beat {
     at: Instant,
-    /// Whether the log says already that it is stuck.
+    /// Whether the shard has already been logged as stuck.
     is_reported: bool,
 }
 
-/// What to log of a shard.
+/// A change in a shard's state that should be logged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Report {
     Stuck(Duration),
@@ -42,7 +43,7 @@ impl Beat {
         Some(Report::Stuck(silent))
     }
 
-    /// Records a beat.
+    /// Records a heartbeat.
     fn beat(&mut self, now: Instant) -> Option<Report> {
         let silent = now.saturating_duration_since(self.at);
         self.at = now;
@@ -75,19 +76,21 @@ impl Watched {
     }
 }
 
-/// The shards that run. This is a copy, so that the list is not locked while the log is written: a shard that starts needs it, too.
+/// Returns a snapshot of the running shards. Copying the list avoids holding its lock while
+/// logging, which would block any shard that is starting.
 fn shards() -> Vec<Arc<Watched>> {
     let shards = SHARDS.lock().unwrap_or_else(PoisonError::into_inner);
     shards.iter().filter_map(Weak::upgrade).collect()
 }
 
-/// The name of a shard that was found stuck and has not run since.
+/// Returns the name of a shard that was found to be stuck and has not run since, if any.
 pub(crate) fn stuck_shard() -> Option<String> {
     let stuck = shards().into_iter().find(|shard| shard.last().is_reported);
     stuck.map(|shard| shard.name.clone())
 }
 
-/// A task of each shard that beats as long as the shard runs. It gets no turn when the shard is stuck.
+/// Sends heartbeats for as long as the shard runs. Each shard runs this as a task, so the
+/// heartbeats stop when the shard is stuck.
 pub(crate) async fn beat(name: String) {
     static WATCH: Once = Once::new();
     WATCH.call_once(|| {
@@ -118,7 +121,8 @@ fn watch_all() {
         let before = Instant::now();
         std::thread::sleep(BEAT);
         if before.elapsed() > STUCK {
-            // This thread slept too long as well, so the whole process or machine stood still: no shard is to blame.
+            // This thread overslept too, so the whole process or machine was paused and no shard is
+            // to blame.
             continue;
         }
         check_all(Instant::now());
@@ -141,7 +145,8 @@ mod tests {
     use tracing::span::{Attributes, Id, Record};
     use tracing::{Event, Metadata, Subscriber};
 
-    /// A log that starts a shard, as another thread might while a line is being written.
+    /// A logger that takes the shard list's lock, as a starting shard might while a line is being
+    /// written.
     struct SlowLog(Arc<AtomicUsize>);
 
     impl Subscriber for SlowLog {
@@ -158,7 +163,7 @@ mod tests {
         fn record_follows_from(&self, _: &Id, _: &Id) {}
 
         fn event(&self, _: &Event<'_>) {
-            // Waits for ever if the list is locked.
+            // Blocks forever if the list is already locked.
             drop(SHARDS.lock().unwrap_or_else(PoisonError::into_inner));
             self.0.fetch_add(1, Ordering::Relaxed);
         }

@@ -1,4 +1,4 @@
-//! Files of a shard, on a real file system.
+//! Tests a shard's file I/O on a real file system.
 
 mod common;
 
@@ -169,7 +169,7 @@ fn a_full_file_system_is_told_apart() {
     });
 }
 
-/// The kernel reports a lost write once, and calls the next sync a success.
+/// The kernel reports a lost write only once, and the next sync would succeed.
 #[test]
 fn a_file_whose_sync_failed_once_never_reports_a_successful_one() {
     let dir = dir();
@@ -180,10 +180,10 @@ fn a_file_whose_sync_failed_once_never_reports_a_successful_one() {
         let file = disk.open(device, OpenOptions::write()).await.unwrap();
         let failed = file.sync_data().await.unwrap_err();
 
-        // From here on its descriptor is a regular file, which can.
+        // Point the descriptor at a regular file, which can be synced.
         let regular = std::fs::File::create(dir.path().join("data")).unwrap();
         let descriptor = descriptor_of(device);
-        // SAFETY: both descriptors are open, and each keeps its owner.
+        // SAFETY: Both descriptors are open, and their ownership does not change.
         let replaced = unsafe { libc::dup2(regular.as_raw_fd(), descriptor) };
         assert_eq!(replaced, descriptor);
         write(disk, &file, 10, 1, 0).await;
@@ -194,7 +194,7 @@ fn a_file_whose_sync_failed_once_never_reports_a_successful_one() {
     });
 }
 
-/// The descriptor under which this process has opened the path.
+/// Returns the descriptor that this process has open for `path`.
 fn descriptor_of(path: &Path) -> RawFd {
     let mut open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
     let is_path = |entry: &DirEntry| read_link(entry.path()).is_ok_and(|link| link == path);
@@ -239,7 +239,7 @@ fn opening_creates_when_it_should_and_only_then() {
             (error.op, error.source.kind()),
             (DiskOp::Open, ErrorKind::AlreadyExists)
         );
-        // Opening again keeps the content.
+        // Reopening the file preserves its contents.
         let file = disk.open(&path, OpenOptions::create()).await.unwrap();
         assert_eq!(file.length().await.unwrap(), 10);
         let file = disk.open(&path, OpenOptions::read()).await.unwrap();
@@ -404,10 +404,11 @@ fn the_buffer_of_a_dropped_operation_comes_back_when_the_kernel_is_done_with_it(
             dropped.is_none(),
             "a direct write of 1 MiB is not done at once"
         );
-        // The dropped write may land or not; its buffer must not be handed out before that is decided.
+        // The dropped write may or may not take effect. Its buffer must not be reused until the
+        // kernel is done with it.
         assert_eq!(disk.pool().used_bytes(), whole);
         while disk.pool().used_bytes() > 0 {
-            // Drives the ring, so that it hears of completions.
+            // Drive the ring so that it reaps completions.
             file.sync_data().await.unwrap();
         }
         let got = read(disk, &file, whole, 0).await;

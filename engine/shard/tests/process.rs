@@ -1,4 +1,4 @@
-//! Panics and stops that end the process, locks between processes, and pinned threads.
+//! Tests process exit on panic or stop, inter-process locks, and thread pinning.
 
 mod common;
 
@@ -8,7 +8,7 @@ use hadal_shard::{PANIC_EXIT_CODE, Shard, ShardOptions, StartError};
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 
-/// What the child processes run. Without a role in the environment this test does nothing.
+/// The entry point for child processes. Does nothing unless a role is set in the environment.
 #[test]
 fn child() {
     let Ok(role) = std::env::var(ROLE) else {
@@ -117,7 +117,7 @@ fn a_pinned_shard_runs_where_it_was_told_and_gives_its_result_back() {
         let all = 0..nix::sched::CpuSet::count();
         all.filter(|number| set.is_set(*number).unwrap()).collect()
     }
-    // A container may not have the first one.
+    // Use the last CPU, because a container may not have access to the first.
     let last = *processors().last().unwrap();
     let options = ShardOptions::new("pinned").pinned(last);
     let pinned = Shard::spawn(options, |shard| async move {
@@ -139,7 +139,7 @@ fn clocks_go_on_and_random_numbers_differ() {
         let deadline = before.after_ms(20);
         env.sleep_until(deadline).await;
         assert!(env.now() >= deadline);
-        // 2020-01-01; the clock of a machine that runs this is past it.
+        // This is 2020-01-01, which any machine's clock should be past.
         assert!(env.wall_ms() > 1_577_836_800_000);
         (env.random_u64(), env.random_u64())
     });

@@ -1,4 +1,4 @@
-//! quinn and io_uring on one thread.
+//! Tests quinn and io_uring running on the same thread.
 
 mod common;
 
@@ -12,7 +12,8 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-/// Largest datagram of these tests. quinn sends up to ten at once, and that many of these fit into one segmented send.
+/// The largest datagram in these tests. quinn sends up to ten at once, and ten of this size fit in
+/// one segmented send.
 const MTU: u16 = 6000;
 
 fn transport() -> Arc<TransportConfig> {
@@ -96,7 +97,8 @@ fn bytes_that_came_over_quic_are_written_through_the_ring_of_the_same_thread() {
             None
         );
         let path = sender.await.unwrap();
-        // Refused sends would have been taken for lost large datagrams, and the MTU cut to 1200.
+        // If the kernel had rejected any sends, quinn would have treated them as lost large
+        // datagrams and lowered the MTU to 1200.
         assert_eq!((path.current_mtu, path.black_holes_detected), (MTU, 0));
         assert_eq!(file.length().await.unwrap(), 64 << 16);
     });

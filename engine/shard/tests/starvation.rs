@@ -1,4 +1,5 @@
-//! A shard that is never idle still gets its disk operations done. See `shard/src/ring.rs` for why that needs care.
+//! Checks that a shard that is never idle still completes its disk operations. See
+//! `shard/src/ring.rs` for why this needs special handling.
 
 mod common;
 
@@ -11,19 +12,19 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Processor time of this thread. It is never idle here, so this measures how long a write took, without
-/// the time that other processes used the processor.
+/// Returns this thread's CPU time. The thread is never idle in this test, so this measures a
+/// write's duration while excluding time taken by other processes.
 fn own_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)
         .unwrap()
         .into()
 }
 
-/// How long the busy task runs at a time.
+/// How long the busy task runs on each poll.
 const SLICE: Duration = Duration::from_micros(20);
 
-/// The longest a write may take. It takes 0.06 ms, and for ever when it is starved. The bound is generous, for slow disks and
-/// busy machines.
+/// The time limit for a write. A write normally takes 0.06 ms, and a starved one never finishes, so
+/// the limit can be generous enough for slow disks and busy machines.
 const LONGEST_WRITE: Duration = Duration::from_secs(20);
 
 #[test]
@@ -37,7 +38,8 @@ fn a_thousand_writes_complete_beside_a_task_that_is_always_ready() {
             .unwrap();
         let (turns, started) = (Rc::new(Cell::new(0u64)), Rc::new(Cell::new(own_time())));
         let (counted, since) = (Rc::clone(&turns), Rc::clone(&started));
-        // The busy task also checks the time: a starved write would otherwise hang the test.
+        // The busy task also enforces the time limit, because a starved write would otherwise hang
+        // the test.
         let busy = tokio::task::spawn_local(poll_fn(move |cx| -> Poll<()> {
             let end = own_time() + SLICE;
             while own_time() < end {

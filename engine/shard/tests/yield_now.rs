@@ -1,4 +1,4 @@
-//! A task that yields also lets tasks run that are not in the shard's `LocalSet`.
+//! Checks that yielding also lets tasks outside the shard's `LocalSet` run.
 
 mod common;
 
@@ -11,8 +11,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// After a task has yielded so often, everything that was ready at its start must have run. A task that only wakes itself
-/// would be polled more often than that before anything outside the `LocalSet` gets a turn.
+/// After a task has yielded this many times, everything that was ready when it started must have
+/// run. A task that merely woke itself would be polled more times than this before anything outside
+/// the `LocalSet` got to run.
 const TIMES: usize = 4;
 
 #[test]
@@ -26,7 +27,7 @@ fn quinns_tasks_and_the_main_future_run_when_a_task_yields() {
         let giver = env.clone();
         let (done, mut ended) = tokio::sync::oneshot::channel();
         env.spawn("yields", async move {
-            // As quinn spawns the driver of a connection.
+            // Spawn this the way quinn spawns a connection's driver.
             let driver = async move { sent.store(true, Ordering::Relaxed) };
             udp::runtime().spawn(Box::pin(driver));
             let main: Option<std::task::Waker> = wake_main.take();

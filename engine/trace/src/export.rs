@@ -12,24 +12,24 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::registry::LookupSpan;
 
-/// Either of these turns exporting on.
+/// Setting either of these variables enables exporting.
 const ENDPOINT_VARIABLES: [&str; 2] = [
     "OTEL_EXPORTER_OTLP_ENDPOINT",
     "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT",
 ];
 const REQUEST_TIMEOUT_S: u64 = 5;
 
-/// Sends spans in batches from a thread of its own. If the collector cannot keep up, spans are
-/// dropped, so a call never waits for it. Dropping the exporter sends what is left.
+/// Sends spans in batches from a dedicated thread. If the collector cannot keep up, spans are
+/// dropped, so calls never block on it. Dropping the exporter flushes the remaining spans.
 #[derive(Debug)]
 pub struct Exporter(SdkTracerProvider);
 
 impl Exporter {
-    /// An exporter for `service`, unless `OTEL_SERVICE_NAME` has another name. `None` if no endpoint
-    /// is configured.
+    /// Creates an exporter with the service name `service`, unless `OTEL_SERVICE_NAME` overrides
+    /// it. Returns `None` if no endpoint is configured.
     ///
     /// # Errors
-    /// An `OTEL_EXPORTER_OTLP_*` variable is malformed, or names an `https` URL.
+    /// Fails if an `OTEL_EXPORTER_OTLP_*` variable is malformed or contains an `https` URL.
     pub fn from_env(service: &'static str) -> Result<Option<Self>, Box<dyn Error>> {
         let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
         if !ENDPOINT_VARIABLES.into_iter().any(is_set) {
@@ -52,7 +52,7 @@ impl Exporter {
         Ok(Some(Self(provider.build())))
     }
 
-    /// The layer that hands every [`span!`](crate::span) to this exporter.
+    /// Returns a layer that forwards every [`span!`](crate::span) to this exporter.
     #[must_use]
     pub fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(&self) -> impl Layer<S> + use<S> {
         tracing_opentelemetry::layer()
@@ -66,12 +66,13 @@ impl Exporter {
 
 impl Drop for Exporter {
     fn drop(&mut self) {
-        // `PlainHttp` has logged the reason for a failure.
+        // If this fails, `PlainHttp` has already logged the reason.
         drop(self.0.shutdown());
     }
 }
 
-/// A blocking client, which suits the exporter's thread. Collectors usually run on the same host.
+/// A blocking HTTP client, which is fine on the exporter's own thread. Collectors usually run on
+/// the same host.
 #[derive(Debug)]
 struct PlainHttp;
 

@@ -1,10 +1,10 @@
-//! Spans that follow a call from the client through NameNode, JournalNodes and DataNodes.
+//! Spans that follow a call from the client through the NameNode, JournalNodes and DataNodes.
 //!
-//! A message carries the [`TraceContext`] of its sender's span, and the receiver opens a [`span!`]
-//! below it. Without an exporter those spans are disabled, which costs one comparison each.
+//! Each message carries the [`TraceContext`] of the sender's span, and the receiver opens a child
+//! [`span!`]. Without an exporter, these spans are disabled and cost one comparison each.
 //!
-//! The `subscriber` feature adds what Hadal's own processes install: log output, the recent log
-//! lines that the web UI shows, and the exporter.
+//! The `subscriber` feature adds the components that Hadal's own processes install: log output, the
+//! buffer of recent log lines shown in the web UI, and the exporter.
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "subscriber")]
@@ -30,8 +30,9 @@ use tracing_opentelemetry::OpenTelemetrySpanExt;
 /// The `tracing` target of [`span!`].
 pub const TARGET: &str = "hadal_trace";
 
-/// Opens a span below a remote `parent`, an `Option<TraceContext>`. Without one, the span starts a
-/// new trace. The other arguments are the name and the fields, as for [`tracing::span!`].
+/// Opens a span as a child of the remote `parent`, an `Option<TraceContext>`. If `parent` is
+/// `None`, the span starts a new trace. The remaining arguments are the name and fields, as in
+/// [`tracing::span!`].
 #[macro_export]
 macro_rules! span {
     ($parent:expr, $($name_and_fields:tt)+) => {
@@ -54,13 +55,14 @@ pub fn with_parent(span: Span, parent: Option<TraceContext>) -> Span {
             true,
             TraceState::NONE,
         );
-        // This fails if the span is only logged, and not exported.
+        // This fails if the span is logged but not exported.
         drop(span.set_parent(Context::new().with_remote_span_context(remote)));
     }
     span
 }
 
-/// What to send along with a request that is made within `span`. `None` without an exporter.
+/// Returns the context to send with a request made within `span`, or `None` if there is no
+/// exporter.
 #[inline]
 #[must_use]
 pub fn context_of(span: &Span) -> Option<TraceContext> {
@@ -77,7 +79,7 @@ pub fn context_of(span: &Span) -> Option<TraceContext> {
     })
 }
 
-/// The context of the caller's current span, which may be the application's own.
+/// Returns the context of the caller's current span, which may belong to the application.
 #[must_use]
 pub fn current() -> Option<TraceContext> {
     context_of(&Span::current())

@@ -1,4 +1,4 @@
-//! Log lines on standard error, the last of them in memory, and the export of traces.
+//! Sets up logging to standard error, the in-memory buffer of recent lines, and trace export.
 
 use crate::export::Exporter;
 use crate::recent_log::RecentLog;
@@ -8,11 +8,11 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 
-/// Starts logging at `level`: `info`, `debug`, or any filter. `HADAL_LOG` overrides it. Call it once
-/// per process; later calls have no effect.
+/// Starts logging at `level`, which can be `info`, `debug` or any other filter. `HADAL_LOG`
+/// overrides it. Call this once per process. Later calls have no effect.
 ///
-/// If the environment names an OpenTelemetry collector, spans are exported under the name `service`
-/// for as long as the result is kept.
+/// If the environment specifies an OpenTelemetry collector, spans are exported under the name
+/// `service` until the returned value is dropped.
 pub fn init_logging(level: &str, service: &'static str) -> Option<Exporter> {
     let filter = EnvFilter::try_from_env("HADAL_LOG").unwrap_or_else(|_| EnvFilter::new(level));
     let registry = tracing_subscriber::registry();
@@ -24,7 +24,7 @@ pub fn init_logging(level: &str, service: &'static str) -> Option<Exporter> {
             .try_init(),
         _ => registry.with(filter).with(log()).try_init(),
     };
-    // This fails only for a later call.
+    // This fails only if logging is already initialized.
     drop(installed);
     exporter.unwrap_or_else(|error| {
         tracing::error!(

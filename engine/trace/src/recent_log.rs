@@ -1,4 +1,4 @@
-//! The last lines of this process's log, in memory, for the node's web page.
+//! Keeps this process's most recent log lines in memory for the node's web UI.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,27 +9,27 @@ use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::layer::Context;
 
-/// How many lines are kept.
+/// Maximum number of lines to keep.
 const LINES_MAX: usize = 2_000;
-/// The most bytes kept of one line.
+/// Maximum number of bytes to keep per line.
 const LINE_BYTES_MAX: usize = 4_096;
 
 static LINES: Mutex<Lines> = Mutex::new(Lines::new());
 
-/// One line of the log.
+/// A single log line.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogLine {
-    /// Its number since the process started, from 1 on.
+    /// The line's sequence number within this process, starting at 1.
     pub number: u64,
-    /// Milliseconds since 1970.
+    /// Timestamp in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// How serious it is.
+    /// The severity of the event.
     pub level: Level,
-    /// What it says, with the fields behind.
+    /// The message, followed by its fields.
     pub text: String,
 }
 
-/// The newest lines, the oldest of them first.
+/// The most recent lines, oldest first.
 struct Lines {
     last: u64,
     kept: VecDeque<LogLine>,
@@ -65,14 +65,14 @@ fn lines() -> MutexGuard<'static, Lines> {
     LINES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Remembers each line that the filter lets through.
+/// A layer that records every line that passes the filter.
 pub(crate) struct RecentLog;
 
 impl<S: Subscriber> Layer<S> for RecentLog {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut text = String::new();
         let written = DefaultFields::new().format_fields(Writer::new(&mut text), event);
-        // A value that cannot be shown must not end the process.
+        // A value that fails to format must not crash the process.
         if written.is_err() {
             return;
         }
@@ -82,7 +82,7 @@ impl<S: Subscriber> Layer<S> for RecentLog {
     }
 }
 
-/// At most `most` of the newest lines that `wanted` chooses, the newest first.
+/// Returns up to `most` of the most recent lines that match `wanted`, newest first.
 pub fn recent_log(most: usize, wanted: impl Fn(&LogLine) -> bool) -> Vec<LogLine> {
     let lines = lines();
     let newest = lines.kept.iter().rev();

@@ -1,4 +1,4 @@
-//! Shared by the tests: a directory on a real disk, a network without peers, and child processes.
+//! Test helpers: a directory on a real disk, a network with no peers, and child processes.
 #![allow(dead_code, reason = "each test file uses its part")]
 
 use bytes::Bytes;
@@ -10,7 +10,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
-/// A directory under the target directory: a real file system, where `/tmp` may be memory.
+/// Creates a temporary directory under the target directory. That is on a real file system, whereas
+/// `/tmp` may be in memory.
 pub(crate) fn dir() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
@@ -20,10 +21,11 @@ pub(crate) fn on_shard<F: Future>(main: impl FnOnce(ShardHandle) -> F) -> F::Out
     run_on_this_thread(ShardOptions::new("test"), main).unwrap()
 }
 
-/// The environment variable with the role of a child process.
+/// The environment variable that holds a child process's role.
 pub(crate) const ROLE: &str = "HADAL_SHARD_TEST_ROLE";
 
-/// This test program again, running only its test `child`, in the role given.
+/// Builds a command that re-executes this test binary and runs only the `child` test, in the given
+/// role.
 pub(crate) fn child_process(role: &str) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "child", "--nocapture", "--test-threads=1"]);
@@ -39,7 +41,7 @@ pub(crate) fn child_process(role: &str) -> Command {
 #[derive(Clone, Debug)]
 pub(crate) struct NoNet;
 
-/// No connection can exist.
+/// A connection type that cannot be instantiated.
 #[derive(Clone, Debug)]
 pub(crate) enum NoConn {}
 

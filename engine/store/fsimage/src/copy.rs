@@ -9,9 +9,9 @@ use hadal_env::{ALIGN, Disk, File};
 use hadal_types::TxId;
 use std::path::Path;
 
-/// Receives the bytes of an image file, which another NameNode reads with [`Image::read_raw`].
+/// Receives an image file that another NameNode reads with [`Image::read_raw`].
 ///
-/// A transfer that broke off can go on at [`ImageCopy::offset`], as long as this value is kept.
+/// As long as this value is kept, an interrupted transfer can resume at [`ImageCopy::offset`].
 pub struct ImageCopy<D: Disk> {
     disk: D,
     sink: Sink<D>,
@@ -19,10 +19,10 @@ pub struct ImageCopy<D: Disk> {
 }
 
 impl<D: Disk> ImageCopy<D> {
-    /// Starts to receive image `txid` into `directory`, which must exist.
+    /// Starts receiving image `txid` into `directory`, which must exist.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// Returns an error if the disk fails.
     pub async fn create(disk: &D, directory: &Path, txid: TxId) -> Result<Self, ImageError> {
         let sink = Sink::create(disk, directory.join(recv_name(txid))).await?;
         Ok(Self {
@@ -32,28 +32,28 @@ impl<D: Disk> ImageCopy<D> {
         })
     }
 
-    /// Bytes received so far: where the transfer goes on.
+    /// The number of bytes received so far, which is the offset at which to resume the transfer.
     #[must_use]
     pub fn offset(&self) -> u64 {
         self.sink.length()
     }
 
-    /// Appends bytes of the file.
+    /// Appends the next bytes of the file.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// Returns an error if the disk fails.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), ImageError> {
         self.sink.put(&bytes);
         self.sink.flush_most(0).await?;
         Ok(())
     }
 
-    /// Syncs the file, reads all of it back, verifies it and publishes it. It must be of this namespace and txid, and have the
-    /// digest that the sender announced.
+    /// Syncs the file, reads it back to verify it, and publishes it. The image must have the
+    /// expected namespace and txid, and the digest that the sender announced.
     ///
     /// # Errors
-    /// As [`Image::open`] and [`Image::verify`]; [`ImageError::OtherImage`]. Then nothing is published, and the file is
-    /// removed.
+    /// Returns [`ImageError::OtherImage`] or any error from [`Image::open`] or [`Image::verify`].
+    /// In that case, the file is removed and nothing is published.
     pub async fn finish(
         self,
         namespace_id: u64,
@@ -63,10 +63,10 @@ impl<D: Disk> ImageCopy<D> {
             .await
     }
 
-    /// As [`ImageCopy::finish`]; the file is read back as by [`Image::verify_paced`].
+    /// Like [`ImageCopy::finish`], but reads the file back with [`Image::verify_paced`].
     ///
     /// # Errors
-    /// As [`ImageCopy::finish`].
+    /// See [`ImageCopy::finish`].
     pub async fn finish_paced(
         mut self,
         namespace_id: u64,
@@ -79,7 +79,8 @@ impl<D: Disk> ImageCopy<D> {
                 Ok(info)
             }
             Err(error) => {
-                // The caller needs the reason. A file that could not be removed is never read, and goes with `retain`.
+                // Ignore a failure here, because the caller needs the original error. A leftover
+                // file is never read, and `retain` removes it later.
                 let _ = self.sink.abort().await;
                 Err(error)
             }
@@ -109,10 +110,10 @@ impl<D: Disk> ImageCopy<D> {
         Ok(image.info().clone())
     }
 
-    /// Gives up and removes what was received.
+    /// Aborts the transfer and removes the partial file.
     ///
     /// # Errors
-    /// When the disk fails. What is left is never read.
+    /// Returns an error if the disk fails. A leftover file is never read.
     pub async fn abort(self) -> Result<(), ImageError> {
         Ok(self.sink.abort().await?)
     }

@@ -1,4 +1,4 @@
-//! The images of a directory: their names, which one to load, which to keep.
+//! Manages a directory of images: how they are named, which one to load, and which ones to keep.
 
 use crate::reader::Image;
 use crate::{ImageError, Skipped};
@@ -6,14 +6,14 @@ use hadal_env::Disk;
 use hadal_types::TxId;
 use std::path::Path;
 
-/// File name of the published image at this txid.
+/// Returns the file name of the published image for `txid`.
 #[must_use]
 pub fn image_name(txid: TxId) -> String {
     format!("fsimage_{:020}", txid.0)
 }
 
-/// File name of the image to which the rolling upgrade that began with this edit can go back. It is loaded only for that, and stays
-/// until the upgrade ends: see [`retain_rollback`].
+/// Returns the file name of the rollback image for the rolling upgrade that started at `txid`. This
+/// image is loaded only for a rollback and is kept until the upgrade ends; see [`retain_rollback`].
 #[must_use]
 pub fn rollback_image_name(txid: TxId) -> String {
     format!("{ROLLBACK_PREFIX}{:020}", txid.0)
@@ -21,7 +21,8 @@ pub fn rollback_image_name(txid: TxId) -> String {
 
 const ROLLBACK_PREFIX: &str = "fsimage_rollback_";
 
-/// File name of one that is being written. It is not that of an unfinished checkpoint, because newer checkpoints remove those.
+/// Returns the file name of a rollback image that is still being written. It differs from the name
+/// of an unfinished checkpoint, because newer checkpoints remove those.
 #[must_use]
 pub fn rollback_ckpt_name(txid: TxId) -> String {
     format!("{}.ckpt", rollback_image_name(txid))
@@ -48,24 +49,24 @@ fn unfinished(name: &str) -> Option<TxId> {
 /// A published image in a directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ImageFile {
-    /// Last transaction in it.
+    /// The last transaction in the image.
     pub txid: TxId,
-    /// Bytes.
+    /// The file size in bytes.
     pub length: u64,
 }
 
-/// The image a NameNode starts from.
+/// The image that a NameNode starts from.
 pub struct Loaded<T> {
-    /// The newest readable image, or what the caller made of it.
+    /// The newest readable image, or the value that the caller built from it.
     pub image: T,
     /// Newer images that could not be read, for the caller to report.
     pub skipped: Vec<Skipped>,
 }
 
-/// Published images, newest first. The images listed survive a power failure.
+/// Lists the published images, newest first. Every listed image is durable.
 ///
 /// # Errors
-/// When the disk fails.
+/// Returns an error if the disk fails.
 pub async fn list<D: Disk>(disk: &D, directory: &Path) -> Result<Vec<ImageFile>, ImageError> {
     // A killed process may have published an image without syncing the directory.
     disk.sync_dir(directory).await?;
@@ -82,10 +83,10 @@ pub async fn list<D: Disk>(disk: &D, directory: &Path) -> Result<Vec<ImageFile>,
     Ok(images)
 }
 
-/// The images for rollbacks, by the edits that began the upgrades.
+/// Lists the rollback images by the txids at which their upgrades started.
 ///
 /// # Errors
-/// When the disk fails.
+/// Returns an error if the disk fails.
 pub async fn list_rollback<D: Disk>(disk: &D, directory: &Path) -> Result<Vec<TxId>, ImageError> {
     disk.sync_dir(directory).await?;
     let entries = disk.read_dir(directory).await?.into_iter();
@@ -94,10 +95,10 @@ pub async fn list_rollback<D: Disk>(disk: &D, directory: &Path) -> Result<Vec<Tx
     Ok(images.collect())
 }
 
-/// Removes the images for rollbacks, but for that of the upgrade that is open.
+/// Removes all rollback images except the one for the upgrade in progress.
 ///
 /// # Errors
-/// When the disk fails.
+/// Returns an error if the disk fails.
 pub async fn retain_rollback<D: Disk>(
     disk: &D,
     directory: &Path,
@@ -118,12 +119,14 @@ pub async fn retain_rollback<D: Disk>(
     Ok(())
 }
 
-/// The newest image that verifies. A damaged one is passed over for the next older one: the edits since then still exist,
-/// because edits above the oldest image kept are never purged. `None` when there is no image at all.
+/// Returns the newest image that passes verification, or `None` if there are no images. A corrupt
+/// image is skipped in favor of the next older one. This is safe because edits after the oldest
+/// retained image are never purged.
 ///
 /// # Errors
-/// [`ImageError::NoneReadable`], or the disk fails. [`ImageError::OtherNamespace`] and [`ImageError::UnknownVersion`] are
-/// returned at once: those are an operator's mistakes, which an older image would hide.
+/// Returns [`ImageError::NoneReadable`] or a disk error. [`ImageError::OtherNamespace`] and
+/// [`ImageError::UnknownVersion`] are returned immediately, because they indicate an operator
+/// mistake that falling back to an older image would hide.
 pub async fn newest<D: Disk>(
     disk: &D,
     directory: &Path,
@@ -133,11 +136,11 @@ pub async fn newest<D: Disk>(
     newest_read(disk, directory, namespace_id, verified).await
 }
 
-/// As [`newest`], but in one pass: `read` loads an image and verifies all of it on the way ([`Image::contents`]). When it
-/// returns an error, the next older image is tried.
+/// Like [`newest`], but loads and verifies in a single pass. `read` must verify the whole image as
+/// it loads it (see [`Image::contents`]). If `read` fails, the next older image is tried.
 ///
 /// # Errors
-/// As [`newest`].
+/// See [`newest`].
 pub async fn newest_read<D: Disk, T>(
     disk: &D,
     directory: &Path,
@@ -170,11 +173,12 @@ pub async fn newest_read<D: Disk, T>(
     }
 }
 
-/// Keeps the newest `keep` images (HDFS keeps 2). Removes older ones, and unfinished files at or below the newest txid: a
-/// checkpoint that still runs has a higher one. Returns the txid of the oldest image kept; edits above it must not be purged.
+/// Keeps the newest `keep` images (HDFS keeps 2) and removes the rest. Also removes unfinished
+/// files at or below the newest txid; a checkpoint that is still running has a higher one. Returns
+/// the txid of the oldest retained image. Edits after that txid must not be purged.
 ///
 /// # Errors
-/// When the disk fails.
+/// Returns an error if the disk fails.
 pub async fn retain<D: Disk>(
     disk: &D,
     directory: &Path,

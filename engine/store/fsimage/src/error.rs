@@ -1,4 +1,4 @@
-//! Errors of image operations.
+//! Errors from image operations.
 
 use hadal_env::DiskError;
 use hadal_types::{FormatRange, FormatVersion, TxId};
@@ -8,63 +8,64 @@ use crate::SectionId;
 /// A failed image operation.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
-    /// The disk failed. A writer that returned this cannot go on: drop or abort it.
+    /// The disk failed. A writer that returns this error cannot continue and must be dropped or
+    /// aborted.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The image is damaged.
+    /// The image is corrupt.
     #[error("image {txid} is unreadable: {what} does not verify at byte {offset}")]
     Damaged {
-        /// Its txid.
+        /// The image's txid.
         txid: TxId,
-        /// What does not verify.
+        /// The part of the image that failed verification.
         what: &'static str,
-        /// Where in the file.
+        /// The byte offset of the corruption in the file.
         offset: u64,
     },
-    /// There are images, and none of them can be read.
+    /// Images exist, but none of them can be read.
     #[error("none of {} images can be read, the newest because: {}", .0.len(), .0[0].error)]
     NoneReadable(Vec<Skipped>),
     /// The image belongs to another namespace.
     #[error("image {txid} belongs to namespace {found}, expected {expected}")]
     OtherNamespace {
-        /// Its txid.
+        /// The image's txid.
         txid: TxId,
-        /// Namespace id in it.
+        /// The namespace ID in the image.
         found: u64,
-        /// Ours.
+        /// This node's namespace ID.
         expected: u64,
     },
-    /// Written by software that is too new, or too old.
+    /// The image was written by software that is too new or too old.
     #[error("image {txid} is stored in format version {found}, and this software reads {readable}")]
     UnknownVersion {
-        /// Its txid.
+        /// The image's txid.
         txid: TxId,
-        /// The version in it.
+        /// The image's format version.
         found: FormatVersion,
-        /// What can be read.
+        /// The versions that this software can read.
         readable: FormatRange,
     },
     /// The image has no such section.
     #[error("image {txid} has no section {}", .section.0)]
     NoSection {
-        /// Its txid.
+        /// The image's txid.
         txid: TxId,
-        /// The section.
+        /// The requested section.
         section: SectionId,
     },
-    /// A received image verifies, but is not the one announced.
+    /// A received image is valid but is not the one that the sender announced.
     #[error("image {txid} was received whole, but its digest is not the one announced")]
     OtherImage {
-        /// Its txid.
+        /// The image's txid.
         txid: TxId,
     },
 }
 
-/// A damaged image that was passed over for an older one.
+/// A corrupt image that was skipped in favor of an older one.
 #[derive(Debug)]
 pub struct Skipped {
-    /// Its txid.
+    /// The image's txid.
     pub txid: TxId,
-    /// Why.
+    /// The reason the image could not be read.
     pub error: Box<ImageError>,
 }

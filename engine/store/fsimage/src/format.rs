@@ -1,4 +1,4 @@
-//! The bytes of header, table, footer and chunks.
+//! The on-disk format of the header, section table, footer and chunks.
 
 use hadal_env::ALIGN;
 use hadal_types::{BlockPoolId, ClusterId, FormatVersion, NamespaceInfo, TxId};
@@ -8,78 +8,81 @@ use xxhash_rust::xxh3::Xxh3;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-/// A digest, 16 opaque bytes.
+/// An opaque 16-byte digest.
 pub type Digest = [u8; 16];
 
-/// Number of a section. `nodes/core/namesystem` defines the meaning.
+/// Identifies a section. `nodes/core/namesystem` defines what each ID means.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SectionId(pub u32);
 
-/// Content bytes of every chunk of a section but its last.
+/// The content size of every chunk except a section's last, in bytes.
 pub const CHUNK_LEN: usize = 256 << 10;
-/// Most sections of an image.
+/// The maximum number of sections in an image.
 pub const SECTIONS_MAX: usize = 4096;
-/// Longest cluster id and block pool id, in bytes each.
+/// The maximum length of the cluster ID and of the block pool ID, in bytes.
 pub const IDENTITY_BYTES_MAX: usize = 1024;
 
-/// Header and footer are one block each.
+/// The header and the footer each occupy one block.
 pub(crate) const BLOCK_LEN: usize = ALIGN;
 pub(crate) const CHUNK_HEAD_LEN: usize = size_of::<ChunkHead>();
 const HEADER_MAGIC: [u8; 8] = *b"HADALIMG";
 const FOOTER_MAGIC: [u8; 8] = *b"HADALEND";
 
-/// One section.
+/// Describes one section of an image.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SectionInfo {
-    /// Its number.
+    /// The section's ID, which is unique within the image.
     pub id: SectionId,
-    /// Not part of the content digest. For what may differ between two NameNodes, such as replica locations.
+    /// Whether the section is excluded from the content digest. Side sections hold data that may
+    /// differ between NameNodes, such as replica locations.
     pub side: bool,
-    /// Bytes of content.
+    /// The size of the content in bytes.
     pub length: u64,
     /// Digest of the content.
     pub digest: Digest,
-    /// File offset of its first chunk.
+    /// The file offset of the section's first chunk.
     pub(crate) offset: u64,
 }
 
-/// What header, table and footer say of an image.
+/// An image's metadata, taken from its header, section table and footer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ImageInfo {
-    /// The namespace it belongs to.
+    /// The namespace that the image belongs to.
     pub namespace: NamespaceInfo,
-    /// The format version it is written in.
+    /// The image's format version.
     pub version: FormatVersion,
-    /// Last transaction in it.
+    /// The last transaction in the image.
     pub txid: TxId,
-    /// Bytes of the file.
+    /// The file size in bytes.
     pub length: u64,
-    /// Digest of all bytes before the footer block, which has a checksum of its own. A transfer is verified with it.
+    /// The digest of everything before the footer block, which has its own checksum. Used to verify
+    /// transfers.
     pub file_digest: Digest,
-    /// Digest of id, length and content of all sections but side sections, in order of id. Two NameNodes have the same one
-    /// at the same txid.
+    /// The digest of the ID, length and content of every section except side sections, in ID order.
+    /// It is identical on all NameNodes at the same txid.
     pub content_digest: Digest,
-    /// Sections in the order they were written.
+    /// The sections, in the order they were written.
     pub sections: Vec<SectionInfo>,
 }
 
-/// The fields of the header, which is a [`block`]. The cluster id and the block pool id follow them.
+/// The fixed fields of the header, which is stored as a [`block`]. They are followed by the cluster
+/// ID and the block pool ID.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 struct HeaderLayout {
     txid: U64,
     namespace_id: U64,
-    /// When the namespace was formatted, in milliseconds since 1970.
+    /// When the namespace was formatted, in milliseconds since the Unix epoch.
     created_ms: U64,
     cluster_id_length: U32,
     block_pool_id_length: U32,
 }
 
-/// The fields of the footer, which is a [`block`].
+/// The fields of the footer, which is stored as a [`block`].
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 struct FooterLayout {
-    /// The same as in the header.
+    /// Must match the txid in the header.
     txid: U64,
     file_length: U64,
     table_offset: U64,
@@ -89,19 +92,19 @@ struct FooterLayout {
     content_digest: Digest,
 }
 
-/// One section in the table.
+/// An entry in the section table.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 struct TableEntry {
     id: U32,
-    /// Bit 0: a side section.
+    /// Bit 0 is set for a side section.
     flags: U32,
     offset: U64,
     length: U64,
     digest: Digest,
 }
 
-/// What precedes the content of a chunk.
+/// The header that precedes a chunk's content.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 struct ChunkHead {
@@ -112,7 +115,8 @@ struct ChunkHead {
     crc: U32,
 }
 
-/// The first block. It names the namespace, so that a foreign image is refused before more is read.
+/// The first block. It identifies the namespace, so that an image from another namespace can be
+/// rejected without reading further.
 pub(crate) struct Header {
     pub(crate) version: FormatVersion,
     pub(crate) txid: TxId,
@@ -168,7 +172,7 @@ impl Header {
     }
 }
 
-/// The table of sections, which precedes the footer.
+/// Encodes the section table, which precedes the footer.
 pub(crate) fn encode_table(sections: &[SectionInfo]) -> Vec<u8> {
     let entry = |section: &SectionInfo| TableEntry {
         id: section.id.0.into(),
@@ -185,7 +189,8 @@ pub(crate) fn encode_table(sections: &[SectionInfo]) -> Vec<u8> {
         .to_vec()
 }
 
-/// The last block: the offset of the table, and what is known only at the end.
+/// The last block. It holds the table's offset and the values that are known only once everything
+/// else is written.
 pub(crate) struct Footer {
     pub(crate) version: FormatVersion,
     pub(crate) txid: TxId,
@@ -228,12 +233,13 @@ impl Footer {
         (footer.sections <= SECTIONS_MAX).then_some(footer)
     }
 
-    /// Bytes of the table.
+    /// The size of the section table in bytes.
     pub(crate) fn table_len(&self) -> usize {
         self.sections * size_of::<TableEntry>()
     }
 
-    /// The sections in the table. `None` when the table does not verify, or a section does not lie before it.
+    /// Decodes the section table. Returns `None` if the table fails verification or a section is
+    /// not located before it.
     pub(crate) fn sections(&self, table: &[u8]) -> Option<Vec<SectionInfo>> {
         if table.len() != self.table_len() || crc32c(table) != self.table_crc {
             return None;
@@ -259,7 +265,7 @@ impl Footer {
     }
 }
 
-/// The encoded head of a chunk.
+/// Encodes a chunk's header.
 pub(crate) fn chunk_head(section: SectionId, ordinal: u32, content: &[u8]) -> [u8; CHUNK_HEAD_LEN] {
     let mut head = ChunkHead {
         section: section.0.into(),
@@ -274,7 +280,7 @@ pub(crate) fn chunk_head(section: SectionId, ordinal: u32, content: &[u8]) -> [u
     zerocopy::transmute!(head)
 }
 
-/// Digest of all sections but side sections.
+/// Computes the digest of all sections except side sections.
 pub(crate) fn content_digest(sections: &[SectionInfo]) -> Digest {
     let mut compared: Vec<_> = sections.iter().filter(|section| !section.side).collect();
     compared.sort_by_key(|section| section.id);
@@ -291,7 +297,7 @@ pub(crate) fn content_digest(sections: &[SectionInfo]) -> Digest {
 mod tests {
     use super::*;
 
-    /// Gives a changed block a valid checksum.
+    /// Recomputes the checksum of a modified block.
     fn seal(bytes: &mut [u8]) {
         let (magic, body) = (
             *bytes.first_chunk().unwrap(),
@@ -300,8 +306,8 @@ mod tests {
         block::write(bytes, magic, 1, &(), &body);
     }
 
-    /// A block whose checksum matches may hold any values, if a peer sent it. Reading it must not panic, and every section
-    /// accepted lies before the table.
+    /// A block sent by a peer can have a valid checksum and still contain arbitrary values.
+    /// Decoding it must not panic, and every accepted section must be located before the table.
     #[test]
     fn random_fields_with_valid_checksums_do_not_panic() {
         let mut random = 88_172_645_463_325_252u64;

@@ -1,30 +1,32 @@
-//! Checkpoint images of the namespace: files of independent, checksummed sections, published atomically.
+//! Checkpoint images of the namespace. An image is a file of independent, checksummed sections, and
+//! is published atomically.
 //!
-//! `nodes/core/namesystem` defines what the sections hold. Here each is a stream of bytes that is read back exactly as written, or
-//! not at all.
+//! `nodes/core/namesystem` defines what the sections contain. This crate treats each section as a
+//! byte stream that is read back either exactly as written or not at all.
 //!
-//! # Files of an image directory
+//! # Files in an image directory
 //!
-//! | name | holds |
+//! | name | contents |
 //! |---|---|
-//! | `fsimage_<txid>` | a published image; `<txid>`, 20 digits, is the last transaction in it |
-//! | `fsimage_rollback_<txid>` | the namespace to which the rolling upgrade that began with `<txid>` can go back |
-//! | `fsimage.ckpt_<txid>`, `fsimage_rollback_<txid>.ckpt` | one being written |
-//! | `fsimage.ckpt_<txid>.recv` | one being received from another NameNode |
+//! | `fsimage_<txid>` | a published image; `<txid>` is its last transaction, as 20 digits |
+//! | `fsimage_rollback_<txid>` | the rollback image for the rolling upgrade that started at `<txid>` |
+//! | `fsimage.ckpt_<txid>`, `fsimage_rollback_<txid>.ckpt` | an image being written |
+//! | `fsimage.ckpt_<txid>.recv` | an image being received from another NameNode |
 //!
-//! An image gets its published name only after all of it is durable. So a published image that does not verify was damaged
-//! later, and never by a crash.
+//! An image gets its published name only once it is fully durable. If a published image fails
+//! verification, it must therefore have been corrupted later; a crash cannot be the cause.
 //!
-//! # An image
+//! # Image format
 //!
 //! ```text
-//! header block | chunks of all sections, back to back | table of sections | zeros to a whole block | footer block
+//! header block | chunks of all sections, back to back | section table | zero padding | footer block
 //! ```
 //!
-//! A chunk is `{section u32, ordinal u32, length u32, crc32c u32, content}`. Every chunk of a section but its last holds
-//! [`CHUNK_LEN`] bytes. So a reader knows what must come next, and notices a chunk in the wrong place. The table says where
-//! each section starts, so sections can be read in parallel. Digests are XXH3-128: they show damage and differences, but do
-//! not prove who wrote an image.
+//! A chunk is `{section u32, ordinal u32, length u32, crc32c u32, content}`. Every chunk except a
+//! section's last holds [`CHUNK_LEN`] bytes, so a reader always knows what to expect next and can
+//! detect a misplaced chunk. The table records where each section starts, which allows sections to
+//! be read in parallel. Digests are XXH3-128. They detect corruption and differences, but do not
+//! prove who wrote an image.
 #![forbid(unsafe_code)]
 
 mod copy;

@@ -9,9 +9,10 @@ use hadal_types::{FormatRange, TxId};
 use std::path::Path;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Bytes read at a time.
+/// Bytes per read.
 const READ_LEN: usize = 1 << 20;
-/// The same for a shard that also serves others: its other tasks wait while the digest of one read is computed.
+/// Bytes per read on a shard that is also serving requests. Its other tasks wait while each read is
+/// hashed.
 const SMALL_READ_LEN: usize = 256 << 10;
 
 /// An open image.
@@ -22,11 +23,13 @@ pub struct Image<D: Disk> {
 }
 
 impl<D: Disk> Image<D> {
-    /// Opens `fsimage_<txid>` in `directory` and checks header, footer, table and namespace. The content is verified when it
-    /// is read ([`Image::section`]), or all at once ([`Image::verify`]).
+    /// Opens `fsimage_<txid>` in `directory` and checks its header, footer, section table and
+    /// namespace. The content is verified as it is read ([`Image::section`]), or all at once by
+    /// [`Image::verify`].
     ///
     /// # Errors
-    /// [`ImageError::Damaged`], [`ImageError::OtherNamespace`], [`ImageError::UnknownVersion`], or the disk fails.
+    /// Returns [`ImageError::Damaged`], [`ImageError::OtherNamespace`],
+    /// [`ImageError::UnknownVersion`] or a disk error.
     pub async fn open(
         disk: &D,
         directory: &Path,
@@ -36,10 +39,10 @@ impl<D: Disk> Image<D> {
         Self::open_path(disk, &directory.join(image_name(txid)), txid, namespace_id).await
     }
 
-    /// Opens the image to which the rolling upgrade that began with this edit can go back.
+    /// Opens the rollback image for the rolling upgrade that started at `txid`.
     ///
     /// # Errors
-    /// As [`Image::open`].
+    /// See [`Image::open`].
     pub async fn open_rollback(
         disk: &D,
         directory: &Path,
@@ -50,10 +53,10 @@ impl<D: Disk> Image<D> {
         Self::open_path(disk, &path, txid, namespace_id).await
     }
 
-    /// As [`Image::open`], for a file of any name, namespace and txid.
+    /// Like [`Image::open`], but accepts any file name, namespace and txid.
     ///
     /// # Errors
-    /// As [`Image::open`]. When the header is damaged, the error names txid 0.
+    /// See [`Image::open`]. If the header is corrupt, the error reports txid 0.
     pub async fn open_file(disk: &D, path: &Path) -> Result<Self, ImageError> {
         let file = disk.open(path, OpenOptions::read().direct()).await?;
         let block = read_block(disk, &file, 0).await?;
@@ -131,24 +134,25 @@ impl<D: Disk> Image<D> {
         })
     }
 
-    /// Header, table and footer of the image.
+    /// The metadata from the image's header, section table and footer.
     #[must_use]
     pub fn info(&self) -> &ImageInfo {
         &self.info
     }
 
-    /// Reads everything and compares the digest of the file.
+    /// Reads the whole image and checks the file digest.
     ///
     /// # Errors
-    /// [`ImageError::Damaged`], or the disk fails.
+    /// Returns [`ImageError::Damaged`] or a disk error.
     pub async fn verify(&self) -> Result<(), ImageError> {
         self.verify_by(READ_LEN, async |_| {}).await
     }
 
-    /// As [`Image::verify`], in small pieces. After each, `pace` gets its length in bytes and is awaited before the next.
+    /// Like [`Image::verify`], but reads in small pieces. After each piece, it awaits `pace` with
+    /// the piece's length in bytes.
     ///
     /// # Errors
-    /// As [`Image::verify`].
+    /// See [`Image::verify`].
     pub async fn verify_paced(&self, pace: impl AsyncFnMut(u64)) -> Result<(), ImageError> {
         self.verify_by(SMALL_READ_LEN, pace).await
     }
@@ -177,8 +181,8 @@ impl<D: Disk> Image<D> {
         Ok(())
     }
 
-    /// Streams all sections in the order they were written, and verifies the whole file in the same pass. Trust the content
-    /// only after the end was reached without an error.
+    /// Streams all sections in the order they were written, verifying the whole file in the same
+    /// pass. Do not trust the content until the end has been reached without an error.
     #[must_use]
     pub fn contents(&self) -> Contents<'_, D> {
         Contents {
@@ -190,10 +194,10 @@ impl<D: Disk> Image<D> {
         }
     }
 
-    /// Streams one section. Several can be read in parallel.
+    /// Streams one section. Multiple sections can be read in parallel.
     ///
     /// # Errors
-    /// [`ImageError::NoSection`].
+    /// Returns [`ImageError::NoSection`] if the section does not exist.
     pub fn section(&self, id: SectionId) -> Result<SectionReader<'_, D>, ImageError> {
         let info = self.info.sections.iter().find(|section| section.id == id);
         let info = *info.ok_or(ImageError::NoSection {
@@ -203,10 +207,11 @@ impl<D: Disk> Image<D> {
         Ok(SectionReader::new(self, info))
     }
 
-    /// Bytes of the file, for a transfer. Not verified: the receiver does that. Fewer than asked only at the end of the file.
+    /// Reads raw bytes from the file for a transfer, leaving verification to the receiver. A short
+    /// read happens only at the end of the file.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// Returns an error if the disk fails.
     pub async fn read_raw(&self, offset: u64, length: usize) -> Result<Bytes, ImageError> {
         Ok(read_range(&self.disk, &self.file, offset, length).await?)
     }
@@ -224,7 +229,8 @@ async fn read_block<D: Disk>(disk: &D, file: &D::File, offset: u64) -> Result<By
     Ok(read_range(disk, file, offset, BLOCK_LEN).await?)
 }
 
-/// Reads any range, without a copy. Direct I/O needs whole blocks, so the bytes around it are read, too.
+/// Reads an arbitrary range without copying. Direct I/O works on whole blocks, so this also reads
+/// the surrounding bytes.
 async fn read_range<D: Disk>(
     disk: &D,
     file: &D::File,
@@ -263,22 +269,23 @@ impl<'a, D: Disk> SectionReader<'a, D> {
         }
     }
 
-    /// The section.
+    /// The metadata of the section being read.
     #[must_use]
     pub fn info(&self) -> &SectionInfo {
         &self.info
     }
 
-    /// The next piece, verified, at most [`CHUNK_LEN`] bytes; `None` at the end.
+    /// Returns the next verified piece of at most [`CHUNK_LEN`] bytes, or `None` at the end of the
+    /// section.
     ///
     /// # Errors
-    /// [`ImageError::Damaged`], or the disk fails. Nothing more comes after that.
+    /// Returns [`ImageError::Damaged`] or a disk error. No more data follows an error.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ImageError> {
         let chunk = self.next_chunk().await?;
         Ok(chunk.map(|chunk| chunk.slice(CHUNK_HEAD_LEN..)))
     }
 
-    /// As [`Self::next`], but with the head of the chunk.
+    /// Like [`Self::next`], but includes the chunk's header.
     async fn next_chunk(&mut self) -> Result<Option<Bytes>, ImageError> {
         let length = usize::try_from(self.left.min(CHUNK_LEN as u64)).expect("bounded");
         if length == 0 {
@@ -306,18 +313,18 @@ impl<'a, D: Disk> SectionReader<'a, D> {
 pub struct Contents<'a, D: Disk> {
     image: &'a Image<D>,
     digest: Xxh3,
-    /// Bytes of the file, from its start, that are in the digest.
+    /// The number of bytes hashed so far, counted from the start of the file.
     hashed: u64,
     sections: core::slice::Iter<'a, SectionInfo>,
     section: Option<SectionReader<'a, D>>,
 }
 
 impl<D: Disk> Contents<'_, D> {
-    /// The next piece of a section, verified, at most [`CHUNK_LEN`] bytes. `None` at the end, after the digest of the whole
-    /// file was found right.
+    /// Returns the next verified piece of a section, of at most [`CHUNK_LEN`] bytes. Returns `None`
+    /// at the end of the image, once the digest of the whole file has been verified.
     ///
     /// # Errors
-    /// [`ImageError::Damaged`], or the disk fails. Nothing more comes after that.
+    /// Returns [`ImageError::Damaged`] or a disk error. No more data follows an error.
     pub async fn next(&mut self) -> Result<Option<(SectionId, Bytes)>, ImageError> {
         loop {
             if let Some(section) = &mut self.section
@@ -342,7 +349,8 @@ impl<D: Disk> Contents<'_, D> {
         Ok(None)
     }
 
-    /// Adds the bytes up to `end` to the digest: those that belong to no section, such as header and table.
+    /// Hashes the bytes up to `end`. This covers the parts outside any section, such as the header
+    /// and the table.
     async fn hash_to(&mut self, end: u64) -> Result<(), ImageError> {
         if end < self.hashed {
             return Err(self.image.damaged("table", end));

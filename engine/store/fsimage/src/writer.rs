@@ -12,22 +12,23 @@ use std::path::{Path, PathBuf};
 use store_record::checksum::crc32c;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Bytes collected before a write. Other tasks of the shard wait while so much is copied and hashed, so it is small.
+/// The number of bytes to buffer before writing. It is small because the shard's other tasks wait
+/// while this much data is copied and hashed.
 const STAGE_LEN: usize = 256 << 10;
 
-/// A file that only grows. It is written in whole blocks, and its digest is computed on the way.
+/// An append-only file that is written in whole blocks and hashed as it is written.
 pub(crate) struct Sink<D: Disk> {
     disk: D,
     pub(crate) file: D::File,
     pub(crate) path: PathBuf,
     stage: Vec<u8>,
-    /// File offset of the stage.
+    /// The file offset of the staged bytes.
     offset: u64,
     digest: Xxh3,
 }
 
 impl<D: Disk> Sink<D> {
-    /// Creates the file. One that an earlier attempt left behind is replaced.
+    /// Creates the file, replacing any left over from an earlier attempt.
     pub(crate) async fn create(disk: &D, path: PathBuf) -> Result<Self, DiskError> {
         match disk.remove_file(&path).await {
             Ok(()) => {}
@@ -45,7 +46,7 @@ impl<D: Disk> Sink<D> {
         })
     }
 
-    /// Bytes so far.
+    /// The number of bytes appended so far, including staged bytes.
     pub(crate) fn length(&self) -> u64 {
         self.offset + self.stage.len() as u64
     }
@@ -54,12 +55,13 @@ impl<D: Disk> Sink<D> {
         self.stage.extend_from_slice(bytes);
     }
 
-    /// Digest of everything flushed.
+    /// The digest of everything flushed so far.
     pub(crate) fn digest(&self) -> Digest {
         self.digest.digest128().to_le_bytes()
     }
 
-    /// Writes the whole blocks among the collected bytes, but not the last `keep` bytes. Does nothing while there are few.
+    /// Writes out the staged bytes that form whole blocks, holding back the last `keep` bytes. Does
+    /// nothing until enough bytes have accumulated.
     pub(crate) async fn flush_most(&mut self, keep: usize) -> Result<(), DiskError> {
         let bytes = self.stage.len().saturating_sub(keep) / ALIGN * ALIGN;
         if bytes >= STAGE_LEN {
@@ -69,7 +71,7 @@ impl<D: Disk> Sink<D> {
         }
     }
 
-    /// Writes all collected bytes, which must be whole blocks.
+    /// Writes out all staged bytes, which must form whole blocks.
     pub(crate) async fn flush_all(&mut self) -> Result<(), DiskError> {
         assert!(
             self.stage.len().is_multiple_of(ALIGN),
@@ -94,8 +96,8 @@ impl<D: Disk> Sink<D> {
         Ok(())
     }
 
-    /// Makes the content durable, then renames the file to its published name. In this order a crash never leaves a
-    /// published image that is not whole.
+    /// Makes the content durable and then renames the file to its published name. This order
+    /// ensures that a crash never leaves an incomplete image published.
     pub(crate) async fn publish(&self, name: &str) -> Result<(), DiskError> {
         let directory = self.path.parent().expect("images live in a directory");
         self.file.sync_data().await?;
@@ -114,17 +116,18 @@ struct Current {
     info: SectionInfo,
     digest: Xxh3,
     chunks: u32,
-    /// Content of the chunk not yet sealed.
+    /// The content of the chunk that is still being filled.
     chunk: Vec<u8>,
 }
 
-/// Writes an image, section by section, into `fsimage.ckpt_<txid>`.
+/// Writes an image to `fsimage.ckpt_<txid>`, one section at a time.
 ///
-/// When dropped, it leaves the unfinished file. That is never read, and removed by the next writer of this txid or by
-/// [`crate::retain`]. [`ImageWriter::abort`] removes it at once.
+/// Dropping the writer leaves the unfinished file behind. That file is never read, and it is
+/// removed by the next writer for the same txid or by [`crate::retain`]. Use [`ImageWriter::abort`]
+/// to remove it immediately.
 pub struct ImageWriter<D: Disk> {
     sink: Sink<D>,
-    /// The name it gets when it is complete.
+    /// The name that the file gets once it is complete.
     name: String,
     namespace: NamespaceInfo,
     version: FormatVersion,
@@ -134,10 +137,11 @@ pub struct ImageWriter<D: Disk> {
 }
 
 impl<D: Disk> ImageWriter<D> {
-    /// Starts the image of `namespace` up to `txid` in `directory`, which must exist. `version` is the format of its content.
+    /// Starts an image of `namespace` at `txid` in `directory`, which must exist. `version` is the
+    /// format version of the content.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// Returns an error if the disk fails.
     pub async fn create(
         disk: &D,
         directory: &Path,
@@ -149,10 +153,11 @@ impl<D: Disk> ImageWriter<D> {
         Self::begin(disk, directory, names, namespace, txid, version).await
     }
 
-    /// As [`ImageWriter::create`], for an image to which a rolling upgrade can go back ([`rollback_image_name`]).
+    /// Like [`ImageWriter::create`], but for a rolling upgrade's rollback image (see
+    /// [`rollback_image_name`]).
     ///
     /// # Errors
-    /// When the disk fails.
+    /// Returns an error if the disk fails.
     pub async fn create_rollback(
         disk: &D,
         directory: &Path,
@@ -164,7 +169,8 @@ impl<D: Disk> ImageWriter<D> {
         Self::begin(disk, directory, names, namespace, txid, version).await
     }
 
-    /// The file has the first name while it is written, and gets the second one when it is complete.
+    /// Starts an image that is written as `unfinished` and renamed to `published` once it is
+    /// complete.
     async fn begin(
         disk: &D,
         directory: &Path,
@@ -186,11 +192,12 @@ impl<D: Disk> ImageWriter<D> {
         })
     }
 
-    /// Ends the current section and starts the next. A `side` section is not part of the content digest, which two NameNodes
-    /// compare.
+    /// Ends the current section and starts a new one. A `side` section is excluded from the content
+    /// digest that NameNodes compare.
     ///
     /// # Panics
-    /// On a second section with that id, or more than [`SECTIONS_MAX`] sections.
+    /// Panics if `id` has already been used or the image would have more than [`SECTIONS_MAX`]
+    /// sections.
     pub fn section(&mut self, id: SectionId, side: bool) {
         self.end_section();
         assert!(
@@ -217,13 +224,13 @@ impl<D: Disk> ImageWriter<D> {
         });
     }
 
-    /// Appends content to the section started last.
+    /// Appends content to the current section.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// Returns an error if the disk fails.
     ///
     /// # Panics
-    /// Before the first section.
+    /// Panics if no section has been started.
     pub async fn write(&mut self, content: Bytes) -> Result<(), ImageError> {
         let mut rest = &content[..];
         while !rest.is_empty() {
@@ -239,7 +246,7 @@ impl<D: Disk> ImageWriter<D> {
         Ok(())
     }
 
-    /// Moves the chunk to the sink.
+    /// Moves the current chunk to the sink.
     fn seal_chunk(&mut self) {
         let Some(current) = self.current.as_mut() else {
             return;
@@ -269,7 +276,7 @@ impl<D: Disk> ImageWriter<D> {
         }
     }
 
-    /// Content bytes so far, for throttling and progress.
+    /// The number of content bytes written so far, for throttling and progress reporting.
     #[must_use]
     pub fn content_bytes(&self) -> u64 {
         let open = self.current.as_ref().map_or(0, |current| {
@@ -282,21 +289,23 @@ impl<D: Disk> ImageWriter<D> {
             + open
     }
 
-    /// Writes table and footer, syncs, and renames the file to `fsimage_<txid>`. The image is published and durable when this
-    /// returns.
+    /// Writes the section table and footer, syncs the file, and renames it to `fsimage_<txid>`.
+    /// When this returns, the image is published and durable.
     ///
     /// # Errors
-    /// When the disk fails. The image may be published even so, if the last step failed: see [`crate::list`].
+    /// Returns an error if the disk fails. If only the last step failed, the image may still have
+    /// been published; see [`crate::list`].
     pub async fn finish(self) -> Result<ImageInfo, ImageError> {
         let finished = self.finish_unless(&|| false).await?;
         Ok(finished.expect("it is never told to stop"))
     }
 
-    /// As [`ImageWriter::finish`], but gives up when `stop` returns true before the image is published, so that a failover
-    /// need not wait. Returns `None` then, and removes the file.
+    /// Like [`ImageWriter::finish`], but aborts if `stop` returns true before the image is
+    /// published, so that a failover does not have to wait. In that case, it removes the file and
+    /// returns `None`.
     ///
     /// # Errors
-    /// As [`ImageWriter::finish`].
+    /// See [`ImageWriter::finish`].
     pub async fn finish_unless(
         mut self,
         stop: &dyn Fn() -> bool,
@@ -343,10 +352,10 @@ impl<D: Disk> ImageWriter<D> {
         }))
     }
 
-    /// Gives up and removes the unfinished file.
+    /// Aborts the image and removes the unfinished file.
     ///
     /// # Errors
-    /// When the disk fails. What is left is never read.
+    /// Returns an error if the disk fails. A leftover file is never read.
     pub async fn abort(self) -> Result<(), ImageError> {
         Ok(self.sink.abort().await?)
     }

@@ -1,4 +1,4 @@
-//! Images are written, read, received and damaged, and the machine crashes meanwhile.
+//! Tests writing, reading and receiving images, including under corruption and crashes.
 
 use bytes::Bytes;
 use hadal_env::Disk;
@@ -53,10 +53,11 @@ fn bytes(seed: u64, length: usize) -> Vec<u8> {
         .collect()
 }
 
-/// Id, side, content.
+/// The ID, side flag and content of each section.
 type Sections = Vec<(SectionId, bool, Vec<u8>)>;
 
-/// Section contents of the image at `txid`, in the order they are written; `size` scales them.
+/// Returns the sections of the image at `txid`, in the order they are written. Their lengths are
+/// multiples of `size`.
 fn sections(txid: u64, size: usize) -> [(SectionId, bool, Vec<u8>); 4] {
     [
         (INODES, false, bytes(txid, size * 3)),
@@ -78,7 +79,7 @@ async fn write(disk: &MemDisk, txid: u64, size: usize) -> Result<ImageInfo, Imag
     writer.finish().await
 }
 
-/// The bytes of version 1 never change: disks have them.
+/// The version 1 encoding must never change, because existing disks use it.
 #[test]
 fn the_bytes_of_an_image_are_fixed() {
     let disk = new_disk();
@@ -103,7 +104,7 @@ fn the_bytes_of_an_image_are_fixed() {
         bytes.map(|byte| format!("{byte:02x}")).collect()
     };
     assert_eq!(bytes.len(), 3 * 4096);
-    // The header, the chunks with the table, and the footer.
+    // Check the header, then the chunks and table, then the footer.
     assert_eq!(
         hex(0, 57),
         "484144414c494d4701000000bf6c298b090000000000000007000000000000000068e5cf8b01000005000000\
@@ -196,8 +197,8 @@ fn a_published_image_is_read_back() {
     }
 }
 
-/// Two NameNodes with the same namespace have the same content digest, whatever the order of the sections and whatever is in
-/// side sections.
+/// NameNodes with the same namespace get the same content digest, regardless of section order and
+/// the contents of side sections.
 #[test]
 fn the_compared_digest_depends_on_the_content_alone() {
     let digests = |edit: &dyn Fn(&mut Sections)| {
@@ -236,7 +237,8 @@ fn the_compared_digest_depends_on_the_content_alone() {
     );
 }
 
-/// An image of another namespace is an operator's mistake: it is refused, not passed over.
+/// An image from another namespace indicates an operator mistake, so it causes an error instead of
+/// being skipped.
 #[test]
 fn an_image_of_another_namespace_is_refused() {
     let disk = new_disk();
@@ -252,7 +254,7 @@ fn an_image_of_another_namespace_is_refused() {
     ));
 }
 
-/// When the newest images are damaged, the one before is loaded, and the damaged ones are named.
+/// If the newest images are corrupt, an older one is loaded and the corrupt ones are reported.
 #[test]
 fn an_unreadable_image_is_passed_over_and_reported() {
     let disk = new_disk();
@@ -295,7 +297,8 @@ fn an_unreadable_image_is_passed_over_and_reported() {
     }
 }
 
-/// The newest two images stay, unfinished files below them go, and a checkpoint that runs is left alone.
+/// Retention keeps the newest two images, removes older unfinished files, and leaves a running
+/// checkpoint alone.
 #[test]
 fn the_newest_images_are_kept_and_leftovers_removed() {
     let disk = new_disk();
@@ -345,7 +348,7 @@ fn the_newest_images_are_kept_and_leftovers_removed() {
     );
 }
 
-/// An abandoned checkpoint is never read, and does not block the next one.
+/// An abandoned checkpoint is never read and does not block the next one.
 #[test]
 fn an_abandoned_image_is_not_read_and_blocks_nothing() {
     let disk = new_disk();
@@ -375,7 +378,7 @@ fn an_abandoned_image_is_not_read_and_blocks_nothing() {
     assert_eq!(disk.names(DIRECTORY), ["fsimage_00000000000000000007"]);
 }
 
-/// A received image is verified as a whole before it is published.
+/// A received image is fully verified before it is published.
 #[test]
 fn a_received_image_is_verified_before_it_is_published() {
     let source = new_disk();
@@ -436,8 +439,9 @@ fn a_received_image_is_verified_before_it_is_published() {
     ));
 }
 
-/// Every bit of an image is flipped, it is cut, and every sector is overwritten. The image is refused each time; every fifth
-/// time the reading in one pass is checked, too. Single sections give the right bytes or an error.
+/// Flips every bit of an image, truncates it, and overwrites every sector. The image must be
+/// rejected each time, and every fifth case also checks single-pass reading. Reading an individual
+/// section must return either the correct bytes or an error.
 #[test]
 fn damage_anywhere_in_an_image_is_noticed() {
     let disk = new_disk();
@@ -505,8 +509,9 @@ fn damage_anywhere_in_an_image_is_noticed() {
     });
 }
 
-/// The disk fails, or power does, at every operation of a checkpoint. There always is a readable image: the new one if its
-/// publication was reported, else either. A published image is always whole.
+/// Injects a disk failure or power loss at every step of a checkpoint. A readable image must always
+/// exist: the new one if the checkpoint reported success, and otherwise either one. A published
+/// image must always be complete.
 #[test]
 fn a_crash_while_publishing_leaves_a_whole_image() {
     let size = CHUNK_LEN / 2 + 1000;
@@ -588,7 +593,8 @@ fn a_crash_while_publishing_leaves_a_whole_image() {
     );
 }
 
-/// Checkpoints come and go, and the image for a rollback stays until its upgrade ends. It is never what a NameNode starts from.
+/// A rollback image outlives any number of checkpoints and is kept until its upgrade ends. A
+/// NameNode never picks it as the image to start from.
 #[test]
 fn an_image_for_a_rollback_stays_until_the_upgrade_ends() {
     let disk = new_disk();

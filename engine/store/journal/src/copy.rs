@@ -1,4 +1,4 @@
-//! Replacing a segment by a copy from a peer.
+//! Replaces a segment with a copy fetched from a peer.
 
 use crate::header::{HEADER_LEN, SegmentHeader, copy_name, finalised_name, in_progress_name};
 use crate::journal::Journal;
@@ -10,14 +10,15 @@ use hadal_types::{Epoch, FormatVersion, TxId};
 use std::path::PathBuf;
 use std::rc::Rc;
 
-/// Collected before a write.
+/// The number of bytes to buffer before writing.
 const STAGE_LEN: usize = 1 << 20;
 const BLOCK: u64 = ALIGN as u64;
 
-/// A segment being fetched from a peer, in a file of its own (`edits_<first>.copy`).
+/// A segment that is being fetched from a peer into a separate file (`edits_<first>.copy`).
 ///
-/// The header is written last, after the records are durable: a copy with a header is complete. A copy that was not
-/// installed before a crash is removed when the journal is opened.
+/// The header is written last, once the records are durable, so a copy that has a header is
+/// complete. If the node crashes before installing a copy, the copy is removed when the journal is
+/// next opened.
 pub struct SegmentCopy<D: Disk> {
     disk: D,
     file: D::File,
@@ -31,10 +32,10 @@ pub struct SegmentCopy<D: Disk> {
     digest: Digest,
     epoch: Epoch,
     stage: Vec<u8>,
-    /// File offset of the stage.
+    /// The file offset of the staged bytes.
     offset: u64,
     finished: bool,
-    /// Held as long as the copy is.
+    /// Lets the journal detect that this copy is still in use.
     _held: Rc<()>,
 }
 
@@ -45,22 +46,23 @@ impl<D: Disk> SegmentCopy<D> {
         self.first
     }
 
-    /// The txid that has to come next.
+    /// The next txid expected.
     #[must_use]
     pub fn next(&self) -> TxId {
         self.next
     }
 
-    /// Running digest behind what was copied.
+    /// The running digest after the records copied so far.
     #[must_use]
     pub fn digest(&self) -> Digest {
         self.digest
     }
 
-    /// Appends framed records, verified and chained to those before.
+    /// Verifies framed records, chains them to the previous ones, and appends them.
     ///
     /// # Errors
-    /// [`JournalError::Batch`] without having written anything, or the disk fails: then drop the copy and begin anew.
+    /// Returns [`JournalError::Batch`] if the records are invalid, in which case nothing is
+    /// written. After a disk error, drop the copy and start over.
     pub async fn write(&mut self, framed: Bytes) -> Result<(), JournalError> {
         assert!(!self.finished, "the copy is finished");
         let batch = Batch::verify(framed, self.next, self.digest)?;
@@ -81,7 +83,7 @@ impl<D: Disk> SegmentCopy<D> {
         Ok(())
     }
 
-    /// Writes the first `bytes` of the stage, whole blocks.
+    /// Writes out the first `bytes` staged bytes, which must form whole blocks.
     async fn flush(&mut self, bytes: usize) -> Result<(), DiskError> {
         if bytes > 0 {
             let mut buf = self.disk.buf(bytes).await;
@@ -93,11 +95,12 @@ impl<D: Disk> SegmentCopy<D> {
         Ok(())
     }
 
-    /// Makes the copy durable; it must end at `last` with running digest `digest`.
+    /// Makes the copy durable. It must end at `last`, with the running digest `digest`.
     ///
     /// # Errors
-    /// [`JournalError::NotWritten`] or [`JournalError::HoldsMore`] when it ends elsewhere,
-    /// [`JournalError::DigestDiffers`], or the disk fails.
+    /// Returns [`JournalError::NotWritten`] or [`JournalError::HoldsMore`] if the copy ends at a
+    /// different txid, [`JournalError::DigestDiffers`] if the digest does not match, or a disk
+    /// error.
     pub async fn finish(&mut self, last: TxId, digest: Digest) -> Result<(), JournalError> {
         let (first, have) = (self.first, TxId(self.next.0 - 1));
         if have < last || have < first {
@@ -145,20 +148,21 @@ impl<D: Disk> SegmentCopy<D> {
         self.file.sync_data().await
     }
 
-    /// Gives the copy up and removes its file.
+    /// Aborts the copy and removes its file.
     ///
     /// # Errors
-    /// When the disk fails; what is left is removed when the next copy begins.
+    /// Returns an error if the disk fails. A leftover file is removed when the next copy starts.
     pub async fn abort(self) -> Result<(), DiskError> {
         self.disk.remove_file(&self.path).await
     }
 }
 
 impl<D: Disk> Journal<D> {
-    /// Starts fetching a segment from a peer, beside the one that may be here. An earlier copy of it is dropped.
+    /// Starts fetching a segment from a peer, leaving any local version in place. Discards any
+    /// earlier copy of the same segment.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// Returns an error if the disk fails.
     pub async fn begin_copy(
         &self,
         first: TxId,
@@ -200,12 +204,14 @@ impl<D: Disk> Journal<D> {
         })
     }
 
-    /// Puts a finished copy in the place of the segment here, if any. Durable on return; after a crash there is the
-    /// old segment or the copy. The segment is not open for appending afterwards.
+    /// Installs a finished copy, replacing the local segment if there is one. The change is durable
+    /// when this returns, and a crash leaves either the old segment or the copy. The installed
+    /// segment is not open for appending.
     ///
     /// # Errors
-    /// [`JournalError::NoSegment`] when the file of the copy is gone, [`JournalError::AlreadyFinalised`] with another
-    /// end, or the disk fails.
+    /// Returns [`JournalError::NoSegment`] if the copy's file no longer exists,
+    /// [`JournalError::AlreadyFinalised`] if the local segment was finalized at a different txid,
+    /// or a disk error.
     pub async fn install(
         &self,
         copy: SegmentCopy<D>,
@@ -221,7 +227,7 @@ impl<D: Disk> Journal<D> {
             .ok()
             .map(|segment| segment.info.clone());
         if !self.disk.exists(&copy.path).await? {
-            // A newer copy of the segment, or a purge, removed it.
+            // The file was removed by a purge or by a newer copy of the same segment.
             return Err(JournalError::NoSegment { first });
         }
         let finalised = there.as_ref().filter(|info| info.finalised);

@@ -1,45 +1,45 @@
-//! What can go wrong with the journal on this disk.
+//! Errors from the local journal.
 
 use hadal_env::DiskError;
 use hadal_types::{Epoch, FormatRange, FormatVersion, TxId};
 
-/// Why a batch of framed records was refused before it touched the disk.
+/// The reason a batch of framed records was rejected before being written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BatchError {
-    /// No record in it.
+    /// The batch has no records.
     #[error("a batch must hold at least one record")]
     Empty,
-    /// More bytes than [`crate::BATCH_BYTES_MAX`].
+    /// The batch is larger than [`crate::BATCH_BYTES_MAX`].
     #[error("batch of {0} bytes exceeds the cap of {cap} bytes", cap = crate::BATCH_BYTES_MAX)]
     TooLong(usize),
-    /// A record announces more than [`crate::PAYLOAD_BYTES_MAX`].
+    /// A record's declared length exceeds [`crate::PAYLOAD_BYTES_MAX`].
     #[error("record behind {after} announces {length} bytes, cap is {cap}", cap = crate::PAYLOAD_BYTES_MAX)]
     RecordTooLong {
-        /// Last good record before it.
+        /// The last valid record before the oversized one.
         after: TxId,
-        /// Bytes announced.
+        /// The declared payload length in bytes.
         length: usize,
     },
-    /// The bytes end inside a record.
+    /// The batch ends in the middle of a record.
     #[error("batch ends inside the record behind {0}")]
     Cut(TxId),
-    /// A checksum does not match: damaged on the way.
+    /// A checksum does not match, so the batch was corrupted in transit.
     #[error("record behind {0} does not match its checksum")]
     Checksum(TxId),
-    /// Transactions must follow each other without gaps.
+    /// The txids are not consecutive.
     #[error("expected txid {expected}, batch has {found}")]
     Gap {
-        /// The txid that had to come.
+        /// The txid that should have come next.
         expected: TxId,
-        /// The one that came.
+        /// The txid that the record actually has.
         found: TxId,
     },
-    /// Epochs never go down inside a log.
+    /// A record's epoch is lower than its predecessor's. Epochs must never decrease within a log.
     #[error("epoch {found} behind epoch {before}")]
     EpochWentDown {
-        /// Epoch of the record before.
+        /// The previous record's epoch.
         before: Epoch,
-        /// Epoch found.
+        /// This record's epoch.
         found: Epoch,
     },
 }
@@ -47,26 +47,26 @@ pub enum BatchError {
 /// A failed journal operation.
 #[derive(Debug, thiserror::Error)]
 pub enum JournalError {
-    /// The disk failed. After a failed write or sync the journal is poisoned: see [`JournalError::Poisoned`].
+    /// The disk failed. A failed write or sync poisons the journal; see [`JournalError::Poisoned`].
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// An earlier write or sync failed, or was abandoned half way; nothing is written any more until the
-    /// journal is opened anew. Final: the process has to stop.
+    /// An earlier write or sync failed or was canceled partway through, so the journal accepts no
+    /// more writes until it is reopened. This is fatal, and the process must exit.
     #[error("journal takes no more writes: {0}; restart the node after the disk has been seen to")]
     Poisoned(String),
-    /// The batch itself is not acceptable.
+    /// The batch is invalid.
     #[error(transparent)]
     Batch(#[from] BatchError),
     /// No segment is open for appending.
     #[error("no segment is open for appending; start one first")]
     NoOpenSegment,
-    /// More is waiting to be written than [`crate::QUEUE_BYTES_MAX`] allows.
+    /// The write queue would exceed [`crate::QUEUE_BYTES_MAX`].
     #[error("{queued} bytes wait to be written already, cap is {cap}", cap = crate::QUEUE_BYTES_MAX)]
     QueueFull {
-        /// Bytes waiting.
+        /// The number of bytes already queued.
         queued: usize,
     },
-    /// The batch does not continue the log: the node missed some.
+    /// The batch does not continue the log, because this node missed some edits.
     #[error("out of sync: next txid here is {expected}, batch starts at {found}")]
     OutOfSync {
         /// Next txid of the open segment.
@@ -74,14 +74,14 @@ pub enum JournalError {
         /// First txid of the batch.
         found: TxId,
     },
-    /// The records before the batch are not the ones the batch was made for.
+    /// The local log differs from the one that the batch was built on.
     #[error("log up to {at} differs from the writer's: digests do not match")]
     DigestDiffers {
-        /// Where the digests were compared.
+        /// The txid at which the digests were compared.
         at: TxId,
     },
-    /// The segment holds a bad record. Nothing is appended, cut or zeroed there until a recovery or a repair has
-    /// decided, because the record may have been acknowledged.
+    /// The segment contains a bad record. The record may have been acknowledged, so nothing in the
+    /// segment is appended, truncated or zeroed until recovery or repair has resolved it.
     #[error("segment {first} is unreadable from txid {from} on; it waits for recovery or repair")]
     Unreadable {
         /// First txid of the segment.
@@ -92,53 +92,54 @@ pub enum JournalError {
     /// There is no such segment.
     #[error("no segment starts at txid {first}")]
     NoSegment {
-        /// First txid asked for.
+        /// The requested first txid.
         first: TxId,
     },
-    /// A segment with records starts there already.
+    /// A segment with records already starts at this txid.
     #[error("a segment with records already starts at txid {first} (finalised: {finalised})")]
     SegmentExists {
-        /// First txid.
+        /// First txid of the segment.
         first: TxId,
-        /// It is finalised.
+        /// Whether the existing segment is finalized.
         finalised: bool,
     },
-    /// The segment is finalised with another end.
+    /// The segment has already been finalized at a different txid.
     #[error("segment {first} is already finalised at {last}")]
     AlreadyFinalised {
-        /// First txid.
+        /// First txid of the segment.
         first: TxId,
-        /// Where it ends.
+        /// Last txid of the segment.
         last: TxId,
     },
-    /// The segment ends before the txid asked for.
+    /// The segment ends before the requested txid.
     #[error("segment {first} is only written up to {have}, cannot finalise at {asked}")]
     NotWritten {
-        /// First txid.
+        /// First txid of the segment.
         first: TxId,
-        /// Last txid on this disk; below `first` when it is empty.
+        /// The last txid on this disk, which is less than `first` if the segment is empty.
         have: TxId,
-        /// Last txid asked for.
+        /// The requested last txid.
         asked: TxId,
     },
-    /// The segment holds records behind the txid asked for: out of step with the recovery decision.
+    /// The segment has records after the requested txid, so it disagrees with the recovery
+    /// decision.
     #[error(
         "segment {first} holds records up to {have}, cannot finalise at {asked}; cut or copy first"
     )]
     HoldsMore {
-        /// First txid.
+        /// First txid of the segment.
         first: TxId,
         /// Last txid on this disk.
         have: TxId,
-        /// Last txid asked for.
+        /// The requested last txid.
         asked: TxId,
     },
-    /// No segment holds that txid.
+    /// No segment contains the requested txid.
     #[error("txid {txid} is not on this disk; segments here start at {oldest:?}")]
     NotHere {
-        /// The txid asked for.
+        /// The requested txid.
         txid: TxId,
-        /// First txid of the oldest segment, when there is one.
+        /// First txid of the oldest segment, if any.
         oldest: Option<TxId>,
     },
     /// The directory belongs to another namespace.
@@ -146,21 +147,21 @@ pub enum JournalError {
     OtherNamespace {
         /// First txid of the segment.
         first: TxId,
-        /// Namespace id in its header.
+        /// The namespace ID in the segment's header.
         found: u64,
-        /// Ours.
+        /// This journal's namespace ID.
         expected: u64,
     },
-    /// Written by software that is too new, or too old.
+    /// The segment was written by software that is too new or too old.
     #[error(
         "segment {first} is stored in format version {found}, and this software reads {readable}"
     )]
     UnknownVersion {
         /// First txid of the segment.
         first: TxId,
-        /// The version in its header.
+        /// The version in the segment's header.
         found: FormatVersion,
-        /// What can be read.
+        /// The versions that this software can read.
         readable: FormatRange,
     },
 }

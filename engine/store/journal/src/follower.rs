@@ -1,7 +1,8 @@
-//! Reading a journal that another process writes: a standby on a shared directory.
+//! Reads a journal that another process is writing, as a standby does with a shared directory.
 //!
-//! Reads only. The writer may finalise, restart or purge segments at any moment. So every read opens its file anew and
-//! verifies each record. Opening it anew is also what makes network file systems show writes of another host.
+//! This module never writes. The writer may finalize, restart or purge segments at any time, so
+//! every read reopens its file and verifies each record. Reopening is also what makes network file
+//! systems show writes from another host.
 
 use crate::header::{HEADER_LEN, Name, finalised_name, in_progress_name};
 use crate::read::next_record;
@@ -13,22 +14,23 @@ use hadal_env::{Disk, DiskError, OpenOptions};
 use hadal_types::TxId;
 use std::path::{Path, PathBuf};
 
-/// Bytes of records a read hands out at most, beside one record that is larger.
+/// The target size of a read, in bytes. A read can exceed it by one record.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// A segment as its file name tells.
+/// A segment, as described by its file name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Listed {
-    /// First txid.
+    /// First txid of the segment.
     pub first: TxId,
-    /// Last txid of a finalised one; `None` for one in progress.
+    /// Last txid of the segment, or `None` if it is still in progress.
     pub last: Option<TxId>,
 }
 
-/// The segments of a directory, by first txid, without touching it. Empty when there is no directory.
+/// Lists a directory's segments in txid order, without modifying anything. Returns an empty list if
+/// the directory does not exist.
 ///
 /// # Errors
-/// When the disk fails.
+/// Returns an error if the disk fails.
 pub async fn list<D: Disk>(disk: &D, directory: &Path) -> Result<Vec<Listed>, DiskError> {
     if !disk.exists(directory).await? {
         return Ok(Vec::new());
@@ -43,7 +45,7 @@ pub async fn list<D: Disk>(disk: &D, directory: &Path) -> Result<Vec<Listed>, Di
             Name::InProgress(first) => Listed { first, last: None },
             _ => continue,
         };
-        // A finalised one counts, should the other name still be there.
+        // If both names exist, the finalized one takes precedence.
         match segments
             .iter_mut()
             .find(|known| known.first == listed.first)
@@ -56,17 +58,17 @@ pub async fn list<D: Disk>(disk: &D, directory: &Path) -> Result<Vec<Listed>, Di
     Ok(segments)
 }
 
-/// Reads a journal of another process from one record on. See the module's documentation.
+/// Reads another process's journal, starting at a given record. See the module documentation.
 pub struct Follower<D: Disk> {
     disk: D,
     directory: PathBuf,
     namespace_id: u64,
-    /// The segment read last, and the place in it.
+    /// The segment that was read last, and the position in it.
     place: Option<(Listed, Entry)>,
 }
 
 impl<D: Disk> Follower<D> {
-    /// A follower of the journal in `directory`.
+    /// Creates a follower for the journal in `directory`.
     pub fn new(disk: D, directory: PathBuf, namespace_id: u64) -> Self {
         Self {
             disk,
@@ -76,12 +78,13 @@ impl<D: Disk> Follower<D> {
         }
     }
 
-    /// Records from `from` on, up to `upto` at most, of one segment. The caller must know that the log is committed up
-    /// to `upto`; the files do not tell. `None`: not to be seen yet.
+    /// Reads records from a single segment, starting at `from` and going no further than `upto`.
+    /// Returns `None` if the records are not visible yet. The caller must know that the log is
+    /// committed up to `upto`, because the files do not record that.
     ///
     /// # Errors
-    /// [`JournalError::NotHere`] when the records were purged, [`JournalError::Unreadable`] when a finalised segment is
-    /// damaged, [`JournalError::OtherNamespace`], or the disk fails.
+    /// Returns [`JournalError::NotHere`] if the records were purged, [`JournalError::Unreadable`]
+    /// if a finalized segment is corrupt, [`JournalError::OtherNamespace`], or a disk error.
     pub async fn read(&mut self, from: TxId, upto: TxId) -> Result<Option<Batch>, JournalError> {
         if upto < from {
             return Ok(None);
@@ -128,7 +131,7 @@ impl<D: Disk> Follower<D> {
         self.read_at(*listed, place, from, upto).await
     }
 
-    /// `None` when the file went away or has no such record yet.
+    /// Opens a segment's file, or returns `None` if it no longer exists.
     async fn open(&self, listed: Listed) -> Result<Option<D::File>, JournalError> {
         let name = match listed.last {
             Some(last) => finalised_name(listed.first, last),
@@ -137,13 +140,13 @@ impl<D: Disk> Follower<D> {
         let path = self.directory.join(name);
         match self.disk.open(&path, OpenOptions::read().direct()).await {
             Ok(file) => Ok(Some(file)),
-            // Finalised, replaced or purged since it was listed.
+            // The segment was finalized, replaced or purged after it was listed.
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Walks from a known place to `from`, then takes records.
+    /// Skips from a known position to `from`, and then collects records.
     async fn read_at(
         &mut self,
         listed: Listed,
@@ -192,7 +195,8 @@ impl<D: Disk> Follower<D> {
         )))
     }
 
-    /// What is not there in a segment in progress may come; in a finalised one it is damage.
+    /// Handles a missing record. In an in-progress segment it may still arrive, but in a finalized
+    /// segment it indicates corruption.
     fn unreadable(&self, listed: Listed, from: TxId) -> Result<Option<Batch>, JournalError> {
         match listed.last {
             None => Ok(None),

@@ -1,4 +1,4 @@
-//! The first block of a segment, and names of files.
+//! The segment header, and the names of journal files.
 
 use crate::Digest;
 use hadal_env::ALIGN;
@@ -7,11 +7,11 @@ use store_record::block;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-/// Bytes of the header block; the first record starts here.
+/// The size of the header block, which is also the offset of the first record.
 pub(crate) const HEADER_LEN: usize = ALIGN;
 const MAGIC: [u8; 8] = *b"HADALEDT";
 
-/// The fields of a [`SegmentHeader`] on disk, in a [`block`].
+/// The on-disk fields of a [`SegmentHeader`], stored in a [`block`].
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 struct HeaderLayout {
@@ -24,19 +24,21 @@ struct HeaderLayout {
 
 /// The first block of a segment.
 ///
-/// Everything stands in the first 512 bytes, so the block cannot be torn; the segment gets its name only after the
-/// header is durable, so under an `edits_` name a bad header is damage, never a crash during creation.
-/// The digest lets a node serve and check a segment without having the ones before it. The length at creation is
-/// where the steps of growth start ([`crate::Options`]).
+/// All fields fit in the first 512 bytes, so the header cannot be torn. A segment gets its name
+/// only after the header is durable, so a bad header in an `edits_` file always means corruption,
+/// never a crash during creation. The digest lets a node serve and check a segment without having
+/// the preceding ones. The initial length is the starting point for the file's growth steps (see
+/// [`crate::Options`]).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentHeader {
-    /// The format version it was started in. Each edit has a version of its own.
+    /// The format version that the segment was started with. Each edit also has its own version.
     pub version: FormatVersion,
-    /// Namespace it belongs to.
+    /// The namespace that the segment belongs to.
     pub namespace_id: u64,
-    /// First txid.
+    /// First txid of the segment.
     pub first: TxId,
-    /// Epoch of the writer that started the segment. Its records may carry older epochs (recovered ones).
+    /// The epoch of the writer that started the segment. Recovered records in the segment may have
+    /// older epochs.
     pub writer_epoch: Epoch,
     /// Running digest before the first record.
     pub digest_before: Digest,
@@ -56,7 +58,7 @@ impl SegmentHeader {
         block::write(out, MAGIC, self.version.0.into(), &fields, &[]);
     }
 
-    /// `None` when the block is not a whole header.
+    /// Decodes a header, or returns `None` if the block is not a valid one.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (version, fields, _) = block::read::<HeaderLayout>(bytes, MAGIC)?;
         Some(Self {
@@ -70,7 +72,7 @@ impl SegmentHeader {
     }
 }
 
-/// What a file of the directory is, by its name.
+/// The type of a file in the journal directory, as determined by its name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Name {
     InProgress(TxId),
@@ -91,7 +93,7 @@ impl Name {
                 .filter(|txid| txid.0 > 0)
         };
         if name.ends_with(".tmp") {
-            // Others may keep files of theirs beside ours.
+            // Other components may keep their own files in this directory.
             let ours = ["edits_", SPARE_NAME]
                 .iter()
                 .any(|prefix| name.starts_with(prefix));
@@ -136,7 +138,8 @@ pub(crate) const SPARE_NAME: &str = "spare";
 
 const RETIRED_PREFIX: &str = "retired_";
 
-/// A file that means nothing any more, or not yet: number so many since the journal was opened.
+/// Returns the name for a file that is no longer, or not yet, part of the journal. `number` counts
+/// such files since the journal was opened.
 pub(crate) fn retired_name(number: u64) -> String {
     format!("{RETIRED_PREFIX}{number:020}")
 }
@@ -145,7 +148,7 @@ pub(crate) fn retired_name(number: u64) -> String {
 mod tests {
     use super::*;
 
-    /// The bytes of version 1 never change: disks have them.
+    /// The version 1 encoding must never change, because existing disks use it.
     #[test]
     fn the_bytes_of_a_header_are_fixed() {
         let header = SegmentHeader {

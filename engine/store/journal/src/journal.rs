@@ -1,4 +1,4 @@
-//! The open journal: how it is opened, and where its records are.
+//! Opens a journal and locates its records.
 
 use crate::header::{HEADER_LEN, Name, SPARE_NAME, finalised_name, in_progress_name};
 use crate::purge::Leftovers;
@@ -14,16 +14,17 @@ use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 use std::task::Waker;
 
-/// The journal of one namespace on one disk, open.
+/// An open journal for one namespace on one disk.
 ///
-/// Methods take `&self` and may run concurrently on one shard. Concurrent appends share a write. Operations that
-/// change segments first wait for pending appends, and then run alone. After a failed or abandoned write all writes
-/// fail with [`JournalError::Poisoned`]; what was durable can still be read.
+/// Methods take `&self` and may run concurrently on one shard. Concurrent appends are combined into
+/// a single write. Operations that modify segments wait for pending appends and then run
+/// exclusively. After a write fails or is canceled, all further writes fail with
+/// [`JournalError::Poisoned`], but durable records can still be read.
 pub struct Journal<D: Disk> {
     pub(crate) disk: D,
     pub(crate) directory: PathBuf,
     pub(crate) options: Options,
-    /// What new segments are written in.
+    /// The format version for new segments.
     pub(crate) version: Cell<FormatVersion>,
     pub(crate) committed: Cell<TxId>,
     pub(crate) inner: RefCell<Inner<D>>,
@@ -34,18 +35,18 @@ pub(crate) struct Inner<D: Disk> {
     pub(crate) open: Option<Open<D>>,
     pub(crate) spare: bool,
     pub(crate) leftovers: Leftovers<D>,
-    /// Copies that are being fetched, or are complete and not installed.
+    /// Copies that are being fetched, or that are complete but not yet installed.
     pub(crate) copying: BTreeMap<TxId, Weak<()>>,
     pub(crate) queue: VecDeque<Batch>,
     pub(crate) queued_bytes: usize,
-    /// Number of batches handed in, and of batches durable, since the journal was opened.
+    /// The number of batches submitted and the number made durable since the journal was opened.
     pub(crate) tickets: u64,
     pub(crate) written: u64,
-    /// Somebody holds the write lock.
+    /// Whether the write lock is held.
     pub(crate) busy: bool,
-    /// Who waits for it.
+    /// The tasks waiting for the write lock.
     pub(crate) waiting: Vec<Waker>,
-    /// Why no write is possible any more.
+    /// If the journal is poisoned, the reason why.
     pub(crate) poisoned: Option<String>,
 }
 
@@ -68,29 +69,31 @@ impl<D: Disk> Inner<D> {
             .ok_or(JournalError::NoSegment { first })
     }
 
-    /// Whether a copy of this segment is in use.
+    /// Returns whether a copy of this segment is in use.
     pub(crate) fn is_copied(&self, first: TxId) -> bool {
         let copy = self.copying.get(&first);
         copy.is_some_and(|copy| copy.strong_count() > 0)
     }
 
-    /// The segment is the open one.
+    /// Returns whether this is the segment that is open for appending.
     pub(crate) fn is_open(&self, first: TxId) -> bool {
         self.open.as_ref().is_some_and(|open| open.first == first)
     }
 }
 
 impl<D: Disk> Journal<D> {
-    /// Opens the journal in `directory` (created when missing), which the caller has locked. Removes interrupted
-    /// operations, scans the last finalised segment and all unfinished ones, makes durable what it read, and zeroes
-    /// what lies behind gaps. No segment is open for appending afterwards: call [`Journal::resume`] or
+    /// Opens the journal in `directory`, creating the directory if necessary. The caller must hold
+    /// the directory's lock. This cleans up after interrupted operations, scans the last finalized
+    /// segment and all in-progress ones, makes everything it read durable, and zeroes any data
+    /// after a gap. No segment is open for appending until you call [`Journal::resume`] or
     /// [`Journal::start_segment`].
     ///
-    /// `committed` is the highest txid this disk knows to be committed: a bad record up to it is rot, above it in doubt.
+    /// `committed` is the highest txid that this disk knows to be committed. A bad record at or
+    /// below it is treated as corrupt, and one above it as doubtful.
     ///
     /// # Errors
-    /// When the disk fails, or a segment is of another namespace or an unknown format version. Damage is no error: see
-    /// [`SegmentInfo::end`].
+    /// Returns an error if the disk fails, or if a segment belongs to another namespace or has an
+    /// unknown format version. Corruption is not an error; see [`SegmentInfo::end`].
     pub async fn open(
         disk: &D,
         directory: &Path,
@@ -149,15 +152,15 @@ impl<D: Disk> Journal<D> {
         Ok(journal)
     }
 
-    /// Writes segments in this format version from now on.
+    /// Sets the format version for new segments.
     pub fn set_version(&self, version: FormatVersion) {
         self.version.set(version);
     }
 
-    /// Removes the directory with everything in it and creates it empty (format).
+    /// Formats the journal by removing the directory and recreating it empty.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// Returns an error if the disk fails.
     pub async fn erase(disk: &D, directory: &Path) -> Result<(), DiskError> {
         if disk.exists(directory).await? {
             disk.remove_dir_all(directory).await?;
@@ -167,19 +170,20 @@ impl<D: Disk> Journal<D> {
 
     /// Reads the directory, and completes or undoes operations that a crash interrupted.
     async fn list(&self) -> Result<(), JournalError> {
-        // After a kill, names may be visible that are not durable yet.
+        // If the previous process was killed, some visible names may not be durable yet.
         self.disk.sync_dir(&self.directory).await?;
         let mut segments = BTreeMap::new();
         let mut spare = None;
         let mut stale = Vec::new();
-        // Sorted by name, so finalised segments come before those in progress.
+        // Entries are sorted by name, so finalized segments come before in-progress ones.
         for entry in self.disk.read_dir(&self.directory).await? {
             match Name::parse(&entry.name) {
                 Name::Temporary | Name::Retired | Name::Copy(_) => stale.push(entry.name),
                 Name::Finalised(first, last) => {
                     segments.insert(first, Segment::unscanned(first, Some(last)));
                 }
-                // A finalised copy was installed, but a crash came before the unfinished segment was removed.
+                // A finalized copy was installed, but the node crashed before removing the
+                // in-progress segment.
                 Name::InProgress(first) if segments.contains_key(&first) => stale.push(entry.name),
                 Name::InProgress(first) => {
                     segments.insert(first, Segment::unscanned(first, None));
@@ -203,7 +207,8 @@ impl<D: Disk> Journal<D> {
         Ok(())
     }
 
-    /// Scans a segment in progress after a start, makes what was read durable, and closes a gap.
+    /// Scans an in-progress segment at startup, makes its contents durable, and zeroes any data
+    /// after a gap.
     async fn recover(&self, first: TxId) -> Result<(), JournalError> {
         let file = self
             .disk
@@ -212,8 +217,8 @@ impl<D: Disk> Journal<D> {
                 OpenOptions::write().direct().dsync(),
             )
             .await?;
-        // A killed process leaves bytes that can be read but would not survive a power cut. They must be durable
-        // before they are reported.
+        // A killed process can leave data that is readable but would not survive a power loss. Make
+        // it durable before reporting it.
         file.sync_data().await?;
         let mut scanned = self.scan_file(&file, first, None).await?;
         let mut closed_gap = None;
@@ -242,7 +247,7 @@ impl<D: Disk> Journal<D> {
         scan(&self.disk, file, first, name_last, namespace_id, committed).await
     }
 
-    /// Scans a segment and keeps what was found.
+    /// Scans a segment and stores the result.
     pub(crate) async fn rescan(&self, first: TxId) -> Result<SegmentInfo, JournalError> {
         let file = self.file(first).await?;
         let name_last = {
@@ -253,28 +258,28 @@ impl<D: Disk> Journal<D> {
         let mut inner = self.inner.borrow_mut();
         let open = inner.is_open(first);
         let segment = inner.segment_mut(first)?;
-        // The open segment may have grown during the scan; what is known of it is newer.
+        // The open segment may have grown during the scan, so its in-memory state is more recent.
         if !open {
             segment.scanned(scanned);
         }
         Ok(segment.info.clone())
     }
 
-    /// Reads a whole segment again and says how it ends.
+    /// Rescans a whole segment and reports how it ends.
     ///
     /// # Errors
-    /// When there is none, or the disk fails.
+    /// Returns an error if the segment does not exist or the disk fails.
     pub async fn scan(&self, first: TxId) -> Result<SegmentInfo, JournalError> {
         let _guard = self.exclusive().await?;
         self.rescan(first).await
     }
 
-    /// Raises the highest txid known to be committed, for later scans.
+    /// Raises the highest txid known to be committed, which later scans use.
     pub fn note_committed(&self, txid: TxId) {
         self.committed.set(self.committed.get().max(txid));
     }
 
-    /// All segments, by first txid.
+    /// Returns all segments in txid order.
     #[must_use]
     pub fn segments(&self) -> Vec<SegmentInfo> {
         self.inner
@@ -285,7 +290,7 @@ impl<D: Disk> Journal<D> {
             .collect()
     }
 
-    /// The segment that starts at `first`.
+    /// Returns the segment that starts at `first`, if any.
     #[must_use]
     pub fn segment(&self, first: TxId) -> Option<SegmentInfo> {
         self.inner
@@ -295,19 +300,19 @@ impl<D: Disk> Journal<D> {
             .map(|segment| segment.info.clone())
     }
 
-    /// The segment open for appending.
+    /// Returns the segment that is open for appending, if any.
     #[must_use]
     pub fn tail(&self) -> Option<Tail> {
         self.inner.borrow().open.as_ref().map(Open::tail)
     }
 
-    /// Why the journal takes no more writes.
+    /// Returns the reason why the journal no longer accepts writes, if it is poisoned.
     #[must_use]
     pub fn poisoned(&self) -> Option<String> {
         self.inner.borrow().poisoned.clone()
     }
 
-    /// File length of a new segment.
+    /// The file length of a new segment.
     pub(crate) fn initial_length(&self) -> u64 {
         HEADER_LEN as u64 + self.options.initial_bytes
     }
@@ -319,7 +324,7 @@ impl<D: Disk> Journal<D> {
         })
     }
 
-    /// The file of a segment, opened when it is not.
+    /// Returns a segment's file, opening it if necessary.
     pub(crate) async fn file(&self, first: TxId) -> Result<Rc<D::File>, JournalError> {
         let (path, options) = {
             let inner = self.inner.borrow();
@@ -341,7 +346,8 @@ impl<D: Disk> Journal<D> {
         Ok(file)
     }
 
-    /// Where record `txid` is, or would be, in a segment, and the digest before it.
+    /// Returns the position that record `txid` has, or would have, in a segment, along with the
+    /// digest before it.
     pub(crate) async fn locate(&self, first: TxId, txid: TxId) -> Result<Entry, JournalError> {
         let file = self.file(first).await?;
         let mut place = {
@@ -404,10 +410,11 @@ impl<D: Disk> Journal<D> {
         Ok(place)
     }
 
-    /// Running digest behind a durable record; behind the record before a segment's first one, too.
+    /// Returns the running digest after the durable record `txid`. This also works for the txid
+    /// just before a segment's first record.
     ///
     /// # Errors
-    /// [`JournalError::NotHere`], [`JournalError::Unreadable`], or the disk fails.
+    /// Returns [`JournalError::NotHere`], [`JournalError::Unreadable`] or a disk error.
     pub async fn digest_at(&self, txid: TxId) -> Result<Digest, JournalError> {
         let first = {
             let inner = self.inner.borrow();

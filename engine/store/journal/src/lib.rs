@@ -1,27 +1,28 @@
-//! The edit segments on one disk, for a JournalNode or for a directory shared by NameNodes.
+//! Stores edit log segments on one disk, either for a JournalNode or in a directory shared by
+//! NameNodes.
 //!
-//! This crate makes bytes durable and reports what is on the disk. It does not know what an edit means. Who may write,
-//! which segment wins and what is committed is decided in `nodes/core/qjournal`.
+//! This crate makes bytes durable and reports what is on the disk. It does not interpret edits.
+//! `nodes/core/qjournal` decides who may write, which segment wins, and what is committed.
 //!
-//! # Files of a journal directory
+//! # Files in a journal directory
 //!
-//! | name | holds |
+//! | name | contents |
 //! |---|---|
-//! | `edits_inprogress_<first>` | a segment being written; `<first>` is its first txid, 20 digits |
-//! | `edits_<first>-<last>` | a finalised segment |
-//! | `edits_<first>.copy` | a segment being fetched from a peer, not yet in place; removed at open |
-//! | `spare` | a zero-written file that becomes the next segment |
-//! | `retired_<number>` | what was purged and is not removed yet, or a spare in the making; removed at open |
-//! | `*.tmp` | an operation that a crash interrupted; removed at open |
+//! | `edits_inprogress_<first>` | a segment being written; `<first>` is its first txid, as 20 digits |
+//! | `edits_<first>-<last>` | a finalized segment |
+//! | `edits_<first>.copy` | a segment being fetched from a peer and not yet installed; removed on open |
+//! | `spare` | a zero-filled file that will become the next segment |
+//! | `retired_<number>` | a purged segment awaiting removal, or a spare being prepared; removed on open |
+//! | `*.tmp` | left over from an operation interrupted by a crash; removed on open |
 //!
-//! # A segment
+//! # Segment format
 //!
-//! One header block ([`SegmentHeader`]), then records back to back ([`frame`]), then zeros to the end of the file. A
-//! record stands at the same offset on every node. Zeros are written ahead of the records, so that a durable append
-//! changes no metadata of the filesystem. The file grows in fixed steps. So a length that is none of them shows that
-//! the file was truncated.
+//! A segment consists of one header block ([`SegmentHeader`]), followed by back-to-back records
+//! ([`frame`]) and then zeros to the end of the file. Each record is at the same offset on every
+//! node. Zeros are written ahead of the records, so that a durable append does not change any file
+//! system metadata. The file grows in fixed steps, so any other length means that it was truncated.
 //!
-//! The table [`RECOVERY`] says what a scan concludes from what it finds.
+//! The [`RECOVERY`] table defines how a scan interprets what it finds.
 #![forbid(unsafe_code)]
 
 mod copy;

@@ -1,4 +1,4 @@
-//! The write lock of a [`Journal`].
+//! The [`Journal`] write lock.
 
 use crate::JournalError;
 use crate::journal::Journal;
@@ -6,8 +6,8 @@ use hadal_env::Disk;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// The write lock, held. While armed, dropping it poisons the journal. So both an error and an abandoned future
-/// are final; only an operation that succeeded disarms it.
+/// A guard for the write lock. Dropping it while it is armed poisons the journal. Only a successful
+/// operation disarms it, so both errors and cancellation are fatal.
 pub(crate) struct Guard<'a, D: Disk> {
     journal: &'a Journal<D>,
     armed: Option<&'static str>,
@@ -72,7 +72,8 @@ impl<D: Disk> Journal<D> {
         .await;
     }
 
-    /// Takes the write lock while batches may be queued: for operations that do not touch the open segment.
+    /// Takes the write lock without waiting for queued batches. Use this for operations that do not
+    /// touch the open segment.
     pub(crate) async fn acquire(&self) -> Result<Guard<'_, D>, JournalError> {
         loop {
             self.inner.borrow().check_poison()?;
@@ -83,7 +84,7 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Takes the write lock after all queued batches were written.
+    /// Takes the write lock once all queued batches have been written.
     pub(crate) async fn exclusive(&self) -> Result<Guard<'_, D>, JournalError> {
         loop {
             self.inner.borrow().check_poison()?;

@@ -1,5 +1,5 @@
-//! Purging segments that an image has made unnecessary, and background work: releasing space and preparing the next
-//! file.
+//! Purges segments that an image has made obsolete, and runs the background work of releasing space
+//! and preparing the next file.
 
 use crate::header::{Name, SPARE_NAME, retired_name};
 use crate::journal::Journal;
@@ -11,17 +11,18 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// What [`Journal::sweep`] has to do. Bounded by the segments of the journal.
+/// Pending work for [`Journal::sweep`]. Its size is bounded by the number of segments.
 pub(crate) struct Leftovers<D: Disk> {
-    /// Purged files under their temporary names, oldest first, and whether they were finalised.
+    /// The temporary paths of purged files, oldest first, and whether each was finalized.
     retired: VecDeque<(PathBuf, bool)>,
-    /// Finalised segments with unused space at the end, and the length to truncate them to.
+    /// Finalized segments with unused space at the end, and the length to truncate each one to.
     pub(crate) long: VecDeque<(Rc<D::File>, u64)>,
-    /// Temporary names used so far.
+    /// The number of temporary names used so far.
     names: u64,
-    /// A sweep is under way.
+    /// Whether a sweep is in progress.
     busy: bool,
-    /// There was no space for a spare, and none was released since. So it is not tried again at every batch.
+    /// Set if there was no space for a spare and none has been released since. This avoids retrying
+    /// on every batch.
     no_room: bool,
 }
 
@@ -37,13 +38,13 @@ impl<D: Disk> Default for Leftovers<D> {
     }
 }
 
-/// One piece of work for a sweep.
+/// One unit of work for a sweep.
 enum Leftover<D: Disk> {
     Long(Rc<D::File>, u64),
     Retired(PathBuf, bool),
 }
 
-/// Marks the sweep as ended when dropped.
+/// Marks the sweep as finished when dropped.
 struct Sweeping<'a, D: Disk>(&'a Journal<D>);
 
 impl<D: Disk> Drop for Sweeping<'_, D> {
@@ -53,16 +54,17 @@ impl<D: Disk> Drop for Sweeping<'_, D> {
 }
 
 impl<D: Disk> Journal<D> {
-    /// Removes segments whose records all lie below `below`. Also removes copies below it, if their segments are
-    /// finalised or gone and nobody is fetching them. The order is oldest first, so that a
-    /// crash leaves no gap. The open segment stays. The caller must keep `below` at or under the oldest image that any
-    /// NameNode may start from, or the edits behind that image would be missing.
+    /// Removes the segments whose records are all below `below`, except for the open segment.
+    /// Segments are removed oldest first, so that a crash cannot leave a gap. Copies below `below`
+    /// are removed too, provided that they are not being fetched and their segments are finalized
+    /// or gone. `below` must not exceed the oldest image that any NameNode might start from, or the
+    /// edits after that image would be lost.
     ///
-    /// Appends wait only until the files are renamed; [`Journal::sweep`] removes them later. Until then a power cut
-    /// may bring the newest of these segments back.
+    /// Appends are blocked only while the files are renamed; [`Journal::sweep`] deletes them later.
+    /// Until then, a power loss may bring back the newest of these segments.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// Returns an error if the disk fails.
     pub async fn purge(&self, below: TxId) -> Result<Purged, JournalError> {
         let mut guard = self.acquire().await?;
         let mut purged = Purged::default();
@@ -84,12 +86,13 @@ impl<D: Disk> Journal<D> {
         let mut removed = false;
         for entry in self.disk.read_dir(&self.directory).await? {
             let stale = match Name::parse(&entry.name) {
-                // A copy that is being fetched stays; a later purge removes it.
+                // Keep a copy that is still being fetched. A later purge will remove it.
                 Name::Copy(first) => {
                     let copied = self.inner.borrow().is_copied(first);
                     first < below && self.is_decided(first) && !copied
                 }
-                // No other operation runs, so a temporary file is the rest of an interrupted one.
+                // No other operation is running, so any temporary file is left over from an
+                // interrupted one.
                 Name::Temporary => true,
                 _ => false,
             };
@@ -107,12 +110,14 @@ impl<D: Disk> Journal<D> {
         Ok(purged)
     }
 
-    /// Removes purged files, releases space behind finalised segments, and prepares a spare file for the next segment.
-    /// This takes long, and appends need not wait for it. Returns at once when another sweep is under way, which then
-    /// does the work.
+    /// Deletes purged files, releases the unused space at the end of finalized segments, and
+    /// prepares a spare file for the next segment. This is slow, but it does not block appends. If
+    /// another sweep is already running, this returns immediately and leaves the work to that
+    /// sweep.
     ///
     /// # Errors
-    /// [`JournalError::Poisoned`], or the disk fails; the caller stops writing then.
+    /// Returns [`JournalError::Poisoned`] or a disk error. In either case, the caller must stop
+    /// writing.
     pub async fn sweep(&self) -> Result<(), JournalError> {
         if std::mem::replace(&mut self.inner.borrow_mut().leftovers.busy, true) {
             return Ok(());
@@ -144,8 +149,8 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Whether there is work for [`Journal::sweep`] that may succeed. On a full disk a spare is tried again only after
-    /// space was released.
+    /// Returns whether [`Journal::sweep`] has work that might succeed. On a full disk, creating a
+    /// spare is retried only after some space has been released.
     #[must_use]
     pub fn has_leftovers(&self) -> bool {
         let inner = self.inner.borrow();
@@ -160,7 +165,7 @@ impl<D: Disk> Journal<D> {
         !inner.spare && inner.open.is_some()
     }
 
-    /// Creates a new spare file; `false` when there is no space for one.
+    /// Creates a new spare file. Returns `false` if there is not enough space.
     async fn new_spare(&self) -> Result<bool, DiskError> {
         let path = self.retired_path();
         let file = match self.zeroed_file(&path).await {
@@ -197,7 +202,7 @@ impl<D: Disk> Journal<D> {
         self.directory.join(retired_name(leftovers.names))
     }
 
-    /// Whether recovery no longer needs anything about a segment: it is finalised, or gone.
+    /// Returns whether recovery is done with a segment, meaning that it is finalized or gone.
     fn is_decided(&self, first: TxId) -> bool {
         self.inner
             .borrow()
@@ -210,8 +215,8 @@ impl<D: Disk> Journal<D> {
         let inner = self.inner.borrow();
         let mut purgeable = Vec::new();
         for (&first, segment) in &inner.segments {
-            // An unfinished segment may go when the next one starts at or under `below`: from there on the next one
-            // counts.
+            // An in-progress segment can be purged if the next segment starts at or below `below`,
+            // because the next segment supersedes it from that point on.
             let superseded = inner
                 .segments
                 .range(first.next()..=below.max(first.next()))
@@ -230,8 +235,8 @@ impl<D: Disk> Journal<D> {
         purgeable
     }
 
-    /// Turns a purged segment's file into the spare. Its temporary name is made durable first. Otherwise a crash could
-    /// leave a half-zeroed file under the name of a segment.
+    /// Recycles a purged segment's file as the spare. The temporary name is made durable first,
+    /// because a crash could otherwise leave a half-zeroed file under a segment's name.
     async fn make_spare(&self, path: &Path) -> Result<(), DiskError> {
         self.disk.sync_dir(&self.directory).await?;
         let file = self
@@ -247,7 +252,7 @@ impl<D: Disk> Journal<D> {
         self.keep_as_spare(path).await
     }
 
-    /// A file of zeros, durable, becomes the spare.
+    /// Installs a durable, zero-filled file as the spare.
     async fn keep_as_spare(&self, path: &Path) -> Result<(), DiskError> {
         self.disk
             .rename(path, &self.directory.join(SPARE_NAME))

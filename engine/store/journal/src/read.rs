@@ -1,4 +1,4 @@
-//! Reading records back.
+//! Reads records from the journal.
 
 use crate::journal::Journal;
 use crate::records::{Parsed, chain_framed, parse};
@@ -8,7 +8,8 @@ use bytes::Bytes;
 use hadal_env::{ALIGN, Disk, DiskError, File};
 use hadal_types::TxId;
 
-/// Length of the record at the stream's place, which must be `txid`; `None` when it is not.
+/// Returns the length of the record at the stream's position, or `None` if there is no valid record
+/// with the given `txid` there.
 pub(crate) async fn next_record<D: Disk>(
     stream: &mut Stream<'_, D>,
     txid: TxId,
@@ -27,15 +28,19 @@ pub(crate) async fn next_record<D: Disk>(
 }
 
 impl<D: Disk> Journal<D> {
-    /// Durable records from `from` on, up to `up_to` and about `max_bytes` (at least one record, at most
-    /// [`BATCH_BYTES_MAX`]), of one segment. The newest come from memory. The others are read and verified.
+    /// Reads durable records from a single segment, starting at `from` and going no further than
+    /// `up_to`. The result is limited to roughly `max_bytes`, but has at least one record and never
+    /// exceeds [`BATCH_BYTES_MAX`]. The newest records are served from memory; older ones are read
+    /// from disk and verified.
     ///
-    /// `None` when nothing from `from` on is durable here yet and `from` is at most the next txid. Where segments
-    /// overlap, the later one counts: it was started by a writer that knew where the earlier one ends.
+    /// Returns `None` if `from` is not durable here yet and is no later than the next txid. Where
+    /// segments overlap, the later one takes precedence, because its writer knew where the earlier
+    /// one ended.
     ///
     /// # Errors
-    /// [`JournalError::NotHere`] when the records were purged or lie in a gap between segments (never "no new edits",
-    /// or a reader would wait for them here), [`JournalError::Unreadable`] when they are damaged, or the disk fails.
+    /// Returns [`JournalError::NotHere`] if the records were purged or fall in a gap between
+    /// segments. This is never reported as "no new edits", because a reader would then wait for
+    /// them here. Returns [`JournalError::Unreadable`] if the records are corrupt, or a disk error.
     pub async fn read(
         &self,
         from: TxId,
@@ -106,16 +111,18 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Most bytes worth reading from an offset on. Behind the last record there are only zeros, and a reader that
-    /// follows the writer wants a few hundred bytes. Unbounded while the segment was not scanned.
+    /// Returns the maximum number of bytes worth reading from `offset`. Only zeros follow the last
+    /// record, and a reader that is tailing the writer needs just a few hundred bytes. There is no
+    /// limit if the segment has not been scanned.
     fn bytes_behind(&self, first: TxId, offset: u64) -> Result<usize, JournalError> {
         let end = self.inner.borrow().segment(first)?.offset;
         let behind = (end > 0).then(|| usize::try_from(end.saturating_sub(offset)).ok());
-        // At least one byte: the length of the record there then says how much to read.
+        // Read at least one byte. The record's length field then determines how much more to read.
         Ok(behind.flatten().unwrap_or(usize::MAX).max(1))
     }
 
-    /// The segment that holds `txid`, the last txid to be read from it, and where it ends when finalised.
+    /// Returns the first txid of the segment that holds `txid`, the last txid to read from it, and
+    /// its last txid if it is finalized.
     fn holder(&self, txid: TxId) -> Result<Option<(TxId, TxId, Option<TxId>)>, JournalError> {
         let inner = self.inner.borrow();
         let oldest = inner.segments.keys().next().copied();
@@ -146,19 +153,19 @@ impl<D: Disk> Journal<D> {
     }
 }
 
-/// Walks over records in a buffer.
+/// A cursor over the records in a buffer.
 struct Walk {
-    /// Behind the records taken.
+    /// The file position after the records consumed so far.
     place: Entry,
-    /// The same place in the buffer.
+    /// The same position, as an offset into the buffer.
     at: usize,
-    /// Bytes taken.
+    /// The number of bytes consumed.
     bytes: usize,
 }
 
 impl Walk {
-    /// Takes whole records up to `limit` and `max_bytes`; answers how many bytes the next one needs when the buffer
-    /// ends inside it.
+    /// Consumes whole records, up to `limit` and `max_bytes`. If the buffer ends in the middle of a
+    /// record, returns the number of bytes that record needs.
     fn walk(&mut self, buffer: &[u8], limit: TxId, max_bytes: usize) -> Option<usize> {
         while self.place.txid <= limit {
             let rest = &buffer[self.at..];

@@ -1,15 +1,17 @@
-//! The newest durable batches of the open segment, in memory. Standbys ask for them a few milliseconds after they were written.
+//! An in-memory cache of the open segment's newest durable batches. Standbys request them within a
+//! few milliseconds of the write.
 
 use crate::Batch;
 use hadal_types::TxId;
 use std::collections::VecDeque;
 
-/// Most bytes of records kept.
+/// The maximum total size of the cached records, in bytes.
 const BYTES_MAX: usize = 4 << 20;
-/// Most batches kept. Even a small one may keep the whole buffer alive in which it arrived.
+/// The maximum number of cached batches. Even a small batch can keep its entire receive buffer
+/// alive.
 const BATCHES_MAX: usize = 256;
 
-/// Consecutive batches, the oldest first.
+/// Consecutive batches, oldest first.
 #[derive(Default)]
 pub(crate) struct Recent {
     batches: VecDeque<Batch>,
@@ -17,7 +19,7 @@ pub(crate) struct Recent {
 }
 
 impl Recent {
-    /// Adds the next batch, and forgets the oldest ones if there is no room.
+    /// Adds the next batch, evicting the oldest ones to make room.
     pub(crate) fn push(&mut self, batch: Batch) {
         self.bytes += batch.bytes().len();
         self.batches.push_back(batch);
@@ -28,8 +30,8 @@ impl Recent {
         }
     }
 
-    /// The records `first..=last`, if they are whole batches of at most `max_bytes` in all. Digests are known only between
-    /// batches, which is also where commits end.
+    /// Returns the records `first..=last` if they consist of whole batches totaling at most
+    /// `max_bytes`. Digests are known only at batch boundaries, which is also where commits end.
     pub(crate) fn get(&self, first: TxId, last: TxId, max_bytes: usize) -> Option<Batch> {
         let from = self
             .batches
@@ -61,7 +63,7 @@ mod tests {
     use crate::EMPTY_DIGEST;
     use hadal_types::Epoch;
 
-    /// So many batches of two records, each with so many bytes.
+    /// Builds a cache of `batches` batches, each with two records of `bytes` bytes.
     fn filled(batches: usize, bytes: usize) -> Recent {
         let (mut recent, mut next, mut digest) = (Recent::default(), TxId(1), EMPTY_DIGEST);
         for _ in 0..batches {

@@ -1,4 +1,4 @@
-//! Framing of records, the running digest, and batches.
+//! Record framing, the running digest, and batches.
 
 use crate::BatchError;
 use bytes::Bytes;
@@ -8,8 +8,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-/// What precedes a record's payload. It comes first, so that a scan knows where the next record
-/// starts before it has read the payload. A head of zeros is never a record, as txids count from 1.
+/// The header of a record. It precedes the payload, so that a scan knows where the next record
+/// starts before reading the payload. An all-zero header is never valid, because txids start at 1.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 struct RecordHead {
@@ -26,26 +26,28 @@ impl RecordHead {
     }
 }
 
-/// Bytes before a record's payload.
+/// The size of a record's header, in bytes.
 pub const RECORD_HEAD_LEN: usize = size_of::<RecordHead>();
-/// Where the bytes start that both the checksum and the digest cover.
+/// The offset of the bytes that both the checksum and the digest cover.
 const CONTENT_AT: usize = std::mem::offset_of!(RecordHead, epoch);
-/// Largest payload of one record, in bytes.
+/// The maximum payload size of a record, in bytes.
 pub const PAYLOAD_BYTES_MAX: usize = 1 << 20;
-/// Largest batch, in bytes.
+/// The maximum size of a batch, in bytes.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// The running digest of a log up to some record, 16 opaque bytes for whoever compares it.
+/// The running digest of a log up to a given record. Callers should treat it as 16 opaque bytes.
 ///
-/// `digest(n) = XXH3-128(digest(n-1) ‖ XXH3-128(epoch ‖ txid ‖ payload))`, all integers little-endian, and
-/// [`EMPTY_DIGEST`] before the first record. It tells logs of different content or different writers apart; it is
-/// not a defence against forgery (mutual TLS and roles are).
+/// `digest(n) = XXH3-128(digest(n-1) ‖ XXH3-128(epoch ‖ txid ‖ payload))`, where all integers are
+/// little-endian and the digest before the first record is [`EMPTY_DIGEST`]. The digest
+/// distinguishes logs with different content or different writers. It does not protect against
+/// forgery; that is the job of mutual TLS and roles.
 pub type Digest = [u8; 16];
 
-/// The digest of a log without records.
+/// The digest of an empty log.
 pub const EMPTY_DIGEST: Digest = [0; 16];
 
-/// The digest behind a framed record, given the digest before it. `framed` is the whole record, head included.
+/// Returns the digest after a framed record, given the digest before it. `framed` is the whole
+/// record, including its header.
 fn chain(before: &Digest, framed: &[u8]) -> Digest {
     let mut link = [0; 32];
     link[..16].copy_from_slice(before);
@@ -53,8 +55,8 @@ fn chain(before: &Digest, framed: &[u8]) -> Digest {
     xxh3_128(&link).to_le_bytes()
 }
 
-/// The digest behind record `txid` of `epoch`, given the digest before it. [`Batch`] computes digests itself; this is
-/// for callers that hold records in another form.
+/// Returns the digest after record `txid` of `epoch`, given the digest before it. [`Batch`]
+/// computes its own digests, so this is only for callers that hold records in another form.
 #[must_use]
 pub fn digest_after(before: &Digest, epoch: Epoch, txid: TxId, payload: &[u8]) -> Digest {
     let mut framed = Vec::with_capacity(RECORD_HEAD_LEN + payload.len());
@@ -62,10 +64,11 @@ pub fn digest_after(before: &Digest, epoch: Epoch, txid: TxId, payload: &[u8]) -
     chain(before, &framed)
 }
 
-/// Appends a record to `out`: its head, then `payload`.
+/// Appends a record's header and `payload` to `out`.
 ///
 /// # Panics
-/// When `payload` exceeds [`PAYLOAD_BYTES_MAX`] or `txid` is zero: a writer's bug.
+/// Panics if `payload` exceeds [`PAYLOAD_BYTES_MAX`] or `txid` is zero. Either indicates a bug in
+/// the writer.
 pub fn frame(out: &mut Vec<u8>, epoch: Epoch, txid: TxId, payload: &[u8]) {
     assert!(
         payload.len() <= PAYLOAD_BYTES_MAX,
@@ -95,31 +98,31 @@ fn record_crc(head: &RecordHead, framed: &[u8]) -> u32 {
     )
 }
 
-/// One record, found at the start of some bytes.
+/// A record parsed from the start of a buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Framed {
     pub(crate) epoch: Epoch,
     pub(crate) txid: TxId,
-    /// Bytes with the head.
+    /// The record's size in bytes, including its header.
     pub(crate) length: usize,
 }
 
-/// What stands at the start of some bytes.
+/// The result of parsing the start of a buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Parsed {
     /// A record whose checksum matches.
     Record(Framed),
-    /// A head of zeros: no record was written here.
+    /// An all-zero header, meaning that no record was written here.
     Zero,
-    /// More bytes are needed to tell: this many in all.
+    /// The buffer is too short to decide. Holds the total number of bytes needed.
     Short(usize),
-    /// The head announces more than the cap.
+    /// The header declares a payload that exceeds the limit.
     TooLong(usize),
     /// Checksum mismatch.
     Bad,
 }
 
-/// Looks at the record at the start of `bytes`.
+/// Parses the record at the start of `bytes`.
 pub(crate) fn parse(bytes: &[u8]) -> Parsed {
     let Some(head) = RecordHead::at_start_of(bytes) else {
         return Parsed::Short(RECORD_HEAD_LEN);
@@ -150,25 +153,26 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed {
     })
 }
 
-/// The digest behind the framed record `framed`.
+/// Returns the digest after the framed record `framed`.
 pub(crate) fn chain_framed(before: &Digest, framed: &[u8]) -> Digest {
     chain(before, framed)
 }
 
-/// One record as a reader gets it.
+/// A record, as returned to a reader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Record {
-    /// Epoch of the writer that made it.
+    /// The epoch of the writer that created the record.
     pub epoch: Epoch,
-    /// Its number.
+    /// The record's transaction ID.
     pub txid: TxId,
-    /// Opaque payload: a slice of the batch, not a copy.
+    /// The opaque payload. This is a slice of the batch, not a copy.
     pub payload: Bytes,
 }
 
-/// Verified consecutive records, framed as they stand on disk, and the digests around them.
+/// Verified, consecutive records in their on-disk framing, with the digests before and after them.
 ///
-/// The same bytes go over the wire, to disk and to readers: frame once at the writer, verify wherever they arrive.
+/// The same bytes go over the wire, to disk and to readers. They are framed once by the writer and
+/// verified wherever they arrive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Batch {
     bytes: Bytes,
@@ -181,11 +185,12 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Verifies framed records in one pass (caps, checksums, txids without gap starting at `first`, epochs not going
-    /// down) and computes the digest behind them from the digest `before` them.
+    /// Verifies framed records in one pass and computes the digest after them, starting from
+    /// `before`. Checks the size limits and checksums, that txids are consecutive from `first`, and
+    /// that epochs never decrease.
     ///
     /// # Errors
-    /// [`BatchError`], naming the first record that is wrong.
+    /// Returns a [`BatchError`] that identifies the first invalid record.
     pub fn verify(bytes: Bytes, first: TxId, before: Digest) -> Result<Self, BatchError> {
         if bytes.is_empty() {
             return Err(BatchError::Empty);
@@ -240,10 +245,11 @@ impl Batch {
         Ok(batch)
     }
 
-    /// Records that the caller has verified already, with what [`Self::verify`] would find. Nothing is checksummed again.
+    /// Wraps records that the caller has already verified, without recomputing any checksums. The
+    /// arguments must match what [`Self::verify`] would find.
     ///
     /// # Panics
-    /// If `bytes` are not one or more whole records.
+    /// Panics unless `bytes` consists of one or more whole records.
     #[must_use]
     pub fn verified(bytes: Bytes, first: TxId, before: Digest, last: TxId, after: Digest) -> Self {
         let mut batch = Self {
@@ -262,10 +268,10 @@ impl Batch {
         batch
     }
 
-    /// Frames payloads as records `first`, `first + 1`, ... of one epoch. The writer's side.
+    /// Frames payloads as records `first`, `first + 1`, ... in a single epoch. Used by the writer.
     ///
     /// # Errors
-    /// When empty, or a payload or the whole exceeds its cap.
+    /// Fails if there are no payloads, or if a payload or the whole batch exceeds its size limit.
     pub fn frame<P: AsRef<[u8]>>(
         epoch: Epoch,
         first: TxId,
@@ -311,37 +317,37 @@ impl Batch {
         &self.bytes
     }
 
-    /// First txid.
+    /// The txid of the first record.
     #[must_use]
     pub fn first(&self) -> TxId {
         self.first
     }
 
-    /// Last txid.
+    /// The txid of the last record.
     #[must_use]
     pub fn last(&self) -> TxId {
         self.last
     }
 
-    /// Lowest and highest epoch of its records.
+    /// The lowest and highest epochs among the records.
     #[must_use]
     pub fn epochs(&self) -> (Epoch, Epoch) {
         (self.epoch_low, self.epoch_high)
     }
 
-    /// Digest before the first record.
+    /// The digest before the first record.
     #[must_use]
     pub fn digest_before(&self) -> Digest {
         self.before
     }
 
-    /// Digest behind the last record.
+    /// The digest after the last record.
     #[must_use]
     pub fn digest(&self) -> Digest {
         self.after
     }
 
-    /// The records, payloads as slices of the batch.
+    /// Iterates over the records. Their payloads are slices of the batch.
     pub fn records(&self) -> impl Iterator<Item = Record> + '_ {
         let mut at = 0;
         core::iter::from_fn(move || {
@@ -361,7 +367,7 @@ impl Batch {
 mod tests {
     use super::*;
 
-    /// The bytes of a record and the digest of a log must never change; this pins format version 1.
+    /// Pins format version 1. The record encoding and the log digest must never change.
     #[test]
     fn record_bytes_and_digest_are_fixed() {
         let batch = Batch::frame(Epoch(7), TxId(1), EMPTY_DIGEST, ["mkdir", ""]).unwrap();
@@ -458,7 +464,6 @@ mod tests {
         }
     }
 
-    /// Random bytes are refused.
     #[test]
     fn random_bytes_are_refused() {
         let mut random = 88_172_645_463_325_252u64;

@@ -1,62 +1,68 @@
-//! What a scan concludes about a segment: the decision table.
+//! The decision table that classifies a segment from the results of a scan.
 
 use hadal_types::TxId;
 
-/// How far a segment can be read, and what stands there.
+/// How far a segment can be read, and what is found at that point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum End {
-    /// Records up to the end, zeros behind. Everything this disk acknowledged is there, as far as this disk can know.
+    /// The records are followed only by zeros. As far as this disk can tell, everything that it
+    /// acknowledged is present.
     Clean,
-    /// The log stops before this txid at a hole or at a record out of sequence. The node definitely lacks it; what
-    /// lies behind was never acknowledged and is zeroed before anything is appended ([`crate::Journal::open`] does).
+    /// The log stops before this txid, at a hole or an out-of-sequence record. The node definitely
+    /// does not have this txid. Any data after that point was never acknowledged, and
+    /// [`crate::Journal::open`] zeroes it before anything is appended.
     Gap(TxId),
-    /// From this txid on the records cannot be read and may have been acknowledged: a torn tail or rot. Covers
-    /// everything behind it. Nothing is zeroed, cut or appended here until recovery or repair has decided.
+    /// The records from this txid onward are unreadable but may have been acknowledged. The cause
+    /// is either a torn tail or bit rot. Nothing in the segment is zeroed, truncated or appended
+    /// until recovery or repair has resolved it.
     Doubtful(TxId),
-    /// This txid was committed and cannot be read: rot. The node repairs from its peers.
+    /// This txid was committed but is unreadable because of bit rot. The node repairs the segment
+    /// from its peers.
     Damaged(TxId),
 }
 
-/// Where a scan stopped.
+/// What a scan found where it stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stop {
-    /// Zeros from here to the end of the file, or the end of the file.
+    /// The end of the file, or nothing but zeros until the end.
     Zeros,
-    /// A head of zeros, with other bytes behind it that begin in a later 512-byte sector: what a crash leaves of
-    /// writes that reached the disk out of order.
+    /// An all-zero record header, followed by other data that starts in a later 512-byte sector. A
+    /// crash leaves this pattern when writes reach the disk out of order.
     Hole,
-    /// A record that verifies, but has another txid than the next or an epoch below the one before.
+    /// A record with a valid checksum, but with an unexpected txid or a lower epoch than the
+    /// previous record.
     OutOfSequence,
-    /// Bytes that are no record: a checksum mismatch, a length above the cap or beyond the file, or stray bytes in
-    /// the sector where the log ends.
+    /// Bytes that do not form a record: a checksum mismatch, a length that exceeds the limit or the
+    /// file, or stray bytes in the sector where the log ends.
     Bad,
 }
 
 impl Stop {
-    /// All of them.
+    /// Every variant.
     pub const ALL: [Self; 4] = [Self::Zeros, Self::Hole, Self::OutOfSequence, Self::Bad];
 }
 
-/// All that the decision over a segment depends on. `n` is the txid that would come next where the scan stopped.
+/// The inputs to the decision about a segment. Below, `n` is the txid that would come next where
+/// the scan stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Facts {
-    /// The file name says where the segment ends.
+    /// The segment is finalized, so its file name gives its last txid.
     pub finalised: bool,
-    /// The header block verifies. When it does not, no record was looked at and `n` is the first txid.
+    /// The header block is valid. If it is not, no records were examined and `n` is the first txid.
     pub header_good: bool,
-    /// Only zeros behind the header block.
+    /// Only zeros follow the header block.
     pub empty: bool,
-    /// Where the scan stopped.
+    /// What the scan found where it stopped.
     pub stop: Stop,
-    /// The file's length is one it can have had (in progress), whatever a crash did.
+    /// The file has a length that an in-progress segment can legitimately have, even after a crash.
     pub length_legal: bool,
-    /// Finalised, and every record up to the last one of the name is there.
+    /// The segment is finalized and contains every record up to the last txid in its name.
     pub complete: bool,
     /// `n` is at or below the highest committed txid known to the caller.
     pub committed: bool,
 }
 
-/// What kind of [`End`] a row gives.
+/// The kind of [`End`] that a row yields.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
     Clean,
@@ -65,10 +71,10 @@ pub(crate) enum Verdict {
     Damaged,
 }
 
-/// One row of the table: a field that is `None` matches anything.
+/// One row of the table. A `None` field matches anything.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
-    /// Short name, for tests and logs.
+    /// A short name for tests and logs.
     pub label: &'static str,
     finalised: bool,
     header_good: Option<bool>,
@@ -100,24 +106,34 @@ const IN_PROGRESS: Row = Row {
     ..FINALISED
 };
 
-/// The decision table. Every [`Facts`] matches exactly one row (tested over all of them).
+/// The decision table. Every [`Facts`] value matches exactly one row, which a test checks
+/// exhaustively.
 ///
-/// Finalised segments were complete and durable before they got their name, so anything less is rot:
+/// A finalized segment was complete and durable before it got its name, so anything missing is due
+/// to bit rot:
 ///
-/// * `@A` header gone, `@B` whole (bytes behind the last record are nobody's), `@C` short or bad somewhere.
+/// * `@A`: the header is unreadable.
+/// * `@B`: the segment is complete. Any bytes after the last record are ignored.
+/// * `@C`: the segment is too short or contains a bad record.
 ///
-/// In progress, header unreadable. The name appears after the header is durable, so this is damage, not a crash
-/// during creation. A file of legal length with nothing but zeros behind it never held a record (`@D`); otherwise
-/// what was there is unknown from the first txid on (`@E`..`@H`).
+/// An in-progress segment gets its name only after its header is durable, so an unreadable header
+/// means corruption, not a crash during creation:
 ///
-/// In progress, header good:
+/// * `@D`: the file has a legal length and only zeros after the header, so it never held a record.
+/// * `@E`..`@H`: in all other cases, the contents are unknown from the first txid onward.
 ///
-/// * `@I` zeros behind the last record: the clean end, wherever the committed mark is (a lagging node).
-/// * `@J`, `@K` a cut file: how much was behind is unknown.
-/// * `@L` a hole or a record out of sequence above the mark: batches on their way when the power went.
-///   `@M` at or below the mark a crash cannot have made it: the record was there.
-/// * `@N` a bad record above the mark: torn, or rotted after it was acknowledged, the bytes cannot tell. `@O` at or
-///   below: rotted.
+/// For an in-progress segment with a valid header:
+///
+/// * `@I`: only zeros follow the last record. This is a clean end regardless of the committed txid,
+///   because the node may simply be lagging.
+/// * `@J`, `@K`: the file was truncated, and it is unknown how much was lost.
+/// * `@L`: a hole or out-of-sequence record above the committed txid. Batches were in flight when
+///   power was lost.
+/// * `@M`: the same, at or below the committed txid. A crash cannot explain this, because the
+///   record had been written.
+/// * `@N`: a bad record above the committed txid. It may be torn, or may have been corrupted after
+///   it was acknowledged; the bytes do not show which.
+/// * `@O`: a bad record at or below the committed txid, which must be bit rot.
 pub const RECOVERY: [Row; 15] = [
     Row {
         label: "@A",
@@ -228,7 +244,7 @@ pub const RECOVERY: [Row; 15] = [
 ];
 
 impl Row {
-    /// The facts belong to this row.
+    /// Returns whether `facts` matches this row.
     #[must_use]
     pub fn matches(&self, facts: &Facts) -> bool {
         let is = |wanted: Option<bool>, found: bool| wanted.is_none_or(|wanted| wanted == found);
@@ -243,10 +259,10 @@ impl Row {
 }
 
 impl Facts {
-    /// The row these facts belong to.
+    /// Returns the row that matches these facts.
     ///
     /// # Panics
-    /// When none does: the table is not total.
+    /// Panics if no row matches, which would mean that the table is incomplete.
     #[must_use]
     pub fn row(&self) -> &'static Row {
         RECOVERY
@@ -255,7 +271,7 @@ impl Facts {
             .expect("the recovery table covers every segment")
     }
 
-    /// The decision, with `next` the txid that would come next where the scan stopped.
+    /// Classifies the segment. `next` is the txid that would come next where the scan stopped.
     #[must_use]
     pub fn decide(&self, next: TxId) -> End {
         match self.row().verdict {
@@ -285,7 +301,7 @@ mod tests {
         })
     }
 
-    /// Every input matches exactly one row, and every row is reached.
+    /// Every input matches exactly one row, and every row is reachable.
     #[test]
     fn every_segment_matches_exactly_one_row() {
         let mut reached = [0; RECOVERY.len()];
@@ -307,8 +323,8 @@ mod tests {
         );
     }
 
-    /// The safety rules hold over the whole table: only an uncommitted gap is zeroed, a bad record never is, and a
-    /// committed record is never merely doubtful.
+    /// The safety rules hold for the whole table: only an uncommitted gap is zeroed, a bad record
+    /// is never zeroed, and a committed record is never classified as merely doubtful.
     #[test]
     fn no_row_drops_a_record_that_may_count() {
         for facts in all_facts() {

@@ -1,4 +1,4 @@
-//! Reading a segment from one end to the other.
+//! Scans a segment from start to end.
 
 use crate::header::{HEADER_LEN, SegmentHeader};
 use crate::records::{Parsed, chain_framed, parse};
@@ -7,20 +7,20 @@ use crate::{Digest, JournalError};
 use hadal_env::{ALIGN, Disk, DiskError, File};
 use hadal_types::{Epoch, FormatRange, TxId};
 
-/// Bytes read at a time.
+/// Bytes per read.
 const READ_LEN: usize = 256 << 10;
-/// Zeros written at a time.
+/// Bytes per write when zeroing.
 const ZERO_LEN: usize = 1 << 20;
-/// Bytes between two entries of an index.
+/// The distance between index entries, in bytes.
 const INDEX_STRIDE: u64 = 64 << 10;
-/// A crash keeps or loses whole sectors.
+/// The sector size. A crash keeps or loses each sector as a whole.
 const SECTOR: u64 = 512;
-/// A segment grows by at most this.
+/// The maximum size of one growth step.
 pub(crate) const GROWTH_MAX: u64 = 16 << 20;
 const HEADER: u64 = HEADER_LEN as u64;
 const BLOCK: u64 = ALIGN as u64;
 
-/// Where a record stands, and the digest before it.
+/// A record's position and the digest before it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Entry {
     pub(crate) txid: TxId,
@@ -28,11 +28,12 @@ pub(crate) struct Entry {
     pub(crate) digest: Digest,
 }
 
-/// Where some records of a segment stand, in order; the first entry is the first record's place.
+/// A sparse, ordered index of the record positions in a segment. The first entry is the position of
+/// the first record.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Index {
     entries: Vec<Entry>,
-    /// Where the last read ended: the next one starts there.
+    /// The position where the last read ended, which is where the next one is likely to start.
     pub(crate) hint: Option<Entry>,
 }
 
@@ -48,7 +49,7 @@ impl Index {
         }
     }
 
-    /// Notes a record's place, when it is far enough behind the last one noted.
+    /// Adds a record's position to the index if it is far enough past the previous entry.
     pub(crate) fn note(&mut self, entry: Entry) {
         if self
             .entries
@@ -59,7 +60,7 @@ impl Index {
         }
     }
 
-    /// The nearest known place at or before a record.
+    /// Returns the nearest known position at or before record `txid`.
     pub(crate) fn nearest(&self, txid: TxId) -> Option<Entry> {
         let behind = self.entries.partition_point(|entry| entry.txid <= txid);
         let entry = *self.entries.get(behind.checked_sub(1)?)?;
@@ -69,23 +70,23 @@ impl Index {
         }
     }
 
-    /// Forgets places behind `txid`.
+    /// Removes the entries after `txid`.
     pub(crate) fn cut(&mut self, txid: TxId) {
         self.entries.retain(|entry| entry.txid <= txid);
         self.hint = None;
     }
 }
 
-/// What a scan found.
+/// The result of a scan.
 pub(crate) struct Scanned {
     pub(crate) header: Option<SegmentHeader>,
     pub(crate) last: Option<TxId>,
     pub(crate) end: End,
     pub(crate) epochs: Option<(Epoch, Epoch)>,
     pub(crate) digest: Option<Digest>,
-    /// Behind the last readable record.
+    /// The offset just past the last readable record.
     pub(crate) offset: u64,
-    /// Behind the last byte that is not zero.
+    /// The offset just past the last nonzero byte.
     pub(crate) data_end: u64,
     /// See [`Facts::length_legal`].
     pub(crate) length_legal: bool,
@@ -100,12 +101,12 @@ impl Scanned {
     }
 }
 
-/// A window over a file that moves forward.
+/// A forward-moving window over a file.
 pub(crate) struct Stream<'a, D: Disk> {
     disk: &'a D,
     file: &'a D::File,
     window: Vec<u8>,
-    /// Consumed bytes of the window.
+    /// The number of bytes in the window that have been consumed.
     at: usize,
     /// File offset of the next read.
     next: u64,
@@ -113,7 +114,7 @@ pub(crate) struct Stream<'a, D: Disk> {
 }
 
 impl<'a, D: Disk> Stream<'a, D> {
-    /// Starts at any offset.
+    /// Creates a stream that starts at `offset`, which does not need to be aligned.
     pub(crate) async fn at(disk: &'a D, file: &'a D::File, offset: u64) -> Result<Self, DiskError> {
         let next = offset / BLOCK * BLOCK;
         let mut stream = Self {
@@ -130,12 +131,12 @@ impl<'a, D: Disk> Stream<'a, D> {
         Ok(stream)
     }
 
-    /// What is there from the current place on.
+    /// Returns the buffered bytes from the current position onward.
     pub(crate) fn rest(&self) -> &[u8] {
         &self.window[self.at..]
     }
 
-    /// File offset of the current place.
+    /// Returns the file offset of the current position.
     pub(crate) fn offset(&self) -> u64 {
         self.next - (self.window.len() - self.at) as u64
     }
@@ -145,7 +146,7 @@ impl<'a, D: Disk> Stream<'a, D> {
         assert!(self.at <= self.window.len(), "consumed what was never read");
     }
 
-    /// Reads until `bytes` are there; false when the file ends before.
+    /// Reads until at least `bytes` bytes are buffered. Returns false if the file ends first.
     pub(crate) async fn fill(&mut self, bytes: usize) -> Result<bool, DiskError> {
         while self.rest().len() < bytes && !self.ended {
             self.window.drain(..self.at);
@@ -160,7 +161,8 @@ impl<'a, D: Disk> Stream<'a, D> {
         Ok(self.rest().len() >= bytes)
     }
 
-    /// Reads to the end of the file: file offsets of the first byte that is not zero and behind the last one.
+    /// Reads to the end of the file. Returns the offset of the first nonzero byte and the offset
+    /// just past the last one.
     async fn non_zero(&mut self) -> Result<Option<(u64, u64)>, DiskError> {
         let mut found: Option<(u64, u64)> = None;
         loop {
@@ -177,8 +179,8 @@ impl<'a, D: Disk> Stream<'a, D> {
     }
 }
 
-/// First and last byte that are not zero. Most of a segment is preallocated: zeros are passed over in pieces, each
-/// compared as a whole.
+/// Returns the indexes of the first and last nonzero bytes. Most of a segment is preallocated
+/// zeros, so they are skipped a chunk at a time.
 fn non_zero_span(bytes: &[u8]) -> Option<(usize, usize)> {
     const PIECE: usize = 256;
     const ZEROS: [u8; PIECE] = [0; PIECE];
@@ -197,7 +199,7 @@ fn non_zero_span(bytes: &[u8]) -> Option<(usize, usize)> {
     Some((first, last))
 }
 
-/// The length is one that growth from `initial` passes through.
+/// Returns whether a file that grows from `initial` can have this length.
 fn length_legal(length: u64, initial: u64) -> bool {
     let mut step = initial;
     if initial <= HEADER {
@@ -209,12 +211,12 @@ fn length_legal(length: u64, initial: u64) -> bool {
     step == length
 }
 
-/// The length after the next growth.
+/// Returns the file length after the next growth step.
 pub(crate) fn grown(length: u64) -> u64 {
     length + (length - HEADER).min(GROWTH_MAX)
 }
 
-/// Reads the header of a segment; `None` when it is damaged or another segment's.
+/// Reads a segment's header. Returns `None` if it is corrupt or belongs to another segment.
 pub(crate) async fn read_header<D: Disk>(
     disk: &D,
     file: &D::File,
@@ -245,7 +247,8 @@ pub(crate) async fn read_header<D: Disk>(
     Ok(Some(header))
 }
 
-/// Scans the segment that its name says starts at `first` and, when finalised, ends at `name_last`.
+/// Scans a segment. `first` and, for a finalized segment, `name_last` are the txids in its file
+/// name.
 pub(crate) async fn scan<D: Disk>(
     disk: &D,
     file: &D::File,
@@ -334,8 +337,9 @@ pub(crate) async fn scan<D: Disk>(
     })
 }
 
-/// Zeroes `from..to` (the file is open with direct and dsync): first the rest of the block that `from` lies in, so
-/// that what is left after a crash still begins with a hole, then the blocks behind.
+/// Zeroes `from..to` in a file that was opened with direct and dsync. The rest of the block
+/// containing `from` is zeroed first, so that any data remaining after a crash is still preceded by
+/// a hole.
 pub(crate) async fn zero<D: Disk>(
     disk: &D,
     file: &D::File,

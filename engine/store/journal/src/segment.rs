@@ -1,4 +1,4 @@
-//! A segment as the open journal knows it.
+//! The open journal's in-memory state for a segment.
 
 use crate::header::{HEADER_LEN, SegmentHeader};
 use crate::scan::{Entry, Index, Scanned};
@@ -7,15 +7,15 @@ use hadal_env::Disk;
 use hadal_types::{Epoch, TxId};
 use std::rc::Rc;
 
-/// One segment: what callers see, and where its records are.
+/// A segment's public metadata and the positions of its records.
 pub(crate) struct Segment<D: Disk> {
     pub(crate) info: SegmentInfo,
     pub(crate) index: Index,
-    /// Behind the last readable record; 0 until scanned.
+    /// The offset just past the last readable record, or 0 if not yet scanned.
     pub(crate) offset: u64,
-    /// Behind the last byte that is not zero; 0 until scanned.
+    /// The offset just past the last nonzero byte, or 0 if not yet scanned.
     pub(crate) data_end: u64,
-    /// The file's length is one that growth passes through.
+    /// Whether the file's length matches one of the growth steps.
     pub(crate) length_legal: bool,
     pub(crate) file: Option<Rc<D::File>>,
 }
@@ -45,7 +45,7 @@ impl<D: Disk> Segment<D> {
         }
     }
 
-    /// A segment in progress without records.
+    /// Creates the state for an empty in-progress segment.
     pub(crate) fn started(header: &SegmentHeader, file: Rc<D::File>) -> Self {
         let info = SegmentInfo {
             first: header.first,
@@ -97,12 +97,12 @@ impl<D: Disk> Segment<D> {
         self.data_end = end.offset;
     }
 
-    /// Last readable txid, `first - 1` when there is none.
+    /// Returns the last readable txid, or `first - 1` if there is none.
     pub(crate) fn last(&self) -> TxId {
         self.info.last.unwrap_or(TxId(self.info.first.0 - 1))
     }
 
-    /// From where on the segment cannot be read.
+    /// Returns the first unreadable txid, if any.
     pub(crate) fn unreadable_from(&self) -> Option<TxId> {
         match self.info.end {
             Some(End::Doubtful(from) | End::Damaged(from) | End::Gap(from)) => Some(from),

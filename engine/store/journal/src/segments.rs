@@ -1,4 +1,4 @@
-//! Operations on segments: start, resume, finalise, cut.
+//! Operations on segments: start, resume, finalize and truncate.
 
 use crate::header::{HEADER_LEN, SPARE_NAME, SegmentHeader, finalised_name, in_progress_name};
 use crate::journal::Journal;
@@ -13,13 +13,16 @@ use std::path::Path;
 use std::rc::Rc;
 
 impl<D: Disk> Journal<D> {
-    /// Starts a segment and opens it for appending; one open before stays in progress. Durable on return.
+    /// Starts a segment and opens it for appending. Any previously open segment remains in
+    /// progress. The new segment is durable when this returns.
     ///
-    /// The file is made ready under a temporary name (or is the spare) and then renamed, over the segment in progress
-    /// that it replaces, if any: after a crash there is the old segment or the new one.
+    /// The file is prepared under a temporary name, from the spare if there is one, and then
+    /// renamed over any in-progress segment that it replaces. A crash therefore leaves either the
+    /// old segment or the new one.
     ///
-    /// [`JournalError::SegmentExists`], [`JournalError::Unreadable`] when the segment there has a bad record and
-    /// `start` does not allow replacing it, or the disk fails.
+    /// # Errors
+    /// Returns [`JournalError::SegmentExists`], [`JournalError::Unreadable`] if the existing
+    /// segment has a bad record and `start` does not allow replacing it, or a disk error.
     pub async fn start_segment(
         &self,
         first: TxId,
@@ -90,7 +93,7 @@ impl<D: Disk> Journal<D> {
         Ok(tail)
     }
 
-    /// A file for a new segment: the spare, or a new one.
+    /// Returns a file for a new segment, using the spare if there is one.
     async fn prepared_file(&self, path: &Path) -> Result<D::File, DiskError> {
         let has_spare = self.inner.borrow().spare;
         if !has_spare {
@@ -98,13 +101,14 @@ impl<D: Disk> Journal<D> {
         }
         let spare = self.directory.join(SPARE_NAME);
         self.disk.rename(&spare, path).await?;
-        // Only now: a concurrent sweep may make another spare under that name as soon as this says that there is none.
+        // Clear the flag only after the rename. As soon as it is clear, a concurrent sweep may
+        // create another spare under that name.
         self.inner.borrow_mut().spare = false;
         let options = OpenOptions::write().direct().dsync();
         self.disk.open(path, options).await
     }
 
-    /// A new file as long as a new segment, really written with zeros.
+    /// Creates a file with the initial length of a segment, and explicitly fills it with zeros.
     pub(crate) async fn zeroed_file(&self, path: &Path) -> Result<D::File, DiskError> {
         match self.disk.remove_file(path).await {
             Ok(()) => {}
@@ -120,10 +124,12 @@ impl<D: Disk> Journal<D> {
         Ok(file)
     }
 
-    /// Opens a segment in progress for appending again: after a restart, an installed copy or a cut.
+    /// Reopens an in-progress segment for appending after a restart, after installing a copy, or
+    /// after truncation.
     ///
     /// # Errors
-    /// [`JournalError::NoSegment`], [`JournalError::AlreadyFinalised`], [`JournalError::Unreadable`], or the disk fails.
+    /// Returns [`JournalError::NoSegment`], [`JournalError::AlreadyFinalised`],
+    /// [`JournalError::Unreadable`] or a disk error.
     pub async fn resume(&self, first: TxId) -> Result<Tail, JournalError> {
         let _guard = self.exclusive().await?;
         if let Some(tail) = self.tail().filter(|tail| tail.first == first) {
@@ -178,13 +184,15 @@ impl<D: Disk> Journal<D> {
         Ok(tail)
     }
 
-    /// Finalises a segment: its last record must be `last`, and the running digest there `digest` when given.
-    /// Durable on return; [`Journal::sweep`] gives back the room behind its end. Repeating it is allowed.
+    /// Finalizes a segment. Its last record must be `last`, and its running digest must match
+    /// `digest` if one is given. The change is durable when this returns, and [`Journal::sweep`]
+    /// later releases the unused space at the end. This operation is idempotent.
     ///
     /// # Errors
-    /// [`JournalError::NoSegment`], [`JournalError::NotWritten`], [`JournalError::HoldsMore`],
-    /// [`JournalError::AlreadyFinalised`] elsewhere, [`JournalError::DigestDiffers`], [`JournalError::Unreadable`], or
-    /// the disk fails.
+    /// Returns [`JournalError::NoSegment`], [`JournalError::NotWritten`],
+    /// [`JournalError::HoldsMore`], [`JournalError::AlreadyFinalised`] if it was finalized at a
+    /// different txid, [`JournalError::DigestDiffers`], [`JournalError::Unreadable`] or a disk
+    /// error.
     pub async fn finalise(
         &self,
         first: TxId,
@@ -199,7 +207,7 @@ impl<D: Disk> Journal<D> {
         self.check_end(first, last, digest)?;
         let file = self.file(first).await?;
         guard.arm("finalise of a segment");
-        // The new name says that the content is complete, so the content must be durable first.
+        // The new name implies that the content is complete, so the content must be durable first.
         file.sync_data().await?;
         self.disk
             .rename(
@@ -216,8 +224,8 @@ impl<D: Disk> Journal<D> {
         segment.info.finalised = true;
         segment.file = None;
         let (info, end) = (segment.info.clone(), segment.offset);
-        // Truncating only releases space, so it is left to a sweep. The name, not the length, says where a finalised
-        // segment ends.
+        // Truncating only releases space, so leave it to a sweep. The end of a finalized segment is
+        // determined by its name, not its length.
         let end = end.next_multiple_of(ALIGN as u64);
         inner.leftovers.long.push_back((file, end));
         drop(inner);
@@ -293,14 +301,16 @@ impl<D: Disk> Journal<D> {
         Ok(())
     }
 
-    /// Drops everything behind `last` (`first - 1` for all) of a segment in progress, readable or not: recovery has
-    /// decided that the log ends there. Durable on return. The segment is not open for appending afterwards.
+    /// Discards everything after `last` in an in-progress segment, whether readable or not, once
+    /// recovery has decided that the log ends there. Pass `first - 1` to discard all records. The
+    /// change is durable when this returns, and the segment is no longer open for appending.
     ///
-    /// A crash in the middle leaves the doubtful records doubtful, or leaves them cut off.
+    /// After a crash partway through, the doubtful records are either still doubtful or gone.
     ///
     /// # Errors
-    /// [`JournalError::NoSegment`], [`JournalError::AlreadyFinalised`], [`JournalError::NotWritten`] when the segment
-    /// ends before `last`, [`JournalError::Unreadable`] when its header is, or the disk fails.
+    /// Returns [`JournalError::NoSegment`], [`JournalError::AlreadyFinalised`],
+    /// [`JournalError::NotWritten`] if the segment ends before `last`, [`JournalError::Unreadable`]
+    /// if its header is unreadable, or a disk error.
     pub async fn cut(&self, first: TxId, last: TxId) -> Result<SegmentInfo, JournalError> {
         let mut guard = self.exclusive().await?;
         {
@@ -330,8 +340,8 @@ impl<D: Disk> Journal<D> {
         let length = file.length().await?;
         let data_end = self.inner.borrow().segment(first)?.data_end;
         zero(&self.disk, &file, place.offset, data_end.min(length)).await?;
-        // A length that is none of the steps makes everything behind the records doubtful. The decision has settled
-        // that doubt, too.
+        // A length that is not one of the growth steps makes everything after the records doubtful.
+        // Recovery has resolved that doubt as well, so restore a legal length.
         self.restore_length(first, &file).await?;
         file.sync_data().await?;
         if let Ok(segment) = self.inner.borrow_mut().segment_mut(first) {
@@ -342,7 +352,7 @@ impl<D: Disk> Journal<D> {
         Ok(info)
     }
 
-    /// Extends a truncated file to a length that growth passes through.
+    /// Extends a truncated file to the next growth step.
     async fn restore_length(&self, first: TxId, file: &D::File) -> Result<(), JournalError> {
         let header =
             crate::scan::read_header(&self.disk, file, first, self.options.namespace_id).await?;

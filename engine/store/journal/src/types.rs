@@ -1,4 +1,4 @@
-//! Options, arguments and results of the journal.
+//! The journal's option, argument and result types.
 
 use crate::{Batch, Digest, End};
 use hadal_types::{Epoch, TxId};
@@ -6,17 +6,18 @@ use hadal_types::{Epoch, TxId};
 /// How a journal lays out its files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Options {
-    /// Namespace of the journal; segments of another are refused.
+    /// The journal's namespace. Segments from other namespaces are rejected.
     pub namespace_id: u64,
-    /// Room for records a new segment starts with, in bytes; a multiple of 4096, at least 4096. A full segment
-    /// doubles its room, by at most 16 MiB at a time.
+    /// The initial space for records in a new segment, in bytes. Must be a positive multiple of 4096.
+    /// When a segment fills up, its space doubles, growing by at most 16 MiB at a time.
     pub initial_bytes: u64,
-    /// Zeros kept written ahead of the records, in bytes; 0 for none (appends then also journal metadata).
+    /// How many bytes of zeros to keep written ahead of the records. If this is 0, each append also
+    /// has to commit file system metadata.
     pub zero_ahead_bytes: u64,
 }
 
 impl Options {
-    /// The defaults: 1 MiB to start with, 4 MiB of zeros ahead.
+    /// Returns the defaults: 1 MiB of initial space, and 4 MiB of zeros written ahead.
     #[must_use]
     pub const fn new(namespace_id: u64) -> Self {
         Self {
@@ -27,96 +28,105 @@ impl Options {
     }
 }
 
-/// What is known of one segment.
+/// What the journal knows about a segment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SegmentInfo {
-    /// First txid.
+    /// First txid of the segment.
     pub first: TxId,
-    /// Last txid: of the name when finalised, else the last readable durable record; `None` when there is none.
+    /// The last txid in the file name if the segment is finalized, and otherwise the last readable,
+    /// durable txid. `None` if there are no records.
     pub last: Option<TxId>,
-    /// Finalised or in progress.
+    /// Whether the segment is finalized, as opposed to in progress.
     pub finalised: bool,
-    /// Who started it; `None` when the header is unreadable or was not read yet.
+    /// The epoch of the writer that started the segment. `None` if the header is unreadable or has
+    /// not been read yet.
     pub writer_epoch: Option<Epoch>,
-    /// Running digest before its first record; `None` as for the epoch.
+    /// The running digest before the first record. `None` if the header is unreadable or has not
+    /// been read yet.
     pub digest_before: Option<Digest>,
-    /// Running digest behind its last readable record; `None` until scanned, and when the header is unreadable.
+    /// The running digest after the last readable record. `None` if the segment has not been
+    /// scanned or its header is unreadable.
     pub digest: Option<Digest>,
-    /// Bytes of its readable records; `None` until scanned, and when the header is unreadable. Equal logs have equal lengths.
+    /// The total size of the readable records, in bytes. Identical logs have identical sizes.
+    /// `None` if the segment has not been scanned or its header is unreadable.
     pub bytes: Option<u64>,
-    /// With [`crate::End::Doubtful`]: how far the doubt goes, in bytes from the start of the first record. No record
-    /// that was ever durable here begins there or further on, because everything behind is zeros and the head of a
-    /// record never is. `None` when nothing is in doubt, or when the bound is unknown: the header is unreadable, or
-    /// the file was truncated.
+    /// For [`crate::End::Doubtful`], the end of the doubtful region, in bytes from the start of the
+    /// first record. No record that was ever durable here starts at or past this offset, because
+    /// only zeros follow and a record header is never all zeros. `None` if nothing is in doubt, or
+    /// if the bound is unknown because the header is unreadable or the file was truncated.
     pub doubtful_bytes: Option<u64>,
-    /// Lowest and highest epoch of its readable records; `None` until scanned, or without records.
+    /// The lowest and highest epochs among the readable records. `None` if the segment has not been
+    /// scanned or has no records.
     pub epochs: Option<(Epoch, Epoch)>,
-    /// How it ends; `None` until scanned (older finalised segments: [`crate::Journal::scan`]).
+    /// How the segment ends, or `None` if it has not been scanned. Use [`crate::Journal::scan`] to
+    /// scan older finalized segments.
     pub end: Option<End>,
-    /// The first txid of a gap that was found and closed when the journal was opened: this disk definitely lacks it,
-    /// and what stood behind it is gone. For the log and for repair.
+    /// The first txid of a gap that was found and closed when the journal was opened. This disk
+    /// definitely does not have that txid, and the data after it was discarded. Used for logging
+    /// and repair.
     pub closed_gap: Option<TxId>,
 }
 
-/// The segment open for appending.
+/// The state of the segment that is open for appending.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Tail {
-    /// Its first txid.
+    /// First txid of the segment.
     pub first: TxId,
-    /// Who started it.
+    /// The epoch of the writer that started the segment.
     pub writer_epoch: Epoch,
-    /// The txid the next batch must start with: behind everything handed in, durable or not.
+    /// The txid that the next batch must start with. It follows all submitted records, whether or
+    /// not they are durable yet.
     pub next: TxId,
-    /// Running digest before `next`: what the next batch is verified against.
+    /// The running digest before `next`, which the next batch is verified against.
     pub digest: Digest,
-    /// Last durable txid; `first - 1` when there is none.
+    /// The last durable txid, or `first - 1` if there is none.
     pub durable: TxId,
-    /// Running digest behind `durable`.
+    /// The running digest after `durable`.
     pub durable_digest: Digest,
 }
 
-/// A durable batch.
+/// Confirms that a batch is durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Appended {
     /// Last txid of the batch.
     pub last: TxId,
-    /// Running digest behind it.
+    /// The running digest after the batch.
     pub digest: Digest,
 }
 
-/// What may stand where a segment starts.
+/// Controls which existing segment a new segment may replace.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Start {
-    /// Nothing, or a segment in progress with a clean end and at most one record.
+    /// Replace only an in-progress segment that ends cleanly and has at most one record.
     Fresh,
-    /// Also any segment in progress, which is replaced. The caller has decided that its records do not count: a newer
-    /// epoch restarts a segment that recovery dropped.
+    /// Replace any in-progress segment. The caller has determined that its records are obsolete,
+    /// because a newer epoch is restarting a segment that recovery dropped.
     Restart,
 }
 
-/// Consecutive records of one segment.
+/// Consecutive records from one segment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Chunk {
-    /// The records, verified, with the digests around them.
+    /// The verified records, with the digests before and after them.
     pub batch: Batch,
-    /// First txid of the segment they are from.
+    /// First txid of the segment that the records belong to.
     pub segment: TxId,
-    /// The segment is finalised and this is its end.
+    /// Whether these are the last records of a finalized segment.
     pub end_of_segment: bool,
 }
 
-/// What a purge removed.
+/// The result of a purge.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Purged {
-    /// First txids of the segments removed.
+    /// The first txid of each removed segment.
     pub segments: Vec<TxId>,
 }
 
-/// Where a copied segment goes.
+/// The state in which a copied segment is installed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Place {
-    /// Finalised at the last record of the copy.
+    /// Finalized at the copy's last record.
     Finalised,
-    /// In progress; [`crate::Journal::resume`] opens it for appending.
+    /// In progress. Call [`crate::Journal::resume`] to open it for appending.
     InProgress,
 }

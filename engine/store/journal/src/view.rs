@@ -1,4 +1,4 @@
-//! Reading one segment file by itself, for operators (`hadal oev`).
+//! Reads a standalone segment file, for the offline edits viewer (`hadal oev`).
 
 use crate::header::HEADER_LEN;
 use crate::records::{Parsed, Record, parse};
@@ -7,27 +7,28 @@ use bytes::Bytes;
 use hadal_types::TxId;
 use thiserror::Error;
 
-/// Why a segment file can be read no further.
+/// The reason a segment file cannot be read any further.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ViewError {
-    /// The first block is not that of a segment.
+    /// The first block is not a segment header.
     #[error(
         "this is no segment of edits: its first {HEADER_LEN} bytes are not a header, or are damaged"
     )]
     NotASegment,
-    /// What comes next is not a record.
+    /// The next bytes are not a valid record.
     #[error("the record behind txid {after}, at byte {offset}, {what}")]
     Damaged {
-        /// The last good one.
+        /// The txid of the last valid record.
         after: TxId,
-        /// Where in the file.
+        /// The byte offset of the invalid record in the file.
         offset: usize,
-        /// What is wrong.
+        /// A description of the problem.
         what: &'static str,
     },
 }
 
-/// The records of a segment, in order; ends with the zeros behind the last one, or with the first error.
+/// An iterator over a segment's records. It stops at the zeros after the last record, or after the
+/// first error.
 #[derive(Clone, Debug)]
 pub struct SegmentView {
     header: SegmentHeader,
@@ -38,10 +39,10 @@ pub struct SegmentView {
 }
 
 impl SegmentView {
-    /// Reads the content of a segment file.
+    /// Creates a view of the contents of a segment file.
     ///
     /// # Errors
-    /// [`ViewError::NotASegment`].
+    /// Returns [`ViewError::NotASegment`] if the header is invalid.
     pub fn new(bytes: Bytes) -> Result<Self, ViewError> {
         let header = SegmentHeader::decode(&bytes).ok_or(ViewError::NotASegment)?;
         Ok(Self {

@@ -1,4 +1,4 @@
-//! Group commit: many batches, one durable write.
+//! Group commit: combines many batches into one durable write.
 
 use crate::header::HEADER_LEN;
 use crate::journal::Journal;
@@ -11,39 +11,41 @@ use hadal_env::{ALIGN, Disk, DiskError, File};
 use hadal_types::{Epoch, TxId};
 use std::rc::Rc;
 
-/// Batches are coalesced up to this many bytes per write, so that with the block in front they fit a buffer of 1 MiB;
-/// a single batch may be larger.
+/// The maximum size of the batches coalesced into one write, chosen so that they fit in a 1 MiB
+/// buffer along with the preceding partial block. A single batch may be larger.
 const GROUP_BYTES_MAX: usize = (1 << 20) - ALIGN;
-/// Bytes handed in and not yet written; more are refused.
+/// The maximum number of bytes that may be queued for writing. Further appends are rejected.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// Zeros written ahead beside one group, at least and at most. The first write to a block changes metadata of the
-/// filesystem, and every durable append to the file waits for that. So it is done rarely, and for many blocks at once.
+/// The minimum and maximum amount of zeros to write ahead along with one group. The first write to
+/// a block changes file system metadata, and every durable append to the file has to wait for that.
+/// Zeros are therefore written infrequently and in large runs.
 const ZEROS_MIN: u64 = 256 << 10;
 const ZEROS_MAX: u64 = 1 << 20;
 const BLOCK: u64 = ALIGN as u64;
 
-/// The segment open for appending.
+/// The segment that is open for appending.
 pub(crate) struct Open<D: Disk> {
     pub(crate) first: TxId,
     pub(crate) writer_epoch: Epoch,
     pub(crate) file: Rc<D::File>,
-    /// Behind everything handed in.
+    /// The txid that follows all submitted records.
     pub(crate) next: TxId,
     pub(crate) digest: Digest,
     pub(crate) epoch: Epoch,
-    /// Behind everything durable.
+    /// The position just past the last durable record.
     pub(crate) durable: Entry,
-    /// The bytes of the block that `durable.offset` lies in, up to it.
+    /// The contents of the last partial block, up to `durable.offset`.
     pub(crate) block: Vec<u8>,
-    /// Of the file.
+    /// The file length in bytes.
     pub(crate) length: u64,
-    /// Zeros were really written up to here.
+    /// The offset up to which zeros have actually been written.
     pub(crate) zeroed: u64,
     pub(crate) recent: Recent,
 }
 
 impl<D: Disk> Open<D> {
-    /// A segment whose last durable record ends at `end`, in a file of `length` bytes.
+    /// Creates the state for a segment whose last durable record ends at `end`, in a file of
+    /// `length` bytes.
     pub(crate) fn new(
         first: TxId,
         writer_epoch: Epoch,
@@ -84,7 +86,7 @@ impl<D: Disk> Open<D> {
         }
     }
 
-    /// The batch continues what was handed in so far.
+    /// Checks that `batch` continues the records submitted so far.
     fn check(&self, batch: &Batch) -> Result<(), JournalError> {
         if batch.first() != self.next {
             return Err(JournalError::OutOfSync {
@@ -108,31 +110,33 @@ impl<D: Disk> Open<D> {
     }
 }
 
-/// Batches that go into one write.
+/// The batches that are combined into one write.
 struct Group<D: Disk> {
     batches: Vec<Batch>,
     file: Rc<D::File>,
-    /// What stands before them in the first block.
+    /// The existing bytes that precede the batches in the first block.
     block: Vec<u8>,
-    /// Where the first block starts.
+    /// The file offset of the first block.
     start: u64,
-    /// Bytes of records.
+    /// The total size of the records in bytes.
     bytes: usize,
     length: u64,
     zeroed: u64,
 }
 
 impl<D: Disk> Journal<D> {
-    /// Appends a batch that continues [`Journal::tail`]. Durable when this returns.
+    /// Appends a batch that continues [`Journal::tail`]. The batch is durable when this returns.
     ///
-    /// The order of the log is the order in which the futures are first polled. Batches that arrive during a write go
-    /// out together in the next one. Dropping a future that waits does not withdraw its batch. Dropping one that
-    /// writes poisons the journal, because the outcome is unknown.
+    /// Batches enter the log in the order in which their futures are first polled. Batches that
+    /// arrive during a write are combined into the next one. Dropping a future while it is waiting
+    /// does not withdraw its batch. Dropping a future while it is writing poisons the journal,
+    /// because the outcome is unknown.
     ///
     /// # Errors
-    /// Before anything is written: [`JournalError::NoOpenSegment`], [`JournalError::OutOfSync`],
-    /// [`JournalError::DigestDiffers`], [`JournalError::Batch`] (epoch went down), [`JournalError::QueueFull`]. After
-    /// a failed write: the failure for the one who wrote, [`JournalError::Poisoned`] for all others.
+    /// These errors are returned before anything is written: [`JournalError::NoOpenSegment`],
+    /// [`JournalError::OutOfSync`], [`JournalError::DigestDiffers`], [`JournalError::Batch`] (if
+    /// the epoch decreased) and [`JournalError::QueueFull`]. If a write fails, the caller that
+    /// performed it gets the disk error and all other callers get [`JournalError::Poisoned`].
     pub async fn append(&self, batch: Batch) -> Result<Appended, JournalError> {
         let appended = Appended {
             last: batch.last(),
@@ -168,7 +172,7 @@ impl<D: Disk> Journal<D> {
                 }
                 inner.check_poison()?;
             }
-            // The first one to get the lock writes for all that wait.
+            // The first task to get the lock writes on behalf of all waiting tasks.
             match self.try_acquire() {
                 Some(guard) => self.write_group(guard).await?,
                 None => self.unlocked().await,
@@ -176,7 +180,7 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Writes what is queued, as much as fits one write.
+    /// Writes as many queued batches as fit in one write.
     pub(crate) async fn write_group(&self, mut guard: Guard<'_, D>) -> Result<(), JournalError> {
         let Some(group) = self.take_group() else {
             return Ok(());
@@ -241,8 +245,9 @@ impl<D: Disk> Journal<D> {
         (group.bytes > 0).then_some(group)
     }
 
-    /// One write of whole blocks: the same bytes as before in front, the new records, zeros behind. Beside it zeros
-    /// are written ahead, so that later appends find blocks that need no allocation.
+    /// Writes a group as whole blocks: the existing bytes of the first block, then the new records,
+    /// then zero padding. Concurrently writes zeros further ahead, so that later appends do not
+    /// have to allocate blocks.
     async fn write(&self, group: &Group<D>, end: u64) -> Result<(u64, u64, Vec<u8>), DiskError> {
         let Group {
             ref batches,
@@ -260,7 +265,7 @@ impl<D: Disk> Journal<D> {
         if blocks_end + self.options.zero_ahead_bytes > length {
             match grow(&**file, length).await {
                 Ok(longer) => length = longer,
-                // This group still has space. The first one that has none will report the error.
+                // This group still fits. The first group that does not will report the error.
                 Err(error) if error.is_full() => {}
                 Err(error) => return Err(error),
             }
@@ -313,8 +318,8 @@ impl<D: Disk> Journal<D> {
 async fn grow<F: File>(file: &F, length: u64) -> Result<u64, DiskError> {
     let longer = grown(length);
     file.allocate(length, longer - length).await?;
-    // The new length is made durable before anything is written there. So a crash leaves one of the lengths that
-    // growth passes through.
+    // Make the new length durable before writing into the new space, so that a crash always leaves
+    // a length that is one of the growth steps.
     file.sync_data().await?;
     Ok(longer)
 }

@@ -1,5 +1,5 @@
-//! Segments copied from peers. They are verified and durable before they count, and never remove more than was
-//! decided.
+//! Tests segments copied from peers. A copy must be verified and durable before it takes effect,
+//! and must never remove more than recovery decided to.
 
 mod common;
 
@@ -11,7 +11,8 @@ async fn open_async(disk: &store_record::testing::MemDisk) -> MemJournal {
     try_open(disk, 0).await.unwrap()
 }
 
-/// A copy is verified against the digest of the decision, and replaces different records of the same length.
+/// A copy is verified against the digest that recovery chose, and it replaces a segment that has
+/// the same number of records but different ones.
 #[test]
 fn a_copy_replaces_other_records() {
     let disk = new_disk();
@@ -54,7 +55,7 @@ fn a_copy_replaces_other_records() {
     });
 }
 
-/// A copy that was not installed is never taken for a segment.
+/// A copy that was not installed is never mistaken for a segment.
 #[test]
 fn a_copy_that_was_not_installed_is_dropped() {
     let disk = new_disk();
@@ -77,7 +78,8 @@ fn a_copy_that_was_not_installed_is_dropped() {
     assert!(disk.names(DIRECTORY).is_empty());
 }
 
-/// Nobody knows how many records a truncated file lost, until recovery decides where it ends.
+/// The number of records lost from a truncated file is unknown until recovery decides where the
+/// segment ends.
 #[test]
 fn a_cut_ends_the_doubt_about_a_truncated_file() {
     let disk = new_disk();
@@ -105,7 +107,8 @@ fn a_cut_ends_the_doubt_about_a_truncated_file() {
     );
 }
 
-/// A finalised copy takes the place of a segment in progress, whatever that holds, and of a damaged finalised one.
+/// A finalized copy replaces both an in-progress segment, whatever it contains, and a corrupt
+/// finalized segment.
 #[test]
 fn finalised_copies_replace_unfinished_and_damaged_segments() {
     let disk = new_disk();
@@ -161,8 +164,8 @@ async fn read_until_error(journal: &MemJournal) -> Vec<u64> {
     found
 }
 
-/// A purge in the meantime leaves a copy that somebody holds, whether it is finished or not, and a later one takes what
-/// was installed or given up.
+/// A purge spares a copy that is still in use, whether or not it is finished. A later purge removes
+/// it once it has been installed or abandoned.
 #[test]
 fn a_purge_spares_a_copy_that_is_being_fetched() {
     for finished in [false, true] {

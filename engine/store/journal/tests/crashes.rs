@@ -1,4 +1,5 @@
-//! Failing and crashing disks. Nothing acknowledged is lost, and nothing is served that was not written.
+//! Tests disk failures and crashes. Nothing that was acknowledged may be lost, and nothing that was
+//! not written may be served.
 
 mod common;
 
@@ -10,17 +11,18 @@ use std::io::ErrorKind;
 use store_journal::{EMPTY_DIGEST, End, JournalError, Place, Start};
 use store_record::testing::MemDisk;
 
-/// What a writer of epoch 1 was told.
+/// The progress that the writer in epoch 1 has observed.
 #[derive(Clone, Copy, Default, Debug)]
 struct Told {
-    /// Last txid handed in, acknowledged or not.
+    /// The last txid submitted, whether or not it was acknowledged.
     handed: u64,
     appended: u64,
     finalised: u64,
     started: u64,
 }
 
-/// Two segments, small and larger appends, growth, a finalise, a purge with a spare, and a third segment out of it.
+/// Writes two segments with small and large appends that grow the files, and finalizes them. Then
+/// purges one, which becomes the spare, and starts a third segment from that spare.
 async fn workload(disk: &MemDisk, told: &Cell<Told>) -> Result<(), JournalError> {
     let journal = try_open(disk, 0).await?;
     let result = write(&journal, told).await;
@@ -81,7 +83,7 @@ async fn write(journal: &MemJournal, told: &Cell<Told>) -> Result<(), JournalErr
                     Ok::<_, JournalError>(())
                 });
             }
-            // All are heard out, as their callers would be.
+            // Wait for every append to finish, as their callers would.
             join_all(pipelined)
                 .await
                 .into_iter()
@@ -96,11 +98,11 @@ async fn write(journal: &MemJournal, told: &Cell<Told>) -> Result<(), JournalErr
             journal.sweep().await?;
         }
     }
-    // A spare out of nothing.
+    // Create a spare from scratch.
     journal.sweep().await
 }
 
-/// Bytes of the records of a segment.
+/// Returns the total size of a segment's records.
 fn bytes_of(first: u64, last: u64) -> u64 {
     if last < first {
         return 0;
@@ -109,7 +111,8 @@ fn bytes_of(first: u64, last: u64) -> u64 {
     records.bytes().len() as u64
 }
 
-/// After whatever happened: everything acknowledged is there, everything there was written, and the journal goes on.
+/// Checks the journal after a fault: every acknowledged record is present, every record present was
+/// actually written, and the journal accepts new writes.
 fn check(disk: &MemDisk, told: Told, context: &str) {
     let journal = open(disk);
     let infos = journal.segments();
@@ -169,7 +172,8 @@ fn check(disk: &MemDisk, told: Told, context: &str) {
                 "{context}"
             );
         }
-        // A writer of epoch 2 goes on, after having decided that the log ends with what can be read.
+        // A writer in epoch 2 decides that the log ends at the last readable record, and continues
+        // from there.
         match infos.last() {
             Some(info) if !info.finalised => {
                 journal.cut(info.first, TxId(last)).await.unwrap();
@@ -195,8 +199,8 @@ fn check(disk: &MemDisk, told: Told, context: &str) {
     });
 }
 
-/// Every disk operation of append, roll, finalise and purge fails once, with a full disk or an I/O error;
-/// then the process is killed, or the power goes.
+/// Makes each disk operation in append, roll, finalize and purge fail once, with either a full disk
+/// or an I/O error. Then kills the process or cuts the power.
 #[test]
 fn no_failed_operation_loses_an_edit() {
     for kind in [ErrorKind::Other, ErrorKind::StorageFull] {
@@ -228,7 +232,8 @@ fn no_failed_operation_loses_an_edit() {
     }
 }
 
-/// A crash in every operation, with every subset of unsynced changes kept, and torn at 512 bytes.
+/// Crashes during every operation, keeping every subset of the unsynced changes, and also tearing
+/// them at 512-byte boundaries.
 #[test]
 fn no_crash_loses_an_edit() {
     let mut crashes = 0;
@@ -243,7 +248,8 @@ fn no_crash_loses_an_edit() {
             crashes += 1;
             check(&disk, told, &format!("crash in operation {k}"));
         });
-        // Killed, read by a new process, then the power goes: what that process saw as durable stays.
+        // Kill the process, reopen the journal, and then cut the power. Everything that the new
+        // process saw as durable must survive.
         let killed = disk.killed();
         let seen = open(&killed).segments();
         killed.each_crash(2, |disk| {
@@ -257,7 +263,8 @@ fn no_crash_loses_an_edit() {
     assert!(crashes > 1500, "only {crashes} crashes");
 }
 
-/// A crash while a gap is being closed leaves a gap, closed at the next open, or nothing behind it.
+/// A crash while closing a gap leaves either a gap, which the next open closes, or no data after
+/// it.
 #[test]
 fn a_crash_while_closing_a_gap_loses_nothing() {
     let disk = new_disk();
@@ -297,7 +304,8 @@ fn a_crash_while_closing_a_gap_loses_nothing() {
     assert!(crashes > 100);
 }
 
-/// A crash while recovery's cut is made leaves what was doubtful doubtful, or the cut.
+/// After a crash during recovery's truncation, the doubtful records are either still doubtful or
+/// gone.
 #[test]
 fn a_crash_while_cutting_leaves_the_doubt_or_the_cut() {
     let disk = new_disk();
@@ -342,7 +350,8 @@ fn a_crash_while_cutting_leaves_the_doubt_or_the_cut() {
     }
 }
 
-/// A crash while a copy is fetched and installed, or a segment restarted, leaves the old segment or the new one.
+/// A crash while fetching and installing a copy, or while restarting a segment, leaves either the
+/// old segment or the new one.
 #[test]
 fn a_crash_while_replacing_leaves_one_whole_segment() {
     let base = new_disk();

@@ -1,4 +1,5 @@
-//! Damaged files. Damage is detected, or the content is provably unchanged. No wrong byte is ever served.
+//! Tests corrupt files. Either the corruption is detected or the content is provably unchanged, and
+//! incorrect data is never served.
 
 mod common;
 
@@ -10,7 +11,7 @@ use store_record::testing::MemDisk;
 
 const LAST: u64 = 30;
 
-/// A disk with one segment of two writes, `1..=20` and `21..=30`, and its file.
+/// Returns a disk with one segment, written as `1..=20` and `21..=30`, and the path of its file.
 fn written(finalise: bool) -> (MemDisk, PathBuf) {
     let disk = new_disk();
     run(&disk, async {
@@ -32,7 +33,8 @@ fn written(finalise: bool) -> (MemDisk, PathBuf) {
     )
 }
 
-/// What a journal makes of the damaged file. Everything it serves is checked on the way.
+/// Opens the corrupt journal and returns its view of the segment, verifying every record that it
+/// serves.
 fn look(disk: &MemDisk, committed: u64) -> SegmentInfo {
     let journal = open_committed(disk, committed);
     let info = journal.segment(TxId(1)).expect("the name is there");
@@ -62,7 +64,7 @@ fn unchanged(info: &SegmentInfo) -> bool {
         && info.digest_before == Some(EMPTY_DIGEST)
 }
 
-/// Every bit of a segment flipped, one at a time, in progress and finalised.
+/// Flips every bit of a segment, one at a time, for both an in-progress and a finalized segment.
 #[test]
 fn every_flipped_bit_is_detected() {
     for finalise in [false, true] {
@@ -104,7 +106,7 @@ fn every_flipped_bit_is_detected() {
             };
             assert_eq!(end, expected(from), "bit {bit}");
             assert!(from <= TxId(LAST + 1));
-            // However the bit turned, the doubt reaches past the head of the last record.
+            // Whichever bit was flipped, the doubtful region extends past the last record's header.
             let before_last = batch(1, 1, LAST - 1, EMPTY_DIGEST).bytes().len() as u64;
             if finalise || bit < 4096 * 8 {
                 assert_eq!(info.doubtful_bytes, None, "bit {bit}");
@@ -117,7 +119,8 @@ fn every_flipped_bit_is_detected() {
     }
 }
 
-/// A flipped bit at or below the commit mark is damage; above it, it leaves a doubt.
+/// A flipped bit at or below the committed txid makes the record damaged. Above the committed txid,
+/// the record is only doubtful.
 #[test]
 fn the_commit_mark_tells_rot_from_doubt() {
     let (disk, path) = written(false);
@@ -128,7 +131,7 @@ fn the_commit_mark_tells_rot_from_doubt() {
     assert_eq!(look(&disk, LAST).end, Some(End::Damaged(TxId(16))));
 }
 
-/// The file cut at every byte.
+/// Truncates the file at every byte offset.
 #[test]
 fn every_truncation_is_detected() {
     for finalise in [false, true] {
@@ -152,10 +155,12 @@ fn every_truncation_is_detected() {
     }
 }
 
-/// Every sector overwritten: by zeros, by what it held before the last write, by a sector of another segment.
+/// Overwrites every sector with zeros, with its contents before the last write, and with a sector
+/// from another segment.
 ///
-/// One case cannot be detected on one disk: what is left is, byte for byte, the segment before its last records were
-/// appended. That is a lost write. The running digest and the commit marks of the peers reveal it.
+/// One case cannot be detected from a single disk: a lost write that leaves the segment exactly as
+/// it was before its last records were appended. The peers' running digests and committed txids
+/// reveal that case.
 #[test]
 fn every_misplaced_sector_is_detected() {
     let (disk, path) = written(false);
@@ -220,8 +225,9 @@ fn every_misplaced_sector_is_detected() {
     }
 }
 
-/// A record that verifies but does not follow (another txid, an older epoch) ends the log; above the mark what it
-/// starts is closed like a gap, at or below it is damage and stays.
+/// A valid record with an unexpected txid or an older epoch ends the log. Above the committed txid,
+/// it is zeroed like a gap. At or below the committed txid, it counts as damage and is left in
+/// place.
 #[test]
 fn records_out_of_sequence_end_the_log() {
     let end = 4096 + batch(2, 1, 5, EMPTY_DIGEST).bytes().len();
@@ -258,8 +264,8 @@ fn records_out_of_sequence_end_the_log() {
     }
 }
 
-/// A header lost over an empty segment: nothing was ever there, and a new start may take its place. Lost over records
-/// it is damage from the first txid on.
+/// If an empty segment loses its header, no data is lost and a new segment may replace it. If the
+/// segment has records, it is unreadable from the first txid onward.
 #[test]
 fn a_lost_header_is_damage_unless_the_segment_is_empty() {
     let disk = new_disk();
@@ -293,7 +299,7 @@ fn a_lost_header_is_damage_unless_the_segment_is_empty() {
     );
 }
 
-/// A file of zeros under a segment's name is not parsed as operations.
+/// A zero-filled file with a segment's name is not parsed as edits.
 #[test]
 fn zeros_are_no_records() {
     let disk = new_disk();
@@ -311,7 +317,7 @@ fn zeros_are_no_records() {
     assert!(run(&disk, journal.read(TxId(1), TxId(9), 100)).is_err());
 }
 
-/// A newer version is refused by name, not taken for damage.
+/// A newer format version is rejected with a specific error, not mistaken for corruption.
 #[test]
 fn an_unknown_version_is_named() {
     let (disk, path) = written(false);

@@ -1,4 +1,4 @@
-//! What a JournalNode asks of its journal, one scenario after the other.
+//! Tests the journal in the scenarios that a JournalNode relies on.
 
 mod common;
 
@@ -57,7 +57,8 @@ fn appends_survive_a_reopen_and_read_back() {
     });
 }
 
-/// Whoever follows the writer asks for as much as there may be; the zeros written ahead are not read for it.
+/// A reader that is tailing the writer requests as much data as possible. That must not cause the
+/// preallocated zeros to be read.
 #[test]
 fn a_reader_at_the_end_costs_what_is_there() {
     let disk = new_disk();
@@ -79,7 +80,8 @@ async fn open_async(disk: &store_record::testing::MemDisk) -> MemJournal {
     try_open(disk, 0).await.unwrap()
 }
 
-/// Batches handed in while a write is under way go out together: far fewer writes than batches, all durable.
+/// Batches submitted during a write are combined. They all become durable, using far fewer writes
+/// than batches.
 #[test]
 fn queued_batches_share_a_write() {
     let disk = new_disk();
@@ -108,7 +110,8 @@ fn queued_batches_share_a_write() {
     assert_eq!(open(&disk).segment(TxId(1)).unwrap().last, Some(TxId(65)));
 }
 
-/// A batch that does not continue the log is refused, by name, and nothing is written.
+/// A batch that does not continue the log is rejected with a specific error, and nothing is
+/// written.
 #[test]
 fn batches_out_of_sequence_are_refused() {
     let disk = new_disk();
@@ -145,7 +148,7 @@ fn batches_out_of_sequence_are_refused() {
     });
 }
 
-/// Finalising beyond what is written is refused, also after a restart.
+/// Finalizing past the last written record is rejected, even after a restart.
 #[test]
 fn a_segment_is_finalised_only_where_it_ends() {
     let disk = new_disk();
@@ -214,7 +217,6 @@ fn a_segment_is_finalised_only_where_it_ends() {
     });
 }
 
-/// A segment that does not exist cannot be finalised.
 #[test]
 fn a_missing_segment_cannot_be_finalised() {
     let disk = new_disk();
@@ -226,7 +228,8 @@ fn a_missing_segment_cannot_be_finalised() {
     ));
 }
 
-/// A segment may start while an older one is in progress and records between them are missing.
+/// A segment may start while an older one is still in progress, even if the records between them
+/// are missing.
 #[test]
 fn a_segment_may_start_behind_a_gap() {
     let disk = new_disk();
@@ -255,7 +258,7 @@ fn a_segment_may_start_behind_a_gap() {
             "the header carried the digest over the gap"
         );
         assert_eq!(txids(&read_all(&journal, 6, 100).await.unwrap()), [6, 7, 8]);
-        // A gap is an error that says so, not "no new edits".
+        // Reading from a gap returns a specific error, not "no new edits".
         assert!(matches!(
             journal.read(TxId(4), TxId(9), 100).await,
             Err(JournalError::NotHere { txid: TxId(4), .. })
@@ -271,7 +274,8 @@ fn a_segment_may_start_behind_a_gap() {
     });
 }
 
-/// A start may be repeated over a lone first record, not over more, not over a finalised segment.
+/// A segment may be started again if it holds only its first record, but not if it holds more or is
+/// finalized.
 #[test]
 fn a_start_may_be_repeated_over_one_record() {
     let disk = new_disk();
@@ -310,7 +314,8 @@ fn a_start_may_be_repeated_over_one_record() {
     });
 }
 
-/// A writer of a newer epoch restarts a segment whose records recovery dropped, even if some are unreadable.
+/// A writer with a newer epoch can restart a segment whose records were dropped by recovery, even
+/// if some of them are unreadable.
 #[test]
 fn a_restart_replaces_dropped_records() {
     let disk = new_disk();
@@ -352,7 +357,7 @@ fn a_restart_replaces_dropped_records() {
     );
 }
 
-/// Segments of another namespace are refused by name.
+/// Segments from another namespace are rejected with a specific error.
 #[test]
 fn segments_of_another_namespace_are_refused() {
     let disk = new_disk();
@@ -385,7 +390,8 @@ fn segments_of_another_namespace_are_refused() {
     });
 }
 
-/// A purge removes whole segments below, stale copies and temporary files, and nothing else.
+/// A purge removes whole segments below the limit, stale copies and temporary files, and nothing
+/// else.
 #[test]
 fn a_purge_removes_only_what_lies_below() {
     let disk = new_disk();
@@ -447,7 +453,7 @@ fn a_purge_removes_only_what_lies_below() {
     assert_eq!(run(&disk, read_all(&journal, 5, 100)).unwrap().len(), 86);
 }
 
-/// Appends wait for no step of what a purge leaves to remove, nor for the making of a spare.
+/// Appends never wait for a sweep to delete purged files or create a spare.
 #[test]
 fn appends_go_on_beside_a_sweep() {
     let disk = new_disk();
@@ -481,7 +487,7 @@ fn appends_go_on_beside_a_sweep() {
     assert_eq!(read.len() as u64, last - 150);
 }
 
-/// A disk without room for a spare is no failure, and appends go on.
+/// Having no room for a spare is not an error, and appends continue.
 #[test]
 fn a_full_disk_costs_only_the_spare() {
     let mut refused = 0;
@@ -506,7 +512,8 @@ fn a_full_disk_costs_only_the_spare() {
     assert_eq!(refused, 4);
 }
 
-/// A stale segment in progress goes once a later segment covers what is kept; one spanning the limit stays.
+/// A stale in-progress segment is purged once a later segment covers all retained txids. It is kept
+/// if it might span the limit.
 #[test]
 fn an_unfinished_segment_is_purged_once_superseded() {
     let disk = new_disk();
@@ -535,7 +542,7 @@ fn an_unfinished_segment_is_purged_once_superseded() {
     });
 }
 
-/// What lies behind the first gap is zeroed at open, and does not come back.
+/// Data after the first gap is zeroed on open and never reappears.
 #[test]
 fn a_gap_is_closed_and_stays_closed() {
     let disk = new_disk();
@@ -560,7 +567,7 @@ fn a_gap_is_closed_and_stays_closed() {
         disk.content(in_progress(1))[end..].iter().all(|&b| b == 0),
         "zeroed before anything is appended"
     );
-    // At or below the committed mark the same bytes are rot, and nothing is touched.
+    // At or below the committed txid, the same bytes count as corruption and are left untouched.
     let before = rotten.content(in_progress(1));
     let journal = open_committed(&rotten, 11);
     assert_eq!(
@@ -570,7 +577,8 @@ fn a_gap_is_closed_and_stays_closed() {
     assert_eq!(rotten.content(in_progress(1)), before);
 }
 
-/// Finalise and start wait for what was handed in; a failed write is final for all that waits.
+/// Finalize and start wait for all submitted batches. A failed write also fails every operation
+/// that is waiting.
 #[test]
 fn operations_wait_for_queued_batches() {
     let disk = new_disk();
@@ -614,7 +622,8 @@ fn operations_wait_for_queued_batches() {
     });
 }
 
-/// An append dropped in the middle of its write leaves the outcome unknown: the journal takes no more.
+/// Canceling an append in the middle of its write leaves the outcome unknown, so the journal
+/// accepts no more writes.
 #[test]
 fn an_abandoned_write_is_final() {
     let disk = new_disk();
@@ -636,7 +645,7 @@ fn an_abandoned_write_is_final() {
     });
 }
 
-/// Long records cross chunks of the reader, and a segment grows as it must.
+/// Long records can span the reader's chunks, and the segment grows to fit them.
 #[test]
 fn long_records() {
     let disk = new_disk();

@@ -1,22 +1,23 @@
-//! The start of every self-checking block: record slots, segment headers, and the ends of images.
+//! The common format of all self-checking blocks: record slots, segment headers, and image headers
+//! and footers.
 
 use crate::checksum::{crc32c, crc32c_append};
 use hadal_env::ALIGN;
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-/// The first bytes of a block of [`ALIGN`] bytes.
+/// The preamble at the start of each [`ALIGN`]-byte block.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 struct Preamble {
     magic: [u8; 8],
     version: U32,
-    /// CRC32C of the block without this field. It covers the padding too, so that no bit can change
-    /// unnoticed.
+    /// CRC32C of the block, excluding this field. It also covers the padding, so that no bit can
+    /// change unnoticed.
     crc: U32,
 }
 
-/// Bytes of a block after its magic, version and checksum.
+/// The number of bytes in a block after the magic, version and checksum.
 pub const BODY_LEN: usize = ALIGN - size_of::<Preamble>();
 
 fn checksum(preamble: &Preamble, body: &[u8]) -> u32 {
@@ -24,11 +25,11 @@ fn checksum(preamble: &Preamble, body: &[u8]) -> u32 {
     crc32c_append(start, body)
 }
 
-/// Fills the first block of `out` with the magic, the version and a checksum, then `fields`, then
-/// `rest`, then zeros.
+/// Encodes a block at the start of `out`: the magic, version and checksum, followed by `fields`,
+/// `rest` and zero padding.
 ///
 /// # Panics
-/// If `out` is shorter than a block, or `fields` and `rest` exceed [`BODY_LEN`].
+/// Panics if `out` is shorter than a block, or if `fields` and `rest` together exceed [`BODY_LEN`].
 pub fn write(
     out: &mut [u8],
     magic: [u8; 8],
@@ -46,8 +47,8 @@ pub fn write(
     preamble.crc = checksum(preamble, body).into();
 }
 
-/// The version, the fields and the remaining bytes of a block that [`write`] made. `None` if the
-/// block is short, damaged or of another kind.
+/// Decodes a block produced by [`write`] into its version, fields and remaining bytes. Returns
+/// `None` if the block is too short, is corrupt, or has a different magic.
 #[must_use]
 pub fn read<T: FromBytes + Immutable + KnownLayout>(
     bytes: &[u8],

@@ -1,8 +1,9 @@
-//! Small durable records, and the checksum everything durable uses.
+//! Small durable records, and the checksum used for all durable data.
 //!
-//! A [`Record`] holds what a node must never forget in part: a promised epoch, an accepted recovery, an identity. It
-//! fits into one block and is replaced as a whole. A read tells three cases apart, because each needs a different
-//! reaction: never written, readable, and written but lost ([`Contents`]).
+//! A [`Record`] holds state that a node must never partially lose, such as a promised epoch, an
+//! accepted recovery or an identity. It fits in one block and is replaced atomically. A read
+//! distinguishes three cases, because each needs different handling: never written, readable, and
+//! written but lost (see [`Contents`]).
 #![forbid(unsafe_code)]
 
 pub mod block;

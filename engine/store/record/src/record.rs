@@ -1,51 +1,54 @@
-//! The record on a disk.
+//! Reads and writes a record on disk.
 
 use crate::checksum::crc32c;
 use crate::slot::{PAYLOAD_MAX, Pair, SLOT_LEN, Slot, Take, Why};
 use hadal_env::{Disk, DiskError, File, OpenOptions};
 use std::path::{Path, PathBuf};
 
-/// What was found when a record was opened.
+/// The contents of a record when it was opened.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Contents {
-    /// Never stored to.
+    /// Nothing has ever been stored.
     Empty,
-    /// The last stored payload. Durable: both slots carry it by the time it is handed out.
+    /// The most recently stored payload. It is durable, because both slots hold it by the time it
+    /// is returned.
     Present {
-        /// What was stored.
+        /// The stored bytes.
         payload: Vec<u8>,
-        /// Counts stores from 1.
+        /// The number of stores so far, starting at 1.
         sequence: u64,
     },
-    /// Something was stored and cannot be read any more. Never to be treated as [`Contents::Empty`]: a promise may
-    /// have been made that nobody here remembers.
+    /// Something was stored but can no longer be read. Never treat this as [`Contents::Empty`],
+    /// because the node may have made a promise that it no longer remembers.
     Unreadable,
 }
 
 /// A failed record operation.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
-    /// The disk failed. After a failed store the record is poisoned.
+    /// The disk failed. A failed store poisons the record.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The payload exceeds [`PAYLOAD_MAX`]. Nothing was written.
     #[error("payload of {length} bytes for record {path} exceeds the cap of {cap} bytes", path = .path.display(), cap = PAYLOAD_MAX)]
     TooLong {
-        /// The record.
+        /// The record's file.
         path: PathBuf,
-        /// Bytes handed in.
+        /// The size of the rejected payload in bytes.
         length: usize,
     },
-    /// An earlier store failed or was abandoned half way: which version is on disk is known only after a new open.
+    /// An earlier store failed or was canceled partway through. Only reopening the record can
+    /// determine which version is on disk.
     #[error("record {path} takes no more stores: an earlier one failed; restart the node after the disk has been seen to", path = .path.display())]
     Poisoned {
-        /// The record.
+        /// The record's file.
         path: PathBuf,
     },
-    /// The record was unreadable when it was opened; storing would hide that. [`Record::recreate`] replaces it.
+    /// The record was unreadable when it was opened, and storing to it would hide the loss. Use
+    /// [`Record::recreate`] to replace it.
     #[error("record {path} is unreadable and must be recreated on purpose before it can be stored to", path = .path.display())]
     Unreadable {
-        /// The record.
+        /// The record's file.
         path: PathBuf,
     },
 }
@@ -57,12 +60,14 @@ enum State {
     Unreadable,
 }
 
-/// A small durable record: two slots of one block each in one file, replaced as a whole.
+/// A small, durable record that is replaced atomically. It is stored as two one-block slots in a
+/// single file.
 ///
-/// The file is `{slot A, slot B}`, each [`SLOT_LEN`] bytes. A store writes slot A, then, once that is durable, slot B,
-/// and is acknowledged only after that. A new file is written under a temporary name, with both slots valid and marked
-/// "never stored", and then renamed. So under its final name a file has always held two valid slots, and a damaged
-/// file is never taken for a new one. The table [`crate::RECOVERY`] says what each pair of slots means.
+/// The file is `{slot A, slot B}`, each [`SLOT_LEN`] bytes. A store writes slot A, waits for it to
+/// be durable, then writes slot B, and is acknowledged only after that. A new file is written under
+/// a temporary name, with both slots valid and marked "never stored", and then renamed. Any file
+/// under its final name has therefore held two valid slots, so a corrupt file is never mistaken for
+/// a new one. The [`crate::RECOVERY`] table defines what each combination of slots means.
 pub struct Record<D: Disk> {
     path: PathBuf,
     name_crc: u32,
@@ -73,11 +78,12 @@ pub struct Record<D: Disk> {
     state: State,
 }
 
-/// Reads the record at `path` without changing it, for a process that watches a record another process stores to.
-/// [`Contents::Empty`] when there is no file. During a store it returns the old or the new payload.
+/// Reads the record at `path` without modifying it, so that one process can watch a record that
+/// another process writes. Returns [`Contents::Empty`] if the file does not exist. If a store is in
+/// progress, returns either the old payload or the new one.
 ///
 /// # Errors
-/// [`RecordError::Disk`].
+/// Returns [`RecordError::Disk`] if the disk fails.
 pub async fn peek<D: Disk>(disk: &D, path: &Path) -> Result<Contents, RecordError> {
     let file = match disk.open(path, OpenOptions::read().direct()).await {
         Ok(file) => file,
@@ -111,17 +117,18 @@ pub async fn peek<D: Disk>(disk: &D, path: &Path) -> Result<Contents, RecordErro
 }
 
 impl<D: Disk> Record<D> {
-    /// Opens the record, created when the file does not exist (its directory must), repairs a single damaged slot
-    /// from the other, and returns what it holds.
+    /// Opens the record and returns its contents, creating the file if necessary. The directory
+    /// must already exist. If one slot is corrupt, it is repaired from the other.
     ///
     /// # Errors
-    /// When the disk fails. Damage is not an error but [`Contents::Unreadable`].
+    /// Returns an error if the disk fails. Corruption is not an error; it is reported as
+    /// [`Contents::Unreadable`].
     pub async fn open(disk: &D, path: &Path) -> Result<(Self, Contents), RecordError> {
         if !disk.exists(path).await? {
             let record = Self::create(disk, path).await?;
             return Ok((record, Contents::Empty));
         }
-        // After a kill, the name may be visible and not durable yet.
+        // If the previous process was killed, the name may be visible but not yet durable.
         disk.sync_dir(directory(path)).await?;
         let file = disk
             .open(path, OpenOptions::write().direct().dsync())
@@ -138,7 +145,8 @@ impl<D: Disk> Record<D> {
                 Ok(length) => {
                     *slot = Slot::decode(&buf.as_ref()[..length], name_crc, index_u32(index))
                 }
-                // A sector the device cannot read counts as damaged; both is the device's failure.
+                // Treat one unreadable slot as corrupt. If both reads fail, the device itself has
+                // failed.
                 Err(error) if failed.is_none() => failed = Some(error),
                 Err(error) => return Err(error.into()),
             }
@@ -180,10 +188,12 @@ impl<D: Disk> Record<D> {
         Ok((record, contents))
     }
 
-    /// Replaces whatever is at `path` by a record never stored to. For format, and on purpose for an unreadable one.
+    /// Replaces whatever is at `path` with an empty record. Use this when formatting, or to
+    /// deliberately discard an unreadable record.
     ///
     /// # Errors
-    /// When the disk fails; then the old record is still there, or the new one.
+    /// Returns an error if the disk fails, in which case either the old record or the new one is in
+    /// place.
     pub async fn recreate(disk: &D, path: &Path) -> Result<Self, RecordError> {
         Self::create(disk, path).await
     }
@@ -215,18 +225,20 @@ impl<D: Disk> Record<D> {
         };
         record.write_slot(&empty, 0).await?;
         record.write_slot(&empty, 1).await?;
-        // The content must be durable before the name is, or a crash leaves a file that looks damaged.
+        // The content must be durable before the name is, or a crash could leave a file that looks
+        // corrupt.
         record.file.sync_data().await?;
         disk.rename(&temporary, path).await?;
         disk.sync_dir(directory(path)).await?;
         Ok(record)
     }
 
-    /// Replaces the payload. Durable in both slots when this returns.
+    /// Replaces the payload. It is durable in both slots when this returns.
     ///
     /// # Errors
-    /// [`RecordError::TooLong`] changes nothing. After a failed write, or when the future was dropped before it
-    /// ended, the record is poisoned: either version may be on disk, and only a new open can tell.
+    /// [`RecordError::TooLong`] leaves the record unchanged. If a write fails or the future is
+    /// dropped before it completes, the record is poisoned: either version may be on disk, and only
+    /// reopening it can determine which.
     pub async fn store(&mut self, payload: &[u8]) -> Result<(), RecordError> {
         match self.state {
             State::Ready => {}
@@ -252,7 +264,8 @@ impl<D: Disk> Record<D> {
             payload: payload.to_vec(),
         };
         self.state = State::Poisoned;
-        // A before B, never both at once, so that a crash leaves one of them whole.
+        // Write A and then B, never both at once, so that a crash leaves at least one of them
+        // intact.
         self.write_slot(&slot, 0).await?;
         self.write_slot(&slot, 1).await?;
         self.sequence = slot.sequence;
@@ -270,19 +283,20 @@ impl<D: Disk> Record<D> {
         written
     }
 
-    /// How many stores the record has seen.
+    /// The number of stores made to this record.
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    /// What the last open found. Anything but [`Why::Settled`] is worth a line in the log.
+    /// The state of the slots when the record was opened. Anything other than [`Why::Settled`] is
+    /// worth logging.
     #[must_use]
     pub fn why(&self) -> Why {
         self.why
     }
 
-    /// Where it is.
+    /// The path of the record's file.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path

@@ -1,26 +1,27 @@
-//! The format of one slot, and which of two slots to believe.
+//! The slot format, and the rules for deciding which of the two slots to trust.
 
 use crate::block;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-/// Bytes of a slot: one block of direct I/O.
+/// The size of a slot, which is one direct I/O block.
 pub const SLOT_LEN: usize = hadal_env::ALIGN;
-/// Largest payload of a record, in bytes.
+/// The maximum payload size of a record, in bytes.
 pub const PAYLOAD_MAX: usize = block::BODY_LEN - size_of::<SlotLayout>();
 
 const MAGIC: [u8; 8] = *b"HADALREC";
 const LAYOUT: u32 = 1;
 
-/// The fields of a slot, which is a [`block`]. The payload follows them.
+/// The fixed fields of a slot, which is stored as a [`block`]. They are followed by the payload.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 struct SlotLayout {
-    /// 0: created and never stored to. Stores count from 1.
+    /// The number of stores so far, or 0 for a newly created record.
     sequence: U64,
-    /// CRC32C of the file name, to reject a slot that strayed in from another record.
+    /// CRC32C of the file name, used to reject a misdirected slot from another record.
     name_crc: U32,
-    /// The slot's position in its file, to reject one that was written to the other's place.
+    /// The slot's position in its file, used to reject a slot that was written to the wrong
+    /// position.
     index: U32,
     payload_length: U32,
     reserved: U32,
@@ -50,7 +51,7 @@ impl Slot {
         block::write(out, MAGIC, LAYOUT, &fields, &self.payload);
     }
 
-    /// Reads a slot; `None` when it is anything but a whole slot of this file and place.
+    /// Decodes a slot. Returns `None` unless it is intact and belongs to this file and position.
     pub(crate) fn decode(bytes: &[u8], name_crc: u32, index: u32) -> Option<Self> {
         let (layout, fields, rest) = block::read::<SlotLayout>(bytes, MAGIC)?;
         if layout != LAYOUT || fields.name_crc != name_crc || fields.index != index {
@@ -63,65 +64,71 @@ impl Slot {
     }
 }
 
-/// What the two slots look like, the whole input of the decision.
+/// The state of the two slots, which is the only input to the decision.
 ///
-/// Field order is the order of writing: slot A is written and durable before slot B is touched, and a store is
-/// acknowledged only when both carry it.
+/// The fields are in write order: slot A is durable before slot B is touched, and a store is
+/// acknowledged only once both slots hold it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pair {
-    /// Slot A verifies.
+    /// Slot A is valid.
     pub a_good: bool,
-    /// Slot B verifies.
+    /// Slot B is valid.
     pub b_good: bool,
-    /// Order of A's sequence against B's; meaningful when both are good.
+    /// How A's sequence number compares with B's. Meaningful only if both slots are valid.
     pub order: core::cmp::Ordering,
-    /// The payloads are equal; meaningful when both are good.
+    /// The payloads are equal. Meaningful only if both slots are valid.
     pub same: bool,
 }
 
-/// Which slot to believe.
+/// Which slot to trust.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Take {
-    /// Slot A; slot B is rewritten from it before the content is handed out, unless they agree.
+    /// Use slot A. If the slots differ, slot B is rewritten from it before the content is returned.
     A,
-    /// Slot B; slot A is rewritten from it before the content is handed out.
+    /// Use slot B. Slot A is rewritten from it before the content is returned.
     B,
-    /// Neither.
+    /// Neither slot can be trusted.
     Nothing,
 }
 
-/// How the two slots came to look that way.
+/// The explanation for the state of the two slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Why {
-    /// The last store was completed.
+    /// The last store completed.
     Settled,
-    /// Crash after A was durable and before B was: not acknowledged, and handed out only once B has it too.
+    /// The node crashed after A was durable but before B was. The store was not acknowledged, and
+    /// it is returned only after it has been copied to B.
     StoreCutShort,
-    /// Crash while A was written (B holds the version before, A's was never acknowledged), or A rotted (B holds the
-    /// same version: a store that ended, or an open that handed it out, left both alike).
+    /// Either the node crashed while writing A, or A was corrupted later. In the first case, B
+    /// holds the previous version and the new one was never acknowledged. In the second, B holds
+    /// the same version, because a completed store or open leaves both slots identical.
     AUnreadable,
-    /// Crash while B was written, or B rotted; A has the newest version in both cases.
+    /// Either the node crashed while writing B, or B was corrupted later. In both cases, A has the
+    /// newest version.
     BUnreadable,
-    /// The disk lost a write to A that it had called durable; B was written after it and has the newest.
+    /// The disk lost a write to A that it had reported as durable. B was written afterward and has
+    /// the newest version.
     ALost,
-    /// Two versions claim one sequence: no order of writes and crashes leads here.
+    /// Two different payloads have the same sequence number. No combination of writes and crashes
+    /// can produce this.
     Conflict,
-    /// Both slots are damaged. Whatever was promised here is lost, which is not the same as "nothing was promised".
+    /// Both slots are corrupt. Any promise stored here is lost, which is not the same as never
+    /// having made one.
     BothUnreadable,
 }
 
 /// What to do with a [`Pair`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Decision {
-    /// Which slot to believe.
+    /// Which slot to trust.
     pub take: Take,
-    /// The other slot must be rewritten first.
+    /// Whether the other slot must be rewritten first.
     pub heal: bool,
-    /// How it came about.
+    /// The explanation for this state.
     pub why: Why,
 }
 
-/// One row of the table: a field that is `None` matches anything.
+/// One row of the table. A `None` field matches anything.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
     a_good: bool,
@@ -132,7 +139,7 @@ pub struct Row {
 }
 
 impl Row {
-    /// The input belongs to this row.
+    /// Returns whether `pair` matches this row.
     #[must_use]
     pub fn matches(&self, pair: &Pair) -> bool {
         self.a_good == pair.a_good
@@ -160,12 +167,12 @@ const fn row(
     }
 }
 
-/// The decision table. Every [`Pair`] matches exactly one row (tested over all of them).
+/// The decision table. Every [`Pair`] matches exactly one row, which a test checks exhaustively.
 ///
-/// One readable slot is always enough. Before a store is acknowledged, and before an open returns what it found, both
-/// slots hold that version. So a single damaged slot was never the only copy of anything that anybody has seen. An
-/// interrupted write damages only the slot being written. The other one then holds the last acknowledged version
-/// (while A is written) or the new one (while B is written).
+/// One readable slot is always enough. Both slots hold a version before a store acknowledges it or
+/// an open returns it, so a single corrupt slot is never the only copy of anything that has been
+/// observed. An interrupted write corrupts only the slot being written. The other slot then holds
+/// the last acknowledged version (if A was being written) or the new one (if B was).
 pub const RECOVERY: [Row; 7] = {
     use core::cmp::Ordering::{Equal, Greater, Less};
     [
@@ -226,10 +233,10 @@ impl Pair {
         }
     }
 
-    /// The decision of the one row this matches.
+    /// Returns the decision from the row that matches this pair.
     ///
     /// # Panics
-    /// When no row matches: the table is not total.
+    /// Panics if no row matches, which would mean that the table is incomplete.
     #[must_use]
     pub fn decide(&self) -> Decision {
         RECOVERY
@@ -245,7 +252,7 @@ mod tests {
     use super::*;
     use core::cmp::Ordering;
 
-    /// Every input matches exactly one row, and every row is reached.
+    /// Every input matches exactly one row, and every row is reachable.
     #[test]
     fn every_pair_matches_exactly_one_row() {
         let mut reached = [false; RECOVERY.len()];
@@ -274,7 +281,7 @@ mod tests {
         assert!(reached.iter().all(|r| *r), "unreachable row: {reached:?}");
     }
 
-    /// The bytes never change: disks have them.
+    /// The encoding must never change, because existing disks use it.
     #[test]
     fn the_bytes_of_a_slot_are_fixed() {
         let slot = Slot {
@@ -313,7 +320,7 @@ mod tests {
         );
     }
 
-    /// A false length is refused, even under a checksum that matches.
+    /// An out-of-range payload length is rejected, even if the checksum matches.
     #[test]
     fn a_false_length_is_refused() {
         let slot = Slot {

@@ -1,14 +1,16 @@
-//! An in-memory disk with faults and crashes, for the tests of the store crates.
+//! An in-memory disk with fault and crash injection, for testing the store crates.
 //!
 //! # Fault model
 //!
-//! * A write, a change of length and a change of a directory is durable only after its sync (or with `dsync`). At a
-//!   crash each unsynced write is lost, kept, or torn into 512-byte sectors that are lost or kept each on its own;
-//!   unsynced changes of a directory are kept up to some point and lost from there.
-//! * An operation can fail: then it had no effect, except that a failed write may have reached any of its bytes.
-//! * Bytes at rest change only when a test changes them ([`MemDisk::set_content`]).
+//! * Writes, length changes and directory changes are durable only after a sync (or with `dsync`).
+//!   In a crash, each unsynced write is lost, kept, or torn into 512-byte sectors that are lost or
+//!   kept independently. Unsynced directory changes are kept up to some point, and the rest are
+//!   lost.
+//! * Any operation can fail. A failed operation has no effect, except that a failed write may have
+//!   written any of its bytes.
+//! * Data at rest changes only when a test changes it with [`MemDisk::set_content`].
 //!
-//! Every operation is pending once before it takes effect, so concurrent operations interleave.
+//! Every operation yields once before it takes effect, so that concurrent operations interleave.
 
 use hadal_env::{
     ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, OpenOptions, Space,
@@ -23,7 +25,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// What is written at once or not at all.
+/// The unit of atomic writes, in bytes.
 pub const SECTOR: usize = 512;
 
 #[derive(Clone, Debug)]
@@ -59,7 +61,7 @@ impl Change {
 struct Node {
     visible: Vec<u8>,
     durable: Vec<u8>,
-    /// Since `durable`, in order; the flag says "durable whatever happens".
+    /// The changes made since `durable`, in order. The flag marks changes that survive any crash.
     changes: Vec<(Change, bool)>,
 }
 
@@ -124,7 +126,7 @@ struct State {
     failed: Option<DiskOp>,
 }
 
-/// The disk; a clone is another handle on the same one.
+/// An in-memory disk. Clones are handles to the same disk.
 #[derive(Clone, Default)]
 pub struct MemDisk(Rc<RefCell<State>>);
 
@@ -136,7 +138,7 @@ pub struct MemFile {
     options: OpenOptions,
 }
 
-/// A buffer, filled with rubbish when handed out.
+/// A buffer that initially contains garbage.
 pub struct MemBuf(Vec<u8>);
 
 impl AsRef<[u8]> for MemBuf {
@@ -153,7 +155,7 @@ impl AsMut<[u8]> for MemBuf {
 
 impl DiskBuf for MemBuf {}
 
-/// A held lock.
+/// A lock guard, which releases the lock on drop.
 pub struct MemLock(MemDisk, PathBuf);
 
 impl Drop for MemLock {
@@ -169,16 +171,16 @@ enum Turn {
 }
 
 impl MemDisk {
-    /// An empty disk.
+    /// Creates an empty disk.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Runs a future to its end; `None` when the disk crashed under it.
+    /// Runs a future to completion. Returns `None` if the disk crashes first.
     ///
     /// # Panics
-    /// When the future neither ends nor crashes.
+    /// Panics if the future never completes and the disk does not crash.
     pub fn run<T>(&self, future: impl Future<Output = T>) -> Option<T> {
         let mut future = pin!(future);
         let mut context = Context::from_waker(Waker::noop());
@@ -193,45 +195,45 @@ impl MemDisk {
         panic!("the future waits for something that never comes");
     }
 
-    /// Operations so far.
+    /// The number of operations so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.0.borrow().operations
     }
 
-    /// Bytes read so far.
+    /// The number of bytes read so far.
     #[must_use]
     pub fn bytes_read(&self) -> u64 {
         self.0.borrow().bytes_read
     }
 
-    /// The `k`-th operation from now (counting from 0) fails with `kind`.
+    /// Makes the `k`-th operation from now (counting from 0) fail with `kind`.
     pub fn fail_in(&self, k: u64, kind: io::ErrorKind) {
         let mut state = self.0.borrow_mut();
         state.fail_at = Some((state.operations + k, kind));
         state.failed = None;
     }
 
-    /// The machine stops in the middle of the `k`-th operation from now (counting from 0).
+    /// Crashes the machine in the middle of the `k`-th operation from now (counting from 0).
     pub fn crash_in(&self, k: u64) {
         let mut state = self.0.borrow_mut();
         state.crash_at = Some(state.operations + k);
     }
 
-    /// Which operation failed, when one did.
+    /// Returns the operation that failed, if any.
     #[must_use]
     pub fn failed(&self) -> Option<DiskOp> {
         self.0.borrow().failed
     }
 
-    /// No more faults.
+    /// Cancels any pending fault or crash.
     pub fn heal(&self) {
         let mut state = self.0.borrow_mut();
         state.fail_at = None;
         state.crash_at = None;
     }
 
-    /// A disk of its own with the same state.
+    /// Returns an independent copy of the disk.
     #[must_use]
     pub fn fork(&self) -> Self {
         let disk = Self(Rc::new(RefCell::new(self.0.borrow().clone())));
@@ -239,7 +241,8 @@ impl MemDisk {
         disk
     }
 
-    /// The disk after its process was killed: everything written is visible, and as durable as before.
+    /// Returns the disk as it would be after the process was killed. All writes are visible, but
+    /// unsynced ones are still not durable.
     #[must_use]
     pub fn killed(&self) -> Self {
         let disk = self.fork();
@@ -249,7 +252,7 @@ impl MemDisk {
         disk
     }
 
-    /// How many changes a crash could lose.
+    /// Returns the number of changes that a crash could lose.
     #[must_use]
     pub fn unsynced(&self) -> usize {
         let state = self.0.borrow();
@@ -262,8 +265,8 @@ impl MemDisk {
         changes + state.name_changes.len()
     }
 
-    /// The disk after a crash that kept exactly the unsynced changes whose bit in `mask` is set (of directory
-    /// changes: those before the first that is not set).
+    /// Returns the disk after a crash that keeps exactly those unsynced changes whose bits are set
+    /// in `mask`. Directory changes are kept only up to the first clear bit.
     #[must_use]
     pub fn crashed_keeping(&self, mask: u64) -> Self {
         let mut index = 0;
@@ -275,7 +278,7 @@ impl MemDisk {
         })
     }
 
-    /// The disk after a crash that kept each unsynced sector or change by the toss of a coin.
+    /// Returns the disk after a crash that randomly keeps or loses each unsynced sector or change.
     #[must_use]
     pub fn crashed_torn(&self, seed: u64) -> Self {
         let mut random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x2545_f491_4f6c_dd1d;
@@ -287,8 +290,9 @@ impl MemDisk {
         })
     }
 
-    /// Runs `check` on what is left after crashes here: every subset of unsynced changes (when there are at most
-    /// eight, else some), and `torn` random ones torn into sectors.
+    /// Runs `check` on the possible outcomes of a crash at this point. It covers every subset of
+    /// the unsynced changes (only some subsets if there are more than eight changes), plus `torn`
+    /// random outcomes with torn sectors.
     pub fn each_crash(&self, torn: u64, mut check: impl FnMut(Self)) {
         let count = self.unsynced().min(8);
         for mask in 0..1u64 << count {
@@ -332,10 +336,10 @@ impl MemDisk {
         disk
     }
 
-    /// The bytes of a file.
+    /// Returns a file's contents.
     ///
     /// # Panics
-    /// When it does not exist.
+    /// Panics if the file does not exist.
     #[must_use]
     pub fn content(&self, path: impl AsRef<Path>) -> Vec<u8> {
         let state = self.0.borrow();
@@ -346,7 +350,7 @@ impl MemDisk {
         state.nodes[*node].visible.clone()
     }
 
-    /// Replaces (or creates) a file, durably.
+    /// Durably creates or replaces a file.
     pub fn set_content(&self, path: impl AsRef<Path>, content: Vec<u8>) {
         let mut state = self.0.borrow_mut();
         let path = path.as_ref().to_owned();
@@ -365,7 +369,7 @@ impl MemDisk {
         }
     }
 
-    /// Names of the files in a directory.
+    /// Returns the names of the files in a directory.
     #[must_use]
     pub fn names(&self, directory: impl AsRef<Path>) -> Vec<String> {
         let state = self.0.borrow();
@@ -409,7 +413,8 @@ impl MemDisk {
         }
     }
 
-    /// Runs `act` in its turn; a crash comes after it took (unsynced) effect.
+    /// Runs `act` as the next operation. If the disk crashes here, the operation still takes effect
+    /// but is not synced.
     async fn operate<T>(
         &self,
         op: DiskOp,
@@ -421,7 +426,8 @@ impl MemDisk {
                 act(&mut self.0.borrow_mut()).map_err(|error| DiskError::new(op, path, error))
             }
             Turn::Crash => {
-                // A sync cut short promises nothing; everything else may have been under way.
+                // An interrupted sync guarantees nothing. Any other operation may already have been
+                // in progress.
                 if op != DiskOp::Sync {
                     let _ = act(&mut self.0.borrow_mut());
                 }

@@ -1,4 +1,4 @@
-//! The record under crashes, failures and rot.
+//! Tests records under crashes, disk failures and corruption.
 
 use hadal_env::Disk;
 use std::io::ErrorKind;
@@ -31,7 +31,7 @@ fn present(payload: &[u8], sequence: u64) -> Contents {
     }
 }
 
-/// A disk with the given stores done.
+/// Returns a disk on which the given payloads have been stored in order.
 fn stored(payloads: &[&[u8]]) -> MemDisk {
     let disk = fresh();
     disk.run(async {
@@ -63,7 +63,8 @@ fn stores_and_reads_back() {
     assert_eq!(read(&disk), present(b"still usable", 4));
 }
 
-/// Every bit of the file flipped, one at a time: the content is the same, and the disk is repaired.
+/// Flips every bit of the file, one at a time. The contents must be unchanged and the file must be
+/// repaired.
 #[test]
 fn every_flipped_bit_is_repaired() {
     let disk = stored(&[b"epoch 41", b"epoch 42"]);
@@ -79,7 +80,7 @@ fn every_flipped_bit_is_repaired() {
     }
 }
 
-/// Damage to both slots is never taken for "nothing was promised".
+/// Corruption in both slots is never mistaken for "nothing was promised".
 #[test]
 fn damage_to_both_slots_is_never_taken_for_empty() {
     for payloads in [&[][..], &[b"epoch 42".as_slice()][..]] {
@@ -111,7 +112,8 @@ fn damage_to_both_slots_is_never_taken_for_empty() {
     }
 }
 
-/// The file cut at every byte, and every sector overwritten by zeros, by older content, by another record.
+/// Truncates the file at every byte offset, and overwrites every sector with zeros, with older
+/// content, and with another record's content.
 #[test]
 fn truncations_and_misplaced_sectors_are_detected() {
     let disk = stored(&[b"epoch 42"]);
@@ -161,8 +163,8 @@ fn truncations_and_misplaced_sectors_are_detected() {
     }
 }
 
-/// Every operation of create, store and reopen fails once. No store is acknowledged that is not there
-/// afterwards, and a failed store is final for the object.
+/// Makes each operation in create, store and reopen fail once. Every acknowledged store must
+/// survive, and a failed store must poison the record.
 #[test]
 fn no_failed_operation_loses_a_store() {
     for kind in [ErrorKind::Other, ErrorKind::StorageFull] {
@@ -212,8 +214,9 @@ fn no_failed_operation_loses_a_store() {
     }
 }
 
-/// A crash in every operation, with every subset of unsynced writes kept or torn. What was acknowledged is
-/// there; what was once read stays, also across a second crash and the rot of either slot.
+/// Crashes during every operation, keeping or tearing every subset of the unsynced writes.
+/// Acknowledged stores must survive. A value that has been read must also survive a second crash
+/// and corruption of either slot.
 #[test]
 fn no_crash_loses_a_store() {
     let mut crashes = 0;
@@ -277,7 +280,7 @@ fn no_crash_loses_a_store() {
     assert!(crashes > 500, "only {crashes} crashes");
 }
 
-/// A store dropped half way leaves the record poisoned, and either version on disk.
+/// Canceling a store partway through poisons the record and leaves either version on disk.
 #[test]
 fn an_abandoned_store_is_final() {
     let disk = stored(&[b"1"]);

@@ -1,4 +1,4 @@
-//! What can go wrong, as values a caller can act on.
+//! Errors from the replica store, structured so that callers can act on them.
 
 use hadal_env::DiskError;
 use hadal_types::{BlockId, GenerationStamp, ReplicaState, StorageUuid};
@@ -11,233 +11,238 @@ fn for_bytes(wanted: &u64) -> String {
     }
 }
 
-/// Why an operation of the replica store failed. The first variants say that the replica is in a state this operation is
-/// not for.
+/// The reason a replica store operation failed. The first few variants mean that the replica is in
+/// the wrong state for the operation.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// No replica of this block here.
+    /// This DataNode has no replica of the block.
     #[error("{id}: no replica of it on this DataNode")]
     NotFound {
-        /// The block.
+        /// The block that was requested.
         id: BlockId,
     },
     /// The operation needs a FINALIZED replica (append).
     #[error("{id}: replica is {state}, the operation needs a FINALIZED one")]
     Unfinalized {
-        /// The block.
+        /// The replica's block ID.
         id: BlockId,
-        /// Its state.
+        /// The replica's actual state.
         state: ReplicaState,
     },
     /// The operation needs an RBW replica (recoverRbw).
     #[error("{id}: replica is {state}, the operation needs an RBW one")]
     NotRbw {
-        /// The block.
+        /// The replica's block ID.
         id: BlockId,
-        /// Its state.
+        /// The replica's actual state.
         state: ReplicaState,
     },
     /// The operation needs a FINALIZED or RBW replica (recoverAppend, recoverClose).
     #[error("{id}: replica is {state}, the operation needs a FINALIZED or RBW one")]
     UnfinalizedNonRbw {
-        /// The block.
+        /// The replica's block ID.
         id: BlockId,
-        /// Its state.
+        /// The replica's actual state.
         state: ReplicaState,
     },
     /// The operation needs a TEMPORARY replica.
     #[error("{id}: replica is {state}, the operation needs a TEMPORARY one")]
     NotTemporary {
-        /// The block.
+        /// The replica's block ID.
         id: BlockId,
-        /// Its state.
+        /// The replica's actual state.
         state: ReplicaState,
     },
     /// The operation needs a replica under recovery (RUR).
     #[error("{id}: replica is {state}, the operation needs one under recovery")]
     NotUnderRecovery {
-        /// The block.
+        /// The replica's block ID.
         id: BlockId,
-        /// Its state.
+        /// The replica's actual state.
         state: ReplicaState,
     },
-    /// A TEMPORARY replica takes no part in block recovery: it is an unfinished copy of another one.
+    /// A TEMPORARY replica cannot take part in block recovery, because it is an incomplete transfer
+    /// of another replica.
     #[error("{id}: a TEMPORARY replica takes no part in block recovery")]
     NotRecoverable {
-        /// The block.
+        /// The replica's block ID.
         id: BlockId,
     },
-    /// A replica of this block is here already.
+    /// This DataNode already has a replica of the block.
     #[error("{id}: a replica in state {state} with generation stamp {stamp} exists already")]
     AlreadyExists {
-        /// The block.
+        /// The replica's block ID.
         id: BlockId,
-        /// State of the one that is here.
+        /// The existing replica's state.
         state: ReplicaState,
-        /// Its generation stamp.
+        /// The existing replica's generation stamp.
         stamp: GenerationStamp,
     },
-    /// The replica's generation stamp does not fit the request: one of the two is outdated.
+    /// The replica's generation stamp does not match the request, so one of them is stale.
     #[error("{id}: generation stamp here is {here}, the request needs {wanted}")]
     StaleStamp {
-        /// The block.
+        /// The replica's block ID.
         id: BlockId,
-        /// Stamp of the replica.
+        /// The replica's generation stamp.
         here: GenerationStamp,
-        /// Stamp the request named (or the least it accepts).
+        /// The generation stamp in the request, or the minimum that it accepts.
         wanted: GenerationStamp,
     },
-    /// The replica's length does not fit the request.
+    /// The replica's length does not match the request.
     #[error("{id}: {here} bytes here, the request needs {wanted}")]
     WrongLength {
-        /// The block.
+        /// The replica's block ID.
         id: BlockId,
-        /// Bytes here.
+        /// The replica's length in bytes.
         here: u64,
-        /// Bytes the request named (or the bound it broke).
+        /// The length in the request, or the bound that was violated.
         wanted: u64,
     },
-    /// A recovery with the same or a higher id is running. Only a newer one takes over.
+    /// A recovery with the same or a higher ID is in progress. Only a newer recovery can preempt
+    /// it.
     #[error("{id}: recovery {running} is in progress, recovery {asked} is not newer")]
     RecoveryInProgress {
-        /// The block.
+        /// The block being recovered.
         id: BlockId,
-        /// The recovery that runs.
+        /// The ID of the recovery in progress.
         running: GenerationStamp,
-        /// The one asked for.
+        /// The ID of the requested recovery.
         asked: GenerationStamp,
     },
-    /// The update names another recovery than the one that runs.
+    /// The update is for a different recovery than the one in progress.
     #[error("{id}: recovery {running} is in progress, the update names {asked}")]
     WrongRecovery {
-        /// The block.
+        /// The block being recovered.
         id: BlockId,
-        /// The recovery that runs.
+        /// The ID of the recovery in progress.
         running: GenerationStamp,
-        /// The one named.
+        /// The recovery ID in the update.
         asked: GenerationStamp,
     },
-    /// Readers may not see a replica in this state: TEMPORARY, or waiting for recovery (RWR).
+    /// The replica is not visible to readers, because it is TEMPORARY or waiting to be recovered
+    /// (RWR).
     #[error("{id}: replica is {state} and not readable")]
     NotReadable {
-        /// The block.
+        /// The replica's block ID.
         id: BlockId,
-        /// Its state.
+        /// The replica's actual state.
         state: ReplicaState,
     },
-    /// Block recovery, pipeline recovery or a deletion took the replica over: this writer is stopped.
+    /// This writer was fenced because block recovery, pipeline recovery or a deletion took over the
+    /// replica.
     #[error("{id}: another operation took the replica over; this writer is stopped")]
     Fenced {
-        /// The block.
+        /// The block being written.
         id: BlockId,
     },
-    /// No volume has this much room.
+    /// No volume has enough free space.
     #[error("no volume has room{}; free space or add a volume", for_bytes(.wanted))]
     OutOfSpace {
-        /// Bytes needed; 0 when the file system refused a write without saying how much it lacks.
+        /// The number of bytes needed, or 0 if the file system rejected a write and the shortfall
+        /// is unknown.
         wanted: u64,
     },
-    /// Received bytes do not match the checksum that came with them; nothing of the chunk was taken.
+    /// The received bytes do not match their checksum. None of the chunk was stored.
     #[error(
         "{id}: chunk {chunk} does not match its checksum (expected {expected:08x}, computed {computed:08x})"
     )]
     ChecksumMismatch {
-        /// The block.
+        /// The block being written.
         id: BlockId,
-        /// Chunk index in the block.
+        /// The chunk's index in the block.
         chunk: u64,
-        /// From the wire.
+        /// The checksum that was received.
         expected: u32,
-        /// From the bytes.
+        /// The checksum computed from the data.
         computed: u32,
     },
-    /// A packet does not continue the replica.
+    /// A packet does not continue from the end of the replica.
     #[error("{id}: packet at {offset} does not continue a replica of {length} bytes")]
     Gap {
-        /// The block.
+        /// The block being written.
         id: BlockId,
         /// Offset of the packet.
         offset: u64,
         /// Bytes received so far.
         length: u64,
     },
-    /// The number of checksums does not fit the data.
+    /// The number of checksums does not match the length of the data.
     #[error("{id}: {given} bytes of checksums, {needed} needed")]
     ChecksumCount {
-        /// The block.
+        /// The block being written.
         id: BlockId,
-        /// Bytes of checksums given.
+        /// The number of checksum bytes received.
         given: usize,
-        /// Bytes needed.
+        /// The number of checksum bytes expected.
         needed: usize,
     },
-    /// A block longer than the store accepts.
+    /// The block is longer than the store allows.
     #[error("{id}: {length} bytes exceed the largest block of {max}")]
     TooLong {
-        /// The block.
+        /// The block being written.
         id: BlockId,
-        /// Length asked for.
+        /// The requested length in bytes.
         length: u64,
-        /// Most accepted.
+        /// The maximum block length in bytes.
         max: u64,
     },
-    /// This chunk size cannot be laid out (see `Geometry`).
+    /// The on-disk layout does not support this chunk size (see `Geometry`).
     #[error(
         "bytes per checksum {0} is not supported: 64 to 65536 whose common multiple with 4096 is at most 131072"
     )]
     BadChunkSize(u32),
-    /// The range does not lie in the readable part of the replica.
+    /// The range is outside the readable part of the replica.
     #[error("{id}: range {offset}+{length} is outside the {visible} readable bytes")]
     OutOfRange {
-        /// The block.
+        /// The block being read.
         id: BlockId,
-        /// Start asked for.
+        /// The requested offset.
         offset: u64,
-        /// Bytes asked for.
+        /// The requested length in bytes.
         length: u64,
-        /// Bytes readable.
+        /// The replica's visible length in bytes.
         visible: u64,
     },
-    /// Stored bytes do not match their checksum, or the replica's own records are damaged.
+    /// The stored bytes do not match their checksum, or the replica's metadata is corrupt.
     #[error("{id}: stored replica is corrupt: {what}")]
     Corrupt {
-        /// The block.
+        /// The replica's block ID.
         id: BlockId,
-        /// What was found.
+        /// A description of the corruption.
         what: &'static str,
     },
-    /// The volume failed earlier. It stays out of use until the process restarts.
+    /// The volume failed earlier and stays out of service until the process restarts.
     #[error("volume {} failed: {reason}", .dir.display())]
     VolumeFailed {
-        /// Its directory.
+        /// The volume's directory.
         dir: PathBuf,
-        /// The first failure.
+        /// The error that first caused the volume to fail.
         reason: String,
     },
     /// No volume is usable.
     #[error("no usable volume")]
     NoVolume,
-    /// The store knows no such storage.
+    /// The store has no storage with this UUID.
     #[error("no storage {0} here")]
     NoStorage(StorageUuid),
-    /// The volume's identity file names something else.
+    /// The volume's identity file does not match this DataNode.
     #[error("{}: its VERSION says {field} {found}, this DataNode has {expected}; give it a directory of its own", .dir.display())]
     WrongIdentity {
-        /// The directory.
+        /// The volume's directory.
         dir: PathBuf,
-        /// Which value.
+        /// The name of the mismatched field.
         field: &'static str,
-        /// What the file says.
+        /// The value in the file.
         found: String,
-        /// What was expected.
+        /// The value that this DataNode expects.
         expected: String,
     },
-    /// The identity file is damaged.
+    /// The identity file is corrupt.
     #[error("{}: damaged ({what}); restore it or empty the directory", .path.display())]
     BadIdentity {
-        /// The file.
+        /// The path of the identity file.
         path: PathBuf,
-        /// What was found.
+        /// A description of the corruption.
         what: &'static str,
     },
     /// The disk failed.

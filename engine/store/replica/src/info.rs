@@ -1,29 +1,32 @@
-//! What the store reports about replicas and volumes.
+//! Types that the store uses to report on replicas and volumes.
 
 use crate::{Geometry, StoreError};
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, StorageUuid, WriterCrc};
 use std::path::PathBuf;
 
-/// One replica as the map knows it.
+/// A snapshot of one entry in the replica map.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicaInfo {
-    /// Id, generation stamp and length (bytes received, for an open one).
+    /// Block ID, generation stamp and length. For an open replica, the length is the number of
+    /// bytes received.
     pub block: Block,
-    /// Its state.
+    /// The current state, which is RUR during block recovery.
     pub state: ReplicaState,
-    /// The state; for a replica under recovery (RUR), the state before the recovery.
+    /// Same as `state`, except that a replica under recovery (RUR) reports its state from before
+    /// the recovery.
     pub original_state: ReplicaState,
-    /// Where it is.
+    /// The storage that holds the replica.
     pub storage: StorageUuid,
-    /// Tells replicas of one block apart: a block that was deleted and copied here again is another instance.
+    /// Distinguishes successive replicas of the same block. A block that is deleted and later
+    /// copied back to this DataNode gets a new instance number.
     pub instance: u64,
-    /// Bytes whose write the kernel completed (hflushed).
+    /// Bytes that the kernel has finished writing (hflushed).
     pub bytes_on_disk: u64,
-    /// Bytes acknowledged by all nodes downstream ([`crate::ReplicaWriter::set_visible_length`]).
+    /// Bytes acknowledged by all downstream nodes ([`crate::ReplicaWriter::set_visible_length`]).
     pub bytes_acked: u64,
-    /// Bytes known durable (hsynced).
+    /// Bytes known to be durable (hsynced).
     pub bytes_durable: u64,
-    /// Bytes a reader may see.
+    /// Bytes visible to readers.
     pub visible_length: u64,
     /// Bytes per checksum.
     pub bytes_per_checksum: u32,
@@ -31,120 +34,125 @@ pub struct ReplicaInfo {
     pub writer_crc: Option<WriterCrc>,
 }
 
-/// What a replica answers when block recovery begins. The primary DataNode decides by it which replicas count.
+/// The state of a replica at the start of block recovery. The primary DataNode uses it to choose
+/// which replicas take part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RecoveryInfo {
-    /// Id, stamp and bytes on disk.
+    /// Block ID, generation stamp and number of bytes on disk.
     pub block: Block,
     /// State before the recovery.
     pub original_state: ReplicaState,
 }
 
-/// An accepted deletion: the replica is out of the map, and its file durably renamed or its slot durably freed.
-/// [`crate::ReplicaStore::collect`] removes the bytes; else the next start does.
+/// An accepted deletion. The replica has been removed from the map, and its file has been durably
+/// renamed or its slot durably freed. The space is reclaimed by [`crate::ReplicaStore::collect`],
+/// or else at the next startup.
 #[derive(Debug)]
 #[must_use = "the bytes stay until the token is given to ReplicaStore::collect"]
 pub struct Deleted {
-    /// What was deleted.
+    /// ID, generation stamp and length of the deleted replica.
     pub block: Block,
-    /// State it had.
+    /// The replica's state when it was deleted.
     pub state: ReplicaState,
-    /// Where it was.
+    /// The storage that held the replica.
     pub storage: StorageUuid,
-    /// Which instance.
+    /// The replica's instance number. See [`ReplicaInfo::instance`].
     pub instance: u64,
-    /// Bytes that come free.
+    /// Bytes freed by the deletion.
     pub bytes: u64,
     pub(crate) path: Option<PathBuf>,
 }
 
-/// A volume in the heartbeat.
+/// The status of a volume, as reported in heartbeats.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VolumeStatus {
-    /// Its storage.
+    /// The volume's storage UUID.
     pub storage: StorageUuid,
-    /// Its directory.
+    /// The volume's data directory.
     pub dir: PathBuf,
-    /// Bytes in all, less the reserve.
+    /// Total size in bytes, minus the reserved space.
     pub capacity: u64,
-    /// Bytes in use by replicas, of all block pools on the disk.
+    /// Bytes used by replicas across all block pools on the disk.
     pub used: u64,
-    /// Bytes in use by replicas of this store.
+    /// Bytes used by this store's replicas.
     pub pool_used: u64,
-    /// Bytes that can still be written: available, less the reserve and what open replicas reserved;
-    /// plus free slots.
+    /// Bytes that can still be written: the available space plus free slots, minus the reserved
+    /// space and the reservations of open replicas.
     pub remaining: u64,
-    /// Bytes open replicas have reserved and not yet allocated.
+    /// Bytes that open replicas have reserved but not yet allocated.
     pub reserved: u64,
-    /// Replicas on it.
+    /// Number of replicas on the volume.
     pub replicas: usize,
-    /// Why it failed, if it did. Final.
+    /// The cause of the failure, if the volume has failed. Failure is permanent.
     pub failed: Option<String>,
 }
 
-/// What was found at start.
+/// A summary of what the store found at startup.
 #[derive(Debug, Default)]
 pub struct StartupReport {
-    /// Volumes that could not be used, and why.
+    /// Volumes that could not be used, each with its error.
     pub failed: Vec<(PathBuf, StoreError)>,
-    /// FINALIZED replicas.
+    /// Number of FINALIZED replicas.
     pub finalized: usize,
-    /// RBW replicas that became RWR.
+    /// Number of RBW replicas that became RWR.
     pub waiting: usize,
-    /// Leftovers removed: TEMPORARY and deleted replicas, creations that were never acknowledged, outdated versions
-    /// that an interrupted change left.
+    /// Number of leftovers removed: TEMPORARY replicas, deleted replicas, replicas whose creation
+    /// was never acknowledged, and stale versions left by an interrupted update.
     pub removed: usize,
-    /// Damaged replicas: out of the map, files kept under another name; report them as bad blocks.
+    /// Corrupt replicas, which the caller should report as bad blocks. They are not in the map, and
+    /// their files have been renamed and kept.
     pub corrupt: Vec<CorruptReplica>,
-    /// Slots whose header cannot be read and whose block is therefore unknown.
+    /// Number of slots with a corrupt header, whose block is therefore unknown.
     pub damaged_slots: usize,
-    /// Slots whose header cannot be read: path of the extent, byte offset of the slot. Their blocks are unknown. They are
-    /// left as they are, and not used until the next start.
+    /// Slots whose header cannot be read, as the extent path and the slot's byte offset. Their
+    /// blocks are unknown. The store leaves these slots untouched and does not use them until the
+    /// next startup.
     pub unreadable_slots: Vec<(PathBuf, u64)>,
-    /// Files in the data directories that are not the store's. Left alone.
+    /// Files in the data directories that do not belong to the store. They are left untouched.
     pub foreign: Vec<PathBuf>,
 }
 
-/// A replica found damaged at start.
+/// A corrupt replica found at startup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CorruptReplica {
-    /// The block.
+    /// The ID of the affected block.
     pub id: BlockId,
-    /// Its stamp and length, when they are known.
+    /// The replica's generation stamp and length, if known.
     pub known: Option<(GenerationStamp, u64)>,
-    /// The storage.
+    /// The storage that held the replica.
     pub storage: StorageUuid,
-    /// Where the bytes were put, if they were kept.
+    /// The path that the data was moved to, if it was kept.
     pub kept: Option<PathBuf>,
-    /// What was found.
+    /// A description of the corruption.
     pub what: &'static str,
 }
 
-/// Outcome of reading a whole replica against its checksums.
+/// The result of verifying an entire replica against its checksums.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VerifyOutcome {
-    /// Every chunk matches; this many bytes were read.
+    /// Every chunk matches its checksum.
     Ok {
         /// Bytes read.
         bytes: u64,
     },
-    /// This chunk does not match (or cannot be read): report the replica as bad.
+    /// A chunk fails its checksum or cannot be read. The caller should report the replica as bad.
     Corrupt {
         /// Index of the chunk.
         chunk: u64,
     },
-    /// Not here any more, or changed while it was read: nothing is wrong.
+    /// The replica was deleted, or it changed during verification. This is not an error.
     Gone,
 }
 
-/// Bytes of one part of a replica, from the DMA buffer they were read into.
+/// Part of a replica, backed by the DMA buffer it was read into.
 #[derive(Clone, Debug)]
 pub struct ReadPart {
-    /// Offset in the block: a multiple of bytes per checksum.
+    /// Offset in the block. Always a multiple of the chunk size.
     pub offset: u64,
-    /// The bytes; whole chunks, except for the replica's (or visible part's) last one.
+    /// The data, in whole chunks. Only the last chunk of the replica, or of its visible part, may
+    /// be partial.
     pub data: bytes::Bytes,
-    /// One CRC32C per chunk, little-endian `u32`s.
+    /// One CRC32C per chunk, as little-endian `u32`s.
     pub checksums: bytes::Bytes,
 }
 
@@ -156,14 +164,15 @@ impl ReadPart {
     }
 }
 
-/// Counters since start.
+/// Cumulative counters since startup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct StoreCounters {
     /// Payload bytes copied by the store (into aligned buffers).
     pub bytes_copied: u64,
-    /// Payload bytes taken from writers. `bytes_copied / bytes_stored` is 1.0 on the plain path.
+    /// Payload bytes received from writers. `bytes_copied / bytes_stored` is 1.0 on the normal
+    /// write path.
     pub bytes_stored: u64,
-    /// Payload bytes handed to readers.
+    /// Payload bytes returned to readers.
     pub bytes_read: u64,
     /// Device flushes of extents and files.
     pub syncs: u64,
@@ -171,21 +180,22 @@ pub struct StoreCounters {
     pub dir_syncs: u64,
     /// Files created.
     pub files_created: u64,
-    /// Replicas finalised into slots.
+    /// Replicas finalized into slots.
     pub slots_finalized: u64,
 }
 
-/// A finished replica's file, as [`crate::ReplicaStore::local_file`] gives it to readers on this host.
+/// The file of a finalized replica, returned by [`crate::ReplicaStore::local_file`] for readers on
+/// the same host.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocalReplicaFile {
-    /// Where its data file is now. See [`crate::meta_path`] for the other one.
+    /// The current path of the data file. See [`crate::meta_path`] for the meta file.
     pub path: PathBuf,
-    /// Id, stamp, length.
+    /// Block ID, generation stamp and length.
     pub block: Block,
-    /// How it is laid out.
+    /// The on-disk layout of the replica.
     pub geometry: Geometry,
-    /// Bytes of the block in complete units, in place.
+    /// Number of bytes stored as complete units in the data file.
     pub whole: u64,
-    /// Offset in the meta file of the record with the bytes behind them.
+    /// Offset in the meta file of the tail record, which holds the remaining bytes.
     pub tail: u64,
 }

@@ -1,9 +1,9 @@
-//! The DataNode's replica store. A large replica has a data file with the bare bytes of its block, and
-//! a meta file. A small one has a slot in a shared extent file. Bulk transfers use direct I/O, and
-//! everything else the page cache. After a crash the store finds out from the
-//! disk alone what each replica is: see the table in `recovery`.
+//! The DataNode's replica store. A large replica consists of a data file, which holds the raw bytes
+//! of the block, and a meta file. A small replica occupies a slot in a shared extent file. Bulk
+//! transfers use direct I/O, and everything else goes through the page cache. After a crash, the
+//! store determines the state of each replica from the disk alone (see the table in `recovery`).
 //!
-//! `engine/store/README.md` says what survives a crash, and why.
+//! `engine/store/README.md` explains what survives a crash and why.
 #![forbid(unsafe_code)]
 
 mod error;

@@ -1,5 +1,5 @@
-//! Reads replicas from the files of a data directory, without a DataNode: `hadal debug verifyMeta` and `computeMeta`. Changes nothing
-//! in the directory.
+//! Reads replicas directly from a data directory, without a DataNode, for `hadal debug verifyMeta`
+//! and `computeMeta`. Never modifies the directory.
 
 use crate::layout::format::{
     FILE_HEADER, FileHeader, Found, SlotHeader, SlotPlace, StoredState, TailRecord,
@@ -14,24 +14,25 @@ use hadal_types::{Block, ReplicaState, StorageUuid};
 use std::path::Path;
 use store_record::checksum::crc32c;
 
-/// A replica that was found in a file.
+/// A replica found in a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoredReplica {
-    /// Which. `None` if its header is damaged.
+    /// Block ID, generation stamp and length, or `None` if the header is corrupt.
     pub block: Option<Block>,
-    /// Where it begins in the file, in bytes.
+    /// Byte offset of the replica within the file.
     pub offset: u64,
-    /// Bytes per checksum; 0 if the header is damaged.
+    /// Bytes per checksum, or 0 if the header is corrupt.
     pub bytes_per_checksum: u32,
-    /// Whether the data match the checksums.
+    /// Whether the data matches the checksums.
     pub outcome: VerifyOutcome,
 }
 
-/// Verifies the replicas in a file: the one that has this data file or meta file (`blk_<id>`, `blk_<id>.meta`), or all those in an extent
-/// (`x<class>_<number>`).
+/// Verifies the replicas in a file. For a data file or meta file (`blk_<id>`, `blk_<id>.meta`),
+/// this is a single replica. For an extent (`x<class>_<number>`), it is every replica in the
+/// extent.
 ///
 /// # Errors
-/// The file cannot be read, or its replica is still being written.
+/// Fails if the file cannot be read or the replica is still being written.
 pub async fn verify_file<D: Disk>(disk: &D, path: &Path) -> Result<Vec<StoredReplica>, StoreError> {
     let file = disk.open(path, OpenOptions::read()).await?;
     let name = path.file_name().and_then(|name| name.to_str());
@@ -56,11 +57,11 @@ pub async fn verify_file<D: Disk>(disk: &D, path: &Path) -> Result<Vec<StoredRep
     }])
 }
 
-/// Writes a new meta file `out` for the replica with the data file `path`, with checksums for the data
-/// as they are now. Returns `None`, and writes nothing, if its old meta file has no readable header.
+/// Recomputes the checksums of the data file `path` and writes them to a new meta file, `out`.
+/// Returns `None` without writing anything if the old meta file has no readable header.
 ///
 /// # Errors
-/// As [`verify_file`]. `out` exists already, or cannot be written.
+/// Fails in the same cases as [`verify_file`], or if `out` already exists or cannot be written.
 pub async fn compute_checksums<D: Disk>(
     disk: &D,
     path: &Path,
@@ -97,7 +98,7 @@ fn outcome(good: u64, length: u64, bytes_per_checksum: u32) -> VerifyOutcome {
     }
 }
 
-/// Reads `bytes` bytes. Those behind the end of the file are zeros.
+/// Reads `bytes` bytes, padding with zeros past the end of the file.
 async fn read<D: Disk>(
     disk: &D,
     file: &D::File,
@@ -121,7 +122,7 @@ async fn write<D: Disk>(
     Ok(result?)
 }
 
-/// A replica in files of its own.
+/// An opened replica that has its own files.
 struct Opened<D: Disk> {
     data: D::File,
     meta: D::File,
@@ -129,7 +130,8 @@ struct Opened<D: Disk> {
     geometry: Geometry,
 }
 
-/// Opens the replica with this data file or meta file. `None` if no header can be read.
+/// Opens a replica, given the path of its data file or meta file. Returns `None` if neither header
+/// is readable.
 async fn open<D: Disk>(disk: &D, path: &Path) -> Result<Option<Opened<D>>, StoreError> {
     let data_path = path
         .to_str()
@@ -175,8 +177,8 @@ async fn open<D: Disk>(disk: &D, path: &Path) -> Result<Option<Opened<D>>, Store
     }
 }
 
-/// Reads all data of a replica. Returns how many bytes, from the start, match their checksums. With `out` it goes on in any case, and
-/// writes new checksums there.
+/// Reads a replica's data and returns the length of the prefix that matches its checksums. If `out`
+/// is given, continues past any mismatch and writes new checksums to `out`.
 async fn pass<D: Disk>(
     disk: &D,
     replica: &Opened<D>,
@@ -190,7 +192,7 @@ async fn pass<D: Disk>(
     } = replica;
     let (id, chunk) = (header.id, geometry.bytes_per_checksum);
     let whole = geometry.whole(header.length);
-    // How much matches, as long as nothing before it did not.
+    // `good` stops advancing at the first mismatch.
     let (mut at, mut good) = (0, 0);
     while at < whole {
         let group = at / geometry.group as u64;

@@ -1,33 +1,34 @@
-//! Options of the store, its volumes, and new replicas.
+//! Options for the store, its volumes and new replicas.
 
 use crate::DiskSpace;
 use hadal_types::{DatanodeUuid, FormatRange, NamespaceInfo, StorageUuid, WriterCrc};
 use std::path::PathBuf;
 
-/// Sizes and bounds of a store.
+/// Sizes and limits for a store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoreOptions {
-    /// Bytes of data per gathered write of a replica file, rounded down to whole units of the
-    /// replica's [`crate::Geometry`]. Default 1008 KiB: with checksums or header just under 1 MiB, a size class of
-    /// the buffer pool.
+    /// Bytes of data per gathered write to a replica file, rounded down to whole units of the
+    /// replica's [`crate::Geometry`]. Defaults to 1008 KiB, so that the data plus its checksums or
+    /// header fits in the buffer pool's 1 MiB size class.
     pub group_bytes: u32,
-    /// Gathered writes in flight per writer. Default 3.
+    /// Maximum number of gathered writes in flight per writer. Defaults to 3.
     pub writes_in_flight: usize,
-    /// Replicas up to this many bytes live in slots of shared extents; never more than
-    /// `group_bytes`. 0 gives every replica its own file. Default 1008 KiB.
+    /// Replicas up to this size in bytes are stored in slots of shared extents. Capped at
+    /// `group_bytes`. A value of 0 gives every replica its own file. Defaults to 1008 KiB.
     pub small_bytes: u32,
-    /// How often an open small replica may be flushed into a slot (each time copied whole) before it
-    /// moves to a file of its own. Default 2.
+    /// Number of times a small open replica can be flushed to a slot before it moves to its own
+    /// file. Each of these flushes copies the entire replica. Defaults to 2.
     pub slot_flushes: u32,
-    /// Bytes of one extent file. Default 64 MiB.
+    /// Size of an extent file, in bytes. Defaults to 64 MiB.
     pub extent_bytes: u64,
-    /// Replica files are preallocated in steps of this many bytes. Default 32 MiB.
+    /// Replica files are preallocated in steps of this many bytes. Defaults to 32 MiB.
     pub allocate_step: u64,
-    /// Bytes of each volume that the store leaves free for other uses.
+    /// Bytes that the store leaves free on each volume for other uses.
     pub reserved_bytes: u64,
-    /// Most bytes that replicas use of each disk, those of other stores on it included. Default: no bound.
+    /// Maximum number of bytes that replicas may use on each disk, including the replicas of other
+    /// stores on that disk. Unlimited by default.
     pub capacity_bytes: u64,
-    /// Largest block accepted. Default 16 GiB.
+    /// Maximum block size, in bytes. Defaults to 16 GiB.
     pub block_bytes_max: u64,
 }
 
@@ -47,40 +48,44 @@ impl Default for StoreOptions {
     }
 }
 
-/// Whose data it is. A volume of another DataNode, cluster or block pool is refused, and the error names both.
+/// Identifies the owner of the data. A volume that belongs to a different DataNode, cluster or
+/// block pool is rejected with an error that shows both values.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoreIdentity {
-    /// This DataNode.
+    /// The UUID of this DataNode.
     pub datanode: DatanodeUuid,
-    /// Namespace, cluster and block pool as the NameNode gave them.
+    /// The namespace, cluster and block pool, as reported by the NameNode.
     pub namespace: NamespaceInfo,
-    /// The versions that this DataNode reads.
+    /// The format versions that this DataNode can read.
     pub readable: FormatRange,
 }
 
-/// One data directory. It is one storage, however many shards use it ([`crate::ReplicaStore::split`]).
+/// A data directory. It is a single storage, no matter how many shards use it
+/// ([`crate::ReplicaStore::split`]).
 #[derive(Clone, Debug)]
 pub struct VolumeSpec {
-    /// The directory; created when missing.
+    /// The path of the directory, which is created if it does not exist.
     pub dir: PathBuf,
-    /// The storage uuid it gets if it is empty: a random number from the caller.
+    /// The storage UUID to assign if the directory is empty. The caller generates it randomly.
     pub storage_if_new: StorageUuid,
-    /// The account of its disk: a new one, or a clone of the one that other stores on this disk have.
+    /// Space accounting for the disk. Stores on the same disk share clones of one value.
     pub space: DiskSpace,
 }
 
-/// How a new replica is made.
+/// Parameters for creating a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CreateSpec {
-    /// Bytes per checksum, as the data arrive. Default 4096.
+    /// Bytes per checksum in the incoming data. Defaults to 4096.
     pub bytes_per_checksum: u32,
-    /// The checksums that the writer chose, if any. The store only records them: it protects the
-    /// data with a CRC32C for each `bytes_per_checksum` bytes in any case.
+    /// The checksum settings that the writer chose, if any. The store only records them. It always
+    /// protects the data with one CRC32C per `bytes_per_checksum` bytes.
     pub writer_crc: Option<WriterCrc>,
-    /// How long it may get (the block size, or the length of the copy): reserved on the volume. A
-    /// known small length also picks a small buffer.
+    /// The length that the replica may grow to: the block size, or the length of the replica being
+    /// transferred. This much space is reserved on the volume. If the length is known to be small,
+    /// the store also uses a small buffer.
     pub expected_length: u64,
-    /// The storage to put it on. Without one the volumes take turns, as far as they have room.
+    /// The storage to place the replica on. If `None`, the store goes round-robin through the
+    /// volumes that have room.
     pub storage: Option<StorageUuid>,
 }
 

@@ -1,11 +1,12 @@
-//! The account of a disk's space.
+//! Disk space accounting.
 
 use hadal_env::Space;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// The account of the space on one disk. A DataNode of several block pools has a store for each of them, all on the same disks. With
-/// clones of one account, no store promises room that another has given away.
+/// Tracks the space on one disk. A DataNode that serves several block pools has one store per pool,
+/// all on the same disks. The stores share clones of one `DiskSpace`, so that no two of them
+/// reserve the same space.
 #[derive(Clone, Debug, Default)]
 pub struct DiskSpace(Arc<Account>);
 
@@ -13,14 +14,14 @@ pub struct DiskSpace(Arc<Account>);
 struct Account {
     capacity: AtomicU64,
     available: AtomicU64,
-    /// Bytes allocated since the file system was asked for `available`.
+    /// Bytes allocated since `available` was last read from the file system.
     taken: AtomicU64,
     used: AtomicU64,
     reserved: AtomicU64,
 }
 
 impl DiskSpace {
-    /// The file system said how much room there is.
+    /// Records the capacity and available space reported by the file system.
     pub(crate) fn set(&self, space: Space) {
         self.0.capacity.store(space.capacity, Relaxed);
         self.0.available.store(space.available, Relaxed);
@@ -31,8 +32,9 @@ impl DiskSpace {
         self.0.capacity.load(Relaxed)
     }
 
-    /// Bytes that can still be promised to replicas. `kept` bytes of the disk stay free, and replicas use at most `allowed`. `free`
-    /// bytes are allocated already, and hold nothing.
+    /// Returns the number of bytes that replicas can still reserve. `kept` bytes of the disk must
+    /// stay free, and replicas may use at most `allowed` bytes. `free` is the number of bytes that
+    /// are already allocated but unused.
     pub(crate) fn remaining(&self, kept: u64, allowed: u64, free: u64) -> u64 {
         let gone = kept + self.0.taken.load(Relaxed) + self.reserved();
         let there = self.0.available.load(Relaxed).saturating_sub(gone);
@@ -40,7 +42,7 @@ impl DiskSpace {
         (there + free).min(allowed)
     }
 
-    /// Bytes were allocated from the file system.
+    /// Records that `bytes` bytes were allocated from the file system.
     pub(crate) fn took(&self, bytes: u64) {
         self.0.taken.fetch_add(bytes, Relaxed);
     }
@@ -57,7 +59,7 @@ impl DiskSpace {
         subtract(&self.0.reserved, bytes);
     }
 
-    /// Bytes that hold replicas.
+    /// Bytes used by replicas.
     pub(crate) fn used(&self) -> u64 {
         self.0.used.load(Relaxed)
     }
@@ -71,10 +73,10 @@ impl DiskSpace {
     }
 }
 
-/// Subtracts, but never goes below zero.
+/// Subtracts `bytes`, saturating at zero.
 pub(crate) fn subtract(from: &AtomicU64, bytes: u64) {
     let less = |value: u64| Some(value.saturating_sub(bytes));
-    // Cannot fail: `less` always gives a new value.
+    // This cannot fail, because `less` always returns `Some`.
     let _ = from.fetch_update(Relaxed, Relaxed, less);
 }
 
@@ -94,7 +96,7 @@ mod tests {
         });
         lake.reserve(300);
         assert_eq!(pond.remaining(100, u64::MAX, 0), 400);
-        // The promised bytes are allocated.
+        // Turn the reservation into an allocation.
         lake.release(300);
         lake.took(300);
         lake.use_bytes(300);

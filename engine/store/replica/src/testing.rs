@@ -1,4 +1,5 @@
-//! A disk in memory for tests: loses, keeps and tears unsynced writes in a crash; fails or crashes at any operation.
+//! An in-memory disk for tests. It can fail or crash at any operation, and a crash can lose, keep
+//! or tear unsynced writes.
 
 use hadal_env::{Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, OpenOptions, Space};
 use std::cell::{Cell, RefCell};
@@ -23,7 +24,7 @@ impl Wake for Flag {
     }
 }
 
-/// Runs one future to its end; a future nobody will wake is a failure.
+/// Runs a future to completion. Panics if the future is pending and nothing will wake it.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     let flag = Arc::new(Flag(AtomicBool::new(true)));
     let waker = Waker::from(flag.clone());
@@ -39,7 +40,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-/// Polls a future this often, then drops it.
+/// Polls a future up to `polls` times, then drops it.
 pub(crate) fn poll_and_drop<T>(future: impl Future<Output = T>, polls: usize) -> Option<T> {
     let waker = Waker::from(Arc::new(Flag(AtomicBool::new(true))));
     let mut future = pin!(future);
@@ -51,7 +52,7 @@ pub(crate) fn poll_and_drop<T>(future: impl Future<Output = T>, polls: usize) ->
     None
 }
 
-/// Small deterministic random numbers.
+/// A small deterministic random number generator.
 #[derive(Clone)]
 pub(crate) struct Rng(pub(crate) u64);
 
@@ -68,16 +69,16 @@ impl Rng {
     }
 }
 
-/// What happens at the chosen operation.
+/// The fault to inject at the chosen operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fault {
-    /// This one operation fails; a write may have been done in part.
+    /// Only this operation fails. A write may be partially applied.
     Error,
-    /// This one operation finds no space (only those that can).
+    /// Only this operation fails with a disk-full error, provided that it needs space.
     Full,
-    /// This one operation, if it is a flush, finds no space.
+    /// Only this operation fails with a disk-full error, provided that it is a flush.
     FullFlush,
-    /// The machine stops: this and every later operation fails.
+    /// The machine crashes, so this and all later operations fail.
     Crash,
 }
 
@@ -93,7 +94,7 @@ struct Inode {
     now: Vec<u8>,
     durable: Vec<u8>,
     pending: Vec<Change>,
-    /// For each page that was written since the last sync, whether that was with direct I/O.
+    /// The pages written since the last sync, and whether each was written with direct I/O.
     written: BTreeMap<u64, bool>,
 }
 
@@ -115,7 +116,7 @@ struct World {
 }
 
 impl World {
-    /// Adds an inode, and returns its number.
+    /// Adds an inode and returns its number.
     fn add_inode(&mut self, inode: Inode) -> u64 {
         self.last_inode += 1;
         self.inodes.insert(self.last_inode, inode);
@@ -135,24 +136,24 @@ struct Shared {
     room: Cell<Option<u64>>,
     rng: Cell<u64>,
     bad_paths: RefCell<Vec<PathBuf>>,
-    /// Bytes of files that the device does not give.
+    /// Byte ranges that the device fails to read.
     unreadable: RefCell<Vec<(PathBuf, Range<u64>)>>,
 }
 
-/// The disk. Clones share it.
+/// An in-memory disk. Clones refer to the same disk.
 #[derive(Clone, Default)]
 pub(crate) struct TestDisk(Rc<Shared>);
 
-/// What of the unsynced changes a crash keeps.
+/// Selects which unsynced changes survive a crash.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Keep {
-    /// The n-th change if bit n is set.
+    /// Keep the nth change if bit n is set.
     Mask(u64),
-    /// Random sectors of random changes.
+    /// Keep random sectors of random changes.
     Torn(u64),
-    /// All: the process died, the machine did not.
+    /// Keep every change, as if only the process had died.
     All,
-    /// All, and unsynced it stays: the machine may still lose power.
+    /// Keep every change but leave it unsynced, so that a later power failure can still lose it.
     Cached,
 }
 
@@ -194,33 +195,33 @@ fn directory_of(change: &NameChange) -> &Path {
 }
 
 impl TestDisk {
-    /// Operations so far.
+    /// Number of operations so far.
     pub(crate) fn operations(&self) -> u64 {
         self.0.operations.get()
     }
 
-    /// Reads and writes so far that bypassed the page cache.
+    /// Numbers of reads and writes so far that bypassed the page cache.
     pub(crate) fn direct_io(&self) -> (u64, u64) {
         (self.0.direct_reads.get(), self.0.direct_writes.get())
     }
 
-    /// The content of a file.
+    /// Returns the contents of a file.
     pub(crate) fn content(&self, path: &Path) -> Vec<u8> {
         let world = self.0.world.borrow();
         world.inodes[&world.names[path]].now.clone()
     }
 
-    /// Makes the operation after `after` more fail like this.
+    /// Lets `after` more operations succeed, then injects `fault` into the next one.
     pub(crate) fn inject(&self, after: u64, fault: Fault) {
         self.0.fault.set(Some((self.operations() + after, fault)));
     }
 
-    /// Everything on this path prefix fails from now on.
+    /// Makes all future operations on paths under `prefix` fail.
     pub(crate) fn break_path(&self, prefix: &Path) {
         self.0.bad_paths.borrow_mut().push(prefix.to_owned());
     }
 
-    /// Every read of any of these bytes fails from now on.
+    /// Makes all future reads that overlap `bytes` fail.
     pub(crate) fn break_sector(&self, path: &Path, bytes: Range<u64>) {
         self.0
             .unreadable
@@ -232,7 +233,7 @@ impl TestDisk {
         self.0.room.set(Some(bytes));
     }
 
-    /// Unsynced changes, of files and names.
+    /// Number of unsynced changes to files and directories.
     pub(crate) fn unsynced(&self) -> usize {
         let world = self.0.world.borrow();
         world
@@ -243,7 +244,7 @@ impl TestDisk {
             + world.pending_names.len()
     }
 
-    /// The disk as found after a crash now. This one stays as it is.
+    /// Returns the disk as it would be after a crash at this point. Does not modify `self`.
     pub(crate) fn after_crash(&self, keep: Keep) -> Self {
         let mut world = self.0.world.borrow().clone();
         if matches!(keep, Keep::Cached) {
@@ -282,7 +283,7 @@ impl TestDisk {
             inode.now = inode.durable.clone();
             inode.written.clear();
         }
-        // Names are journaled in order: a prefix survives.
+        // Directory changes are journaled in order, so only a prefix of them survives.
         for change in std::mem::take(&mut world.pending_names) {
             if !kept(&mut rng) {
                 break;
@@ -300,12 +301,12 @@ impl TestDisk {
         }))
     }
 
-    /// Names of all files.
+    /// Returns the paths of all files.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
         self.0.world.borrow().names.keys().cloned().collect()
     }
 
-    /// Changes the content of a file, unnoticed by the store.
+    /// Modifies a file behind the store's back.
     pub(crate) fn edit<T>(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let mut world = self.0.world.borrow_mut();
         let inode = world.names[path];
@@ -316,14 +317,14 @@ impl TestDisk {
         result
     }
 
-    /// Removes a file, unnoticed by the store. It stays readable where it is open.
+    /// Removes a file behind the store's back. Open handles can still read it.
     pub(crate) fn remove(&self, path: &Path) {
         let mut world = self.0.world.borrow_mut();
         world.names.remove(path).expect("such a file");
         world.durable_names.remove(path);
     }
 
-    /// Adds a file, unnoticed by the store.
+    /// Adds a file behind the store's back.
     pub(crate) fn put(&self, path: &Path, content: Vec<u8>) {
         let mut world = self.0.world.borrow_mut();
         let number = world.add_inode(Inode {
@@ -335,7 +336,7 @@ impl TestDisk {
         world.durable_names.insert(path.to_owned(), number);
     }
 
-    /// Changes one byte where it is read from, without copying the file.
+    /// Flips bits in one byte of the contents that reads see, without copying the file.
     pub(crate) fn flip(&self, path: &Path, byte: usize, mask: u8) {
         let mut world = self.0.world.borrow_mut();
         let inode = world.names[path];
@@ -350,7 +351,7 @@ impl TestDisk {
         DiskError::new(op, path, io::Error::from(kind))
     }
 
-    /// Counts an operation and says how it fails, after a few turns of other tasks.
+    /// Yields to other tasks a few times, then counts the operation and returns any injected error.
     async fn operate(&self, op: DiskOp, path: &Path) -> Result<(), DiskError> {
         let mut rng = Rng(self.0.rng.get());
         let mut turns = rng.below(4);
@@ -411,7 +412,7 @@ impl TestDisk {
     }
 }
 
-/// A buffer with old bytes in it.
+/// A buffer that starts out filled with garbage.
 pub(crate) struct TestBuf(Vec<u8>);
 
 impl AsRef<[u8]> for TestBuf {
@@ -571,7 +572,7 @@ impl TestFile {
         }
     }
 
-    /// Checks that direct and cached I/O do not meet on an unsynced page.
+    /// Asserts that direct and cached I/O are never mixed on an unsynced page.
     fn access(&self, range: &Range<usize>, offset: u64, op: DiskOp) {
         let mut world = self.disk.0.world.borrow_mut();
         let inode = world.inodes.get_mut(&self.inode).expect("open files exist");
@@ -648,7 +649,8 @@ impl File for TestFile {
         match &outcome {
             Ok(()) => self.change(Change::Write(offset as usize, data)),
             Err(_) => {
-                // The write was under way: sectors of it may be there.
+                // The write was already in progress, so some of its sectors may have reached the
+                // disk.
                 let mut rng = Rng(self.disk.operations());
                 for (sector, bytes) in data.chunks(SECTOR).enumerate() {
                     if rng.below(2) == 0 {

@@ -1,4 +1,4 @@
-//! A journal on a disk in memory.
+//! Test helpers for a journal on an in-memory disk.
 #![allow(dead_code, unreachable_pub, reason = "each test file uses its part")]
 
 use hadal_env::Disk;
@@ -10,7 +10,7 @@ use store_record::testing::MemDisk;
 
 pub const DIRECTORY: &str = "/jn/edits";
 pub const NAMESPACE: u64 = 77;
-/// Small steps, so that tests grow segments soon.
+/// Uses small growth steps, so that segments grow early in a test.
 pub const OPTIONS: Options = Options {
     namespace_id: NAMESPACE,
     initial_bytes: 4096,
@@ -39,7 +39,7 @@ pub fn new_disk() -> MemDisk {
     disk
 }
 
-/// Runs a future that must not crash.
+/// Runs a future that is not expected to crash.
 pub fn run<T>(disk: &MemDisk, future: impl Future<Output = T>) -> T {
     disk.run(future).expect("no crash was asked for")
 }
@@ -56,7 +56,8 @@ pub fn open_committed(disk: &MemDisk, committed: u64) -> MemJournal {
     run(disk, try_open(disk, committed)).expect("opens")
 }
 
-/// What record `txid` of `epoch` holds: the length varies, and the content is its own.
+/// Returns the payload for record `txid` of `epoch`. Both the length and the content vary from
+/// record to record.
 pub fn payload(epoch: u64, txid: u64) -> Vec<u8> {
     let length = 20 + (txid * 37 + epoch * 11) % 90;
     (0..length)
@@ -64,7 +65,7 @@ pub fn payload(epoch: u64, txid: u64) -> Vec<u8> {
         .collect()
 }
 
-/// Records `first..=last` of one epoch, behind a log with that digest.
+/// Builds records `first..=last` in one epoch, continuing a log whose digest is `before`.
 pub fn batch(epoch: u64, first: u64, last: u64, before: Digest) -> Batch {
     Batch::frame(
         Epoch(epoch),
@@ -75,7 +76,7 @@ pub fn batch(epoch: u64, first: u64, last: u64, before: Digest) -> Batch {
     .unwrap()
 }
 
-/// Digest behind `1..=last` of one epoch.
+/// Returns the digest after records `1..=last` in one epoch.
 pub fn digest(epoch: u64, last: u64) -> Digest {
     if last == 0 {
         EMPTY_DIGEST
@@ -112,7 +113,7 @@ pub async fn append(
     Ok(())
 }
 
-/// A whole segment: start, one batch, finalise.
+/// Writes a whole segment: starts it, appends one batch, and finalizes it.
 pub async fn segment(journal: &MemJournal, epoch: u64, first: u64, last: u64) {
     start(journal, epoch, first).await.unwrap();
     append(journal, epoch, first, last).await.unwrap();
@@ -128,7 +129,8 @@ fn tail_digest(journal: &MemJournal, last: u64) -> Digest {
     tail.durable_digest
 }
 
-/// Reads `from..` in small chunks until there is no more; `(epoch, txid)` of each record, whose payload is checked.
+/// Reads all records from `from` in small chunks and checks their payloads. Returns the
+/// `(epoch, txid)` of each record.
 pub async fn read_all(
     journal: &MemJournal,
     from: u64,

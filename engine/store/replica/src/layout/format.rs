@@ -1,5 +1,5 @@
-//! The three records of the store on disk. Little-endian; every record names its block, so that a
-//! misdirected write is noticed, and ends in a CRC32C.
+//! The store's three on-disk record types. All are little-endian and end in a CRC32C. Each record
+//! also includes its block ID, so that misdirected writes are detected.
 
 use super::geometry::{Geometry, SLOT_FIXED};
 use hadal_types::{
@@ -13,15 +13,15 @@ const VERSION: u32 = 1;
 const FILE_MAGIC: [u8; 8] = *b"HADALREP";
 const TAIL_MAGIC: [u8; 8] = *b"HADALTAI";
 const SLOT_MAGIC: [u8; 8] = *b"HADALSLT";
-/// A file header is one sector: it is there or not, never half.
+/// A file header is one sector, so it is written atomically.
 pub(crate) const FILE_HEADER: usize = 512;
-/// Checksums of a tail record start here.
+/// The offset of the checksums in a tail record.
 const TAIL_FIXED: usize = size_of::<TailLayout>();
 const _: () =
     assert!(size_of::<FileLayout>() == FILE_HEADER && size_of::<SlotLayout>() == SLOT_FIXED);
 
-/// State of a replica as stored. RWR is what RBW is after a restart, and RUR is never stored: a recovery that a
-/// restart interrupted is begun again by its primary (as in HDFS).
+/// A replica's state as stored on disk. An RBW replica becomes RWR after a restart. RUR is never
+/// stored: as in HDFS, if a restart interrupts a recovery, the primary starts it again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StoredState {
     Rbw,
@@ -48,7 +48,7 @@ impl StoredState {
     }
 }
 
-/// A [`FileHeader`] on disk.
+/// The on-disk layout of a [`FileHeader`].
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 struct FileLayout {
@@ -74,7 +74,7 @@ struct FileLayout {
     crc: U32,
 }
 
-/// A [`TailRecord`] on disk, up to its checksums.
+/// The on-disk layout of a [`TailRecord`], excluding its checksums.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 struct TailLayout {
@@ -90,7 +90,7 @@ struct TailLayout {
     crc: U32,
 }
 
-/// A [`SlotHeader`] on disk, up to its checksums.
+/// The on-disk layout of a [`SlotHeader`], excluding its checksums.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 struct SlotLayout {
@@ -119,7 +119,7 @@ struct SlotLayout {
     crc: U32,
 }
 
-/// What belongs in `crc`, the last field of each layout.
+/// Computes the value of `crc`, the last field of each layout.
 fn crc_of(layout: &(impl IntoBytes + Immutable)) -> U32 {
     let (fields, _) = layout
         .as_bytes()
@@ -128,7 +128,7 @@ fn crc_of(layout: &(impl IntoBytes + Immutable)) -> U32 {
     crc32c(fields).into()
 }
 
-/// The type and the chunk size; zeros if the writer did not choose.
+/// Encodes the checksum type and chunk size, or zeros if the writer did not choose any.
 fn encode_writer_crc(chosen: Option<WriterCrc>) -> (u8, U32) {
     let Some(chosen) = chosen else {
         return (0, U32::ZERO);
@@ -141,7 +141,8 @@ fn encode_writer_crc(chosen: Option<WriterCrc>) -> (u8, U32) {
     (crc_type, chosen.bytes_per_crc.into())
 }
 
-/// An unknown type counts as no choice. Only the checksum of the file depends on it, not the data.
+/// Treats an unknown type as if the writer had not chosen one. This affects only the file checksum,
+/// not the data.
 fn decode_writer_crc(crc_type: u8, chunk: U32) -> Option<WriterCrc> {
     let crc_type = match crc_type {
         1 => CrcType::Crc32,
@@ -155,25 +156,28 @@ fn decode_writer_crc(crc_type: u8, chunk: U32) -> Option<WriterCrc> {
     })
 }
 
-/// What is found where a record may be.
+/// The result of reading a location that may hold a record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Found<T> {
-    /// Zeros: nothing was written here.
+    /// All zeros, so nothing was written here.
     Empty,
-    /// Bytes that are no valid record; the block and sequence if that part of it is intact.
+    /// Not a valid record. Includes the block and sequence number if that part is intact.
     Damaged(Option<(Block, u64)>),
-    /// A record.
+    /// A valid record.
     Valid(T),
 }
 
-/// Header of a replica's meta file, one 512-byte sector, in two pages written in turn; the valid one with the higher
-/// sequence counts.
+/// The header of a replica's meta file. It is one 512-byte sector, written alternately to two
+/// pages, and the valid copy with the higher sequence number wins.
 ///
-/// *length* is exact for FINALIZED and 0 otherwise. *Synced length* was known durable when the header was
-/// written. *Tail sequence* names the tail record of a FINALIZED replica (0: none). *Tail floor* is the least sequence
-/// of a tail record that counts, so that a tail from before a truncation never comes back.
-/// *Settled* is written only after the flush that made a FINALIZED header's data durable; without it a
-/// restart verifies the data, which is why finalising needs one flush and not one for data and one for state.
+/// * `length` is exact for a FINALIZED replica and 0 otherwise.
+/// * `synced_length` is the length that was known to be durable when the header was written.
+/// * `tail_sequence` identifies a FINALIZED replica's tail record, or is 0 if there is none.
+/// * `tail_floor` is the lowest sequence number that a valid tail record can have, so that a tail
+///   from before a truncation never reappears.
+/// * `settled` is written only after the flush that makes a FINALIZED replica's data durable. If it
+///   is not set, a restart verifies the data. This lets finalization use a single flush instead of
+///   one for the data and another for the state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FileHeader {
     pub(crate) state: StoredState,
@@ -245,16 +249,17 @@ impl FileHeader {
     }
 }
 
-/// The incomplete last unit of a replica with its checksums: one page, then the unit's data.
+/// A replica's incomplete last unit and its checksums, stored as one page followed by the unit's
+/// data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct TailRecord {
     pub(crate) id: BlockId,
     /// Index of the unit in the block.
     pub(crate) unit: u64,
-    /// Bytes of the unit.
+    /// The number of bytes in the unit.
     pub(crate) bytes: u32,
     pub(crate) sequence: u64,
-    /// Known durable when this was written.
+    /// The length that was known to be durable when this record was written.
     pub(crate) synced_length: u64,
     /// CRC32C per chunk, without the salt.
     pub(crate) checksums: Vec<u32>,
@@ -281,7 +286,7 @@ impl TailRecord {
         fixed.copy_from_slice(layout.as_bytes());
     }
 
-    /// Reads the page. The caller verifies the data behind it.
+    /// Decodes the page. The caller must verify the data that follows it.
     pub(crate) fn decode(geometry: &Geometry, page: &[u8]) -> Option<Self> {
         let (layout, checksums) = TailLayout::ref_from_prefix(page).ok()?;
         if layout.crc != crc_of(layout) || layout.magic != TAIL_MAGIC || layout.version != VERSION {
@@ -311,13 +316,19 @@ impl TailRecord {
     }
 }
 
-/// Header of a slot: 128 bytes, then the checksums (salted u32 each); zeros are a free slot.
+/// A slot's header: 128 bytes, followed by the checksums (one salted u32 each). An all-zero header
+/// marks a free slot.
 ///
-/// *Upgrade* is 0, or the upgrade for which a deleted replica is set aside (see `trash`). Only this is ever changed in place.
-/// A slot is written once, header and data in one write; every change writes another slot and then frees this one.
-/// *Sequence* counts up per volume, and the higher of two slots of a block counts if it is whole. *Synced
-/// sequence*: every slot up to it was durable when this one was written. A restart takes the highest it finds and
-/// verifies the data only of slots beyond, where a crash may have torn them.
+/// A slot is written only once, with its header and data in a single write. Any change writes a new
+/// slot and then frees the old one.
+///
+/// * `upgrade` is 0, or the upgrade for which a deleted replica is set aside (see `trash`). It is
+///   the only field that is ever changed in place.
+/// * `sequence` increases per volume. If a block has two slots, the one with the higher sequence
+///   number wins, provided that it is intact.
+/// * `synced_sequence` means that every slot up to this sequence number was durable when this slot
+///   was written. A restart takes the highest value it finds and verifies the data of later slots
+///   only, since those are the ones a crash may have torn.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SlotHeader {
     pub(crate) state: StoredState,
@@ -335,7 +346,7 @@ pub(crate) struct SlotHeader {
     pub(crate) checksums: Vec<u32>,
 }
 
-/// Where a slot is.
+/// A slot's location.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SlotPlace {
     pub(crate) storage: StorageUuid,
@@ -379,7 +390,8 @@ impl SlotHeader {
         layout.crc = crc_of(layout);
     }
 
-    /// Changes for which upgrade the slot with this header is set aside. `false` if the header is damaged; it stays so.
+    /// Sets the upgrade for which this header's slot is set aside. If the header is corrupt, leaves
+    /// it unchanged and returns `false`.
     pub(crate) fn set_upgrade(header: &mut [u8], upgrade: Option<TxId>) -> bool {
         let (layout, _) = SlotLayout::mut_from_prefix(header).expect("a whole header");
         let is_sound = layout.crc == crc_of(layout);
@@ -389,7 +401,7 @@ impl SlotHeader {
         is_sound
     }
 
-    /// Reads the header of the slot at `place`, of which `header` holds all header bytes.
+    /// Decodes the header of the slot at `place`. `header` must contain the entire header.
     pub(crate) fn decode(place: SlotPlace, header: &[u8]) -> Found<Self> {
         let (layout, checksums) = SlotLayout::ref_from_prefix(header).expect("a whole header");
         if layout.as_bytes() == [0; SLOT_FIXED] {
@@ -439,7 +451,7 @@ impl SlotHeader {
     }
 }
 
-/// Writes the checksums of the chunks from `first` on, salted.
+/// Salts and encodes the checksums of the chunks starting at `first`.
 pub(crate) fn encode_checksums(id: BlockId, first: u64, checksums: &[u32], out: &mut [u8]) {
     let (stored, _) = <[U32]>::mut_from_prefix_with_elems(out, checksums.len()).expect("they fit");
     for ((stored, crc), chunk) in stored.iter_mut().zip(checksums).zip(first..) {
@@ -447,14 +459,15 @@ pub(crate) fn encode_checksums(id: BlockId, first: u64, checksums: &[u32], out: 
     }
 }
 
-/// Reads `count` checksums of the chunks from `first` on, unsalted.
+/// Decodes and unsalts `count` checksums, for the chunks starting at `first`.
 pub(crate) fn decode_checksums(id: BlockId, first: u64, count: usize, bytes: &[u8]) -> Vec<u32> {
     let (stored, _) = <[U32]>::ref_from_prefix_with_elems(bytes, count).expect("they are there");
     let unsalted = |(stored, chunk): (&U32, u64)| stored.get() ^ chunk_salt(id, chunk);
     stored.iter().zip(first..).map(unsalted).collect()
 }
 
-/// How many bytes of `data`, from its start, match their checksums (whole chunks, but for the last one).
+/// Returns the length of the prefix of `data` that matches its checksums. The prefix consists of
+/// whole chunks, except that the last chunk of `data` may be partial.
 pub(crate) fn verified(chunk: usize, data: &[u8], checksums: &[u32]) -> usize {
     let mut done = 0;
     for (piece, crc) in data.chunks(chunk).zip(checksums) {
@@ -466,7 +479,8 @@ pub(crate) fn verified(chunk: usize, data: &[u8], checksums: &[u32]) -> usize {
     done
 }
 
-/// CRC32C of a chunk of which `so_far` has checksum `crc`, with `more` behind it.
+/// Returns a chunk's CRC32C after appending `more`, given that its first `so_far` bytes have
+/// checksum `crc`.
 pub(crate) fn extend(crc: u32, so_far: usize, more: &[u8]) -> u32 {
     if so_far == 0 {
         crc32c(more)
@@ -504,7 +518,7 @@ mod tests {
         slot: 5,
     };
 
-    /// A slot's header with these checksums.
+    /// Builds a slot header with the given checksums.
     fn slot(length: u64, bytes_per_checksum: u32, checksums: &[u32]) -> SlotHeader {
         SlotHeader {
             state: StoredState::Rbw,
@@ -533,7 +547,7 @@ mod tests {
         }
     }
 
-    /// Disks in use hold these bytes, so version 1 never changes.
+    /// The version 1 encoding must never change, because existing disks use it.
     #[test]
     fn the_bytes_of_a_file_header_are_fixed() {
         let mut sector = [0xee; 512];
@@ -549,7 +563,8 @@ mod tests {
         assert_eq!(FileHeader::decode(&[0; 512]), Found::Empty);
     }
 
-    /// Nor do those of tail records and slots. Their checksums are mixed with block and position.
+    /// The encoding of tail records and slots must never change either. Their checksums are salted
+    /// with the block ID and position.
     #[test]
     fn the_bytes_of_tails_and_slots_are_fixed() {
         let hex =
@@ -576,7 +591,7 @@ mod tests {
         );
     }
 
-    /// No single flipped bit of a header or tail page yields another valid record.
+    /// Flipping any single bit of a header or tail page never yields a different valid record.
     #[test]
     fn headers_notice_every_flipped_bit() {
         let mut sector = [0; 512];
@@ -624,7 +639,8 @@ mod tests {
         );
     }
 
-    /// A sector whose checksums match may hold any values, if a bug wrote it. Reading it must not panic.
+    /// A sector written by buggy code can have valid checksums and still contain arbitrary values.
+    /// Decoding it must not panic.
     #[test]
     fn random_fields_with_valid_checksums_do_not_panic() {
         let mut random = 88_172_645_463_325_252u64;
@@ -644,7 +660,7 @@ mod tests {
             tail.encode(&geometry, &mut page);
             slot.encode(&mut bytes);
             for _ in 0..1 + next() % 3 {
-                // Behind the magic numbers, before the checksums of the fixed parts.
+                // Change bytes between the magic number and the checksum of each fixed part.
                 let value = [0, 1, 0x7f, 0xff, next() as u8][(next() % 5) as usize];
                 sector[12 + (next() % 90) as usize] = value;
                 page[8 + (next() % 40) as usize] = value;

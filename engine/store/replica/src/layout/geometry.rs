@@ -1,11 +1,12 @@
-//! Where the bytes of a replica lie: pure arithmetic.
+//! On-disk layout of a replica. This module only computes offsets and does no I/O.
 
 use crate::StoreError;
 use hadal_types::WriterCrc;
 
-/// Direct I/O works in pages of this many bytes.
+/// Page size for direct I/O, in bytes.
 pub(crate) const PAGE: usize = hadal_env::ALIGN;
-/// Tail slots of a replica file: the durable one, the last flushed one, and the one being written.
+/// Number of tail slots in a replica file: one for the durable tail, one for the last flushed tail,
+/// and one for the tail being written.
 pub(crate) const TAIL_SLOTS: usize = 3;
 const UNIT_MAX: usize = 128 << 10;
 const CHUNKS_PER_UNIT_MAX: usize = 512;
@@ -14,40 +15,45 @@ pub(crate) const fn round_up(value: u64, to: u64) -> u64 {
     value.div_ceil(to) * to
 }
 
-/// Layout of a replica that has files of its own. Byte `n` of the block is byte `n` of the data file.
-/// The meta file has everything else:
+/// Layout of a replica that has its own files. Byte `n` of the block is byte `n` of the data file.
+/// The meta file holds everything else:
 ///
 /// ```text
 /// header A | header B | tail 0 | tail 1 | tail 2 | head of group 0 | head of group 1 | ...
 /// page       page       page + unit each           `head` bytes each
 /// ```
 ///
-/// * A **unit** is the least number of bytes that is whole chunks and whole pages (4096 for 512 and 4096 bytes
-///   per checksum). A unit counts in the data file only once it is complete, and no acknowledged byte there
-///   is ever written again with other content.
-/// * A **group** is about 1 MiB of data, which is one write or read. Its head has the checksums of its chunks.
-/// * The incomplete last unit lives in a **tail record**: data and checksums together, written to a tail slot that
-///   holds neither the durable nor the last flushed tail. A torn write therefore never costs acknowledged bytes. The tail
-///   stays there when the replica is finalized, so append and truncation never rewrite data. The data file of a
-///   FINALIZED replica ends with a copy of these bytes for other programs; the store never relies on it.
-/// * A stored checksum is the CRC32C of its chunk xor a salt of block id and chunk index. Data and checksums that a
-///   misdirected write put into another block or place therefore do not verify.
+/// * A **unit** is the smallest size that is a multiple of both the chunk size and the page size
+///   (4096 bytes at 512 or 4096 bytes per checksum). A unit in the data file is valid only once it
+///   is complete, and acknowledged bytes in that file are never overwritten with different content.
+/// * A **group** is about 1 MiB of data, transferred in a single read or write. Its head holds the
+///   checksums of its chunks.
+/// * The incomplete last unit is stored in a **tail record**, which holds both data and checksums.
+///   The record is written to a tail slot that holds neither the durable tail nor the last flushed
+///   tail, so a torn write never loses acknowledged bytes. The tail stays in its slot when the
+///   replica is finalized, so append and truncate never rewrite data. The data file of a FINALIZED
+///   replica ends with a copy of the tail for other programs to read, but the store never relies on
+///   that copy.
+/// * A stored checksum is the CRC32C of its chunk, XORed with a salt derived from the block ID and
+///   the chunk index. If a misdirected write puts data and checksums in the wrong block or at the
+///   wrong offset, they fail verification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Geometry {
     /// Bytes per checksum.
     pub bytes_per_checksum: usize,
-    /// Bytes of a unit.
+    /// Size of a unit, in bytes.
     pub unit: usize,
-    /// Data bytes of a group.
+    /// Bytes of data per group.
     pub group: usize,
-    /// Bytes of a group's head.
+    /// Size of a group's head, in bytes.
     pub head: usize,
-    /// See [`crate::CreateSpec::writer_crc`]. It does not affect the layout.
+    /// See [`crate::CreateSpec::writer_crc`]. Does not affect the layout.
     pub writer_crc: Option<WriterCrc>,
 }
 
 impl Geometry {
-    /// The layout for this chunk size and about this many data bytes per group, of a writer that chose no CRC.
+    /// Computes the layout for the given chunk size, with about `group_bytes` bytes of data per
+    /// group and no writer CRC.
     pub fn new(bytes_per_checksum: u32, group_bytes: u32) -> Result<Self, StoreError> {
         let chunk = bytes_per_checksum as usize;
         if !(64..=65536).contains(&chunk) {
@@ -84,20 +90,21 @@ impl Geometry {
         (2 * PAGE + TAIL_SLOTS * (PAGE + self.unit)) as u64 + group * self.head as u64
     }
 
-    /// Bytes of a block of this length that lie in complete units.
+    /// Rounds `length` down to a whole number of units.
     #[must_use]
     pub fn whole(&self, length: u64) -> u64 {
         length / self.unit as u64 * self.unit as u64
     }
 
-    /// Length of the meta file of a replica of this length.
+    /// Returns the size of the meta file for a replica of `length` bytes.
     #[must_use]
     pub fn meta_end(&self, length: u64) -> u64 {
         self.head_offset(self.whole(length).div_ceil(self.group as u64))
     }
 
-    /// Where the last checksum of a replica of this length ends in the meta file. After a crash in the
-    /// middle of a write, a sound file can end anywhere between this and [`Self::meta_end`].
+    /// Returns the offset in the meta file just past the last checksum of a replica of `length`
+    /// bytes. After a crash during a write, a valid file can end anywhere between this offset and
+    /// [`Self::meta_end`].
     pub(crate) fn checksums_end(&self, length: u64) -> u64 {
         let Some(last) = self.whole(length).checked_sub(1) else {
             return self.head_offset(0);
@@ -106,7 +113,7 @@ impl Geometry {
         self.head_offset(last / group) + 4 * self.chunks((last % group) as usize + 1) as u64
     }
 
-    /// Chunks in this many bytes.
+    /// Returns the number of chunks needed to hold `bytes` bytes.
     #[must_use]
     pub fn chunks(&self, bytes: usize) -> usize {
         bytes.div_ceil(self.bytes_per_checksum)
@@ -117,12 +124,14 @@ fn gcd(a: usize, b: usize) -> usize {
     if b == 0 { a } else { gcd(b, a % b) }
 }
 
-/// Data capacities of the slot classes. With its header the largest fits a buffer of 1 MiB.
+/// Data capacity of each slot class, in bytes. The largest slot, including its header, fits in a 1
+/// MiB buffer.
 const CLASS_BYTES: [usize; 5] = [4 << 10, 16 << 10, 64 << 10, 256 << 10, 1008 << 10];
-/// Bytes of a slot header before its checksums.
+/// Size of the fixed part of a slot header, which precedes the checksums.
 pub(crate) const SLOT_FIXED: usize = 128;
 
-/// A size class of slots: `header + data` bytes each, in extent files of their own.
+/// A slot size class. Each slot takes `header + data` bytes, and each class has its own extent
+/// files.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct SlotClass(pub(crate) u8);
 
@@ -131,28 +140,29 @@ impl SlotClass {
         (0..CLASS_BYTES.len() as u8).map(Self)
     }
 
-    /// Data bytes a slot holds.
+    /// Data capacity of a slot, in bytes.
     pub(crate) fn data(self) -> usize {
         CLASS_BYTES[usize::from(self.0)]
     }
 
-    /// Bytes of the header: room for a checksum per 512 bytes.
+    /// Header size in bytes, with room for one checksum per 512 bytes of data.
     pub(crate) fn header(self) -> usize {
         (SLOT_FIXED + self.data() / 512 * 4).next_multiple_of(PAGE)
     }
 
-    /// Bytes of a slot.
+    /// Total size of a slot, in bytes.
     pub(crate) fn slot(self) -> u64 {
         (self.header() + self.data()) as u64
     }
 
-    /// Whether a replica of this length and chunk size fits.
+    /// Returns whether a replica with the given length and chunk size fits in a slot.
     pub(crate) fn fits(self, length: u64, bytes_per_checksum: usize) -> bool {
         length <= self.data() as u64
             && SLOT_FIXED + (length as usize).div_ceil(bytes_per_checksum) * 4 <= self.header()
     }
 
-    /// The smallest class that holds a replica of this length; `None` when it needs more than `small_bytes`.
+    /// Returns the smallest class that can hold a replica of `length` bytes, or `None` if that
+    /// class would be larger than `small_bytes`.
     pub(crate) fn for_length(
         length: u64,
         bytes_per_checksum: usize,
@@ -163,8 +173,8 @@ impl SlotClass {
             .find(|class| class.fits(length, bytes_per_checksum))
     }
 
-    /// Bytes a gather buffer keeps free before its data. Whichever head or slot header the data get is put there, so that
-    /// writing them takes no second buffer.
+    /// Returns the headroom that a gather buffer reserves in front of its data. The group head or
+    /// slot header is built there, so writing it does not need a second buffer.
     pub(crate) fn front(geometry: &Geometry, small_bytes: usize) -> usize {
         let header = Self::all()
             .filter(|class| class.data() <= small_bytes)

@@ -1,4 +1,4 @@
-//! The `VERSION` file of a data directory: whose data it holds.
+//! The `VERSION` file, which records the owner of a data directory.
 
 use crate::StoreError;
 use hadal_env::{Disk, DiskError, File, OpenOptions};
@@ -13,20 +13,21 @@ use store_record::checksum::crc32c;
 
 const NAME: &str = "VERSION";
 const NEW_NAME: &str = "VERSION.new";
-/// Longest identity file read.
+/// Maximum size of an identity file, in bytes.
 const BYTES_MAX: usize = 4096;
 
-/// The identity of a data directory. On disk these are lines `key=value` that people can read. The last line is the CRC32C
-/// of the others, so that no edit or damage goes unnoticed. The file is written under another name, synced and renamed.
+/// The identity of a data directory, stored as human-readable `key=value` lines. The last line is
+/// the CRC32C of the preceding lines, so any edit or corruption is detected. The file is written
+/// under a temporary name, synced, and then renamed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VolumeIdentity {
     /// The format version of the directory.
     pub format: FormatVersion,
-    /// The DataNode it belongs to.
+    /// The DataNode that owns the directory.
     pub datanode: DatanodeUuid,
-    /// The storage that this directory is.
+    /// The storage UUID of the directory.
     pub storage: StorageUuid,
-    /// The namespace its blocks belong to.
+    /// The namespace that the directory's blocks belong to.
     pub namespace: NamespaceInfo,
 }
 
@@ -76,7 +77,8 @@ impl VolumeIdentity {
         })
     }
 
-    /// Refuses a directory that belongs to somebody else, or that this software cannot read. The error names the field that differs.
+    /// Rejects a directory that has a different owner or a format that this release cannot read.
+    /// The error names the mismatched field.
     pub(crate) fn check(
         &self,
         expected: &Self,
@@ -132,7 +134,7 @@ fn number_of<T: FromStr>(text: &str) -> Result<T, &'static str> {
     text.parse().map_err(|_| "a number is malformed")
 }
 
-/// Reads the identity of a data directory; `None` when it has none (never formatted).
+/// Reads the identity of a data directory. Returns `None` if the directory was never formatted.
 pub async fn read<D: Disk>(disk: &D, dir: &Path) -> Result<Option<VolumeIdentity>, StoreError> {
     let path = dir.join(NAME);
     let file = match disk.open(&path, OpenOptions::read()).await {
@@ -151,7 +153,7 @@ pub async fn read<D: Disk>(disk: &D, dir: &Path) -> Result<Option<VolumeIdentity
     VolumeIdentity::decode(text).map(Some).map_err(bad)
 }
 
-/// Writes the identity of a fresh data directory.
+/// Writes the identity of a new data directory.
 pub(crate) async fn write<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -179,7 +181,7 @@ pub(crate) async fn write<D: Disk>(
 mod tests {
     use super::*;
 
-    /// The text of version 1 never changes: disks have it.
+    /// The version 1 format must never change, because existing disks use it.
     #[test]
     fn the_text_is_fixed() {
         let identity = VolumeIdentity {

@@ -17,7 +17,7 @@ pub(crate) struct Candidate<D: Disk> {
     pub(crate) sequence: u64,
     pub(crate) settled: bool,
     pub(crate) intact: bool,
-    /// A slot whose header says FINALIZED, but whose bytes do not all verify.
+    /// Set for a slot whose header says FINALIZED but whose data does not fully pass verification.
     pub(crate) overstated: bool,
     pub(crate) durable: u64,
     pub(crate) home: Place<D>,
@@ -42,7 +42,7 @@ pub(crate) fn classify_file<D: Disk>(found: FileFound) -> Candidate<D> {
         decision,
         row,
         sequence: header.map_or(u64::MAX, |header| header.sequence),
-        // A file header is one sector and cannot be torn, so a damaged one is rot.
+        // A file header fits in one sector and cannot be torn, so a corrupt header means bit rot.
         settled: found.evidence.settled || found.evidence.header == Header::Unknown,
         intact: found.evidence.data == Data::All,
         overstated: false,

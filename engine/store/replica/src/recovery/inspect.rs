@@ -1,4 +1,5 @@
-//! Reads the files of a replica at start, and collects the evidence for the table in `recovery`.
+//! Inspects a replica's files at startup and collects the evidence for the decision table in
+//! `recovery`.
 
 use super::table::{Data, Evidence, Header, Home};
 use crate::StoreError;
@@ -14,23 +15,23 @@ use hadal_types::BlockId;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-/// Longest block a header may name, in bytes. More is damage.
+/// Maximum block length in a header, in bytes. A larger value indicates corruption.
 const LENGTH_MAX: u64 = 1 << 46;
-/// Bytes of the two header pages.
+/// Combined size of the two header pages.
 const HEADER_BYTES: usize = 2 * PAGE;
 
-/// A replica file as found.
+/// The result of inspecting a replica file.
 pub(crate) struct FileFound {
     pub(crate) id: BlockId,
     pub(crate) path: PathBuf,
     data_length: u64,
     meta_length: u64,
     pub(crate) header: Option<FileHeader>,
-    /// The header page to write next: the one without the newest header.
+    /// The header page to write next, which is the one that does not hold the newest header.
     next_page: u8,
     pub(crate) geometry: Option<Geometry>,
     pub(crate) evidence: Evidence,
-    /// Bytes of the block that can be used.
+    /// Number of usable bytes in the block.
     pub(crate) length: u64,
     /// Bytes known to have been durable.
     pub(crate) durable: u64,
@@ -39,7 +40,7 @@ pub(crate) struct FileFound {
 }
 
 impl FileFound {
-    /// A replica whose header is not known, for the reason in `header`.
+    /// Describes a replica that has no usable header. `header` gives the reason.
     pub(crate) fn without_header(id: BlockId, path: PathBuf, header: Header) -> Self {
         Self {
             id,
@@ -52,7 +53,8 @@ impl FileFound {
             evidence: Evidence {
                 home: Home::File,
                 header,
-                // A crash can keep one new name and lose the other. A slot may then hold the version that counts.
+                // A crash can preserve one of the two new directory entries and lose the other. In
+                // that case a slot may hold the authoritative version.
                 settled: header == Header::Unreadable,
                 whole: true,
                 data: Data::All,
@@ -64,7 +66,7 @@ impl FileFound {
         }
     }
 
-    /// The open file of a replica of this length.
+    /// Converts this into the open file of a replica of `length` bytes.
     pub(crate) fn into_file<D: Disk>(self, volume: &Rc<Volume<D>>, length: u64) -> ReplicaFile<D> {
         let geometry = self.geometry.expect("a sound replica has a geometry");
         let file = ReplicaFile::new(volume, self.id, self.path, geometry);
@@ -80,14 +82,16 @@ impl FileFound {
     }
 }
 
-/// Reads the headers of the replica with this data file and, where a crash may have torn them, its data.
+/// Reads the headers of the replica whose data file is `path`. Also reads the data if a crash may
+/// have torn it.
 pub(crate) async fn inspect<D: Disk>(
     volume: &Rc<Volume<D>>,
     id: BlockId,
     path: PathBuf,
     data_length: u64,
 ) -> Result<FileFound, StoreError> {
-    // Not through `Volume::check`: the caller decides whether this error fails the volume or only this replica.
+    // Bypass `Volume::check`, because the caller decides whether this error fails the whole volume
+    // or only this replica.
     let file = &match volume
         .disk
         .open(&meta_path(&path), OpenOptions::write())
@@ -118,7 +122,8 @@ pub(crate) async fn inspect<D: Disk>(
             next_page = 1 - page;
         }
     }
-    // A flush of the file always covers its header, too. So without a header nothing of the file was durable.
+    // Every flush of the file includes its header, so a missing header means that nothing in the
+    // file was durable.
     let empty = start.iter().all(|byte| *byte == 0);
     drop(buf);
     let geometry = newest.and_then(|header| {
@@ -169,14 +174,14 @@ pub(crate) async fn inspect<D: Disk>(
     Ok(found)
 }
 
-/// A tail record, where it is, and how many bytes of it verify.
+/// A tail record's location and the number of its bytes that pass verification.
 struct TailFound {
     tail: TailRef,
     synced_length: u64,
     verified: usize,
 }
 
-/// Reads the valid tail records of a file, and verifies their data.
+/// Reads a file's valid tail records and verifies their data.
 async fn read_tails<D: Disk>(
     volume: &Rc<Volume<D>>,
     file: &D::File,
@@ -214,8 +219,8 @@ async fn read_tails<D: Disk>(
     Ok(tails)
 }
 
-/// For a FINALIZED replica with the settled mark: checks that the files are long enough and its tail record is there. The
-/// other data are not read.
+/// Inspects a FINALIZED replica that is marked as settled. Checks that the files are long enough
+/// and that the tail record exists, without reading the rest of the data.
 async fn inspect_settled<D: Disk>(
     volume: &Rc<Volume<D>>,
     file: &D::File,
@@ -241,8 +246,9 @@ async fn inspect_settled<D: Disk>(
     Ok(())
 }
 
-/// For an RBW, or a FINALIZED replica that a crash may have torn: finds the longest prefix that verifies, first in complete
-/// units, then in a tail record. If the last tail record is lost, an earlier, durable one may still be there.
+/// Inspects an RBW replica, or a FINALIZED replica that a crash may have torn. Finds the longest
+/// prefix that passes verification, looking first at complete units and then at the tail records.
+/// If the last tail record was lost, an earlier durable one may still exist.
 async fn inspect_data<D: Disk>(
     volume: &Rc<Volume<D>>,
     file: &D::File,
@@ -279,7 +285,8 @@ async fn inspect_data<D: Disk>(
     Ok(())
 }
 
-/// How many bytes, from the start, lie in complete units that verify; at most `limit`.
+/// Returns the length of the longest prefix of complete units that passes verification, up to
+/// `limit` bytes.
 async fn verify_units<D: Disk>(
     volume: &Rc<Volume<D>>,
     meta: &D::File,
@@ -289,7 +296,8 @@ async fn verify_units<D: Disk>(
 ) -> Result<u64, StoreError> {
     let options = OpenOptions::write().direct();
     let data = volume.disk.open(&found.path, options).await?;
-    // The previous process may have left dirty pages. What counts is what the device has.
+    // The previous process may have left dirty pages. Sync first, so that we verify what is
+    // actually on the device.
     volume.check(data.sync_data().await)?;
     let mut done = 0;
     for group in 0.. {

@@ -1,4 +1,4 @@
-//! What a start finds in the slots of extents.
+//! Scans and classifies extent slots at startup.
 
 use super::candidate::{Candidate, Place};
 use super::table::{Data, Decision, Evidence, Header, Home, decide};
@@ -16,12 +16,13 @@ use std::rc::Rc;
 
 /// Small slots are scanned in reads of this many bytes.
 const SCAN_BYTES: u64 = 1 << 20;
-/// Slots up to this size are read whole and in sequence, since their headers are most of it.
+/// Slots up to this size are read sequentially and in full, because they consist mostly of headers.
 const SCAN_WHOLE: u64 = 32 << 10;
-/// Reads in flight while scanning.
+/// Maximum number of reads in flight during the scan.
 const SCAN_READS: usize = 8;
 
-/// A slot's header, kept between the two passes: the first finds the highest synced sequence, the second judges by it.
+/// A slot's header, kept between the two passes. The first pass finds the highest synced sequence
+/// number, and the second uses it to classify the slots.
 pub(crate) struct SlotFound<D: Disk> {
     pub(crate) extent: Rc<Extent<D>>,
     pub(crate) slot: u32,
@@ -29,7 +30,7 @@ pub(crate) struct SlotFound<D: Disk> {
 }
 
 impl<D: Disk> SlotFound<D> {
-    /// The upgrade for which it is set aside, and the block.
+    /// Returns the upgrade and the block ID if the slot is in the trash.
     pub(crate) fn set_aside(&self) -> Option<(TxId, BlockId)> {
         match &self.found {
             Found::Valid(header) => Some((header.upgrade?, header.id)),
@@ -45,7 +46,8 @@ pub(crate) async fn scan_extents<D: Disk>(
     report: &mut StartupReport,
 ) -> Result<Vec<SlotFound<D>>, StoreError> {
     let dir = volume.dir.join(EXTENTS);
-    // A killed process may have made an extent without syncing its name. Its slots are written from now on.
+    // A killed process may have created an extent without syncing the directory. Sync it now,
+    // before any of its slots are written.
     volume.sync_extents_dir().await?;
     let mut slots = Vec::new();
     for entry in volume.check(volume.disk.read_dir(&dir).await)? {
@@ -74,8 +76,9 @@ pub(crate) async fn scan_extents<D: Disk>(
                         found,
                     }),
                     None => {
-                        // Its sequence is unknown. Sequence 1 stands for it: so no header of this process vouches for any
-                        // slot, and the next start verifies them all.
+                        // The slot's sequence number is unknown, so assume 1. As a result, no
+                        // header written by this process vouches for any slot, and the next startup
+                        // verifies them all.
                         volume.shared.mark_unsynced(1);
                         let path = extent_path(volume, class, number);
                         report.unreadable_slots.push((path, extent.offset(slot)));
@@ -87,8 +90,8 @@ pub(crate) async fn scan_extents<D: Disk>(
     Ok(slots)
 }
 
-/// The headers of `count` slots; `None` for one that cannot be read. When one read of all of them fails, they are read one
-/// by one.
+/// Reads the headers of `count` slots, with `None` for each unreadable one. If the combined read
+/// fails, falls back to reading them one at a time.
 async fn read_each<D: Disk>(
     volume: &Rc<Volume<D>>,
     extent: &Rc<Extent<D>>,
@@ -112,7 +115,8 @@ async fn read_each<D: Disk>(
     Ok(each)
 }
 
-/// The headers of `count` slots, in one read. Their checksums are dropped to save memory: few slots need them again.
+/// Reads the headers of `count` slots in a single read. Discards their checksums to save memory,
+/// since few slots need them again.
 pub(crate) async fn read_headers<D: Disk>(
     volume: &Rc<Volume<D>>,
     extent: &Rc<Extent<D>>,
@@ -143,15 +147,16 @@ pub(crate) async fn read_headers<D: Disk>(
     Ok((0..count).map(found).collect())
 }
 
-/// What a slot turned out to be.
+/// The result of classifying a slot.
 pub(crate) enum SlotVerdict<D: Disk> {
     Free(Rc<Extent<D>>, u32),
-    /// Its header is damaged and names no block.
+    /// The header is corrupt and does not identify a block.
     Unknown(Rc<Extent<D>>, u32),
     Candidate(Candidate<D>),
 }
 
-/// Judges a slot by the table. `synced` is the highest sequence that any slot reports as durable.
+/// Classifies a slot using the decision table. `synced` is the highest sequence number that any
+/// slot reports as durable.
 pub(crate) async fn classify_slot<D: Disk>(
     volume: &Rc<Volume<D>>,
     unreadable: &Unreadable,
@@ -233,7 +238,7 @@ pub(crate) async fn classify_slot<D: Disk>(
     }))
 }
 
-/// How many bytes of a slot, from its start, match their checksums.
+/// Returns the length of the prefix of a slot's data that matches its checksums.
 async fn verify_slot<D: Disk>(
     volume: &Rc<Volume<D>>,
     extent: &Rc<Extent<D>>,

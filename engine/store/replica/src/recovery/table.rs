@@ -1,68 +1,73 @@
-//! Decides what each replica is after a restart: one table, in which every input matches exactly one row.
+//! Determines the state of each replica after a restart, using a decision table in which every
+//! input matches exactly one row.
 
 use crate::layout::format::StoredState;
 use hadal_types::GenerationStamp;
 
-/// Where it was found.
+/// Where a replica was found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Home {
     Slot,
     File,
 }
 
-/// What its header is.
+/// The condition of a replica's header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Header {
-    /// Zeros: never written, or freed.
+    /// All zeros, because it was never written or has been freed.
     Empty,
-    /// There are data, but their meta file is gone.
+    /// The data file exists, but its meta file is missing.
     Missing,
-    /// Damaged so that not even the block is known.
+    /// Too corrupt to identify the block.
     Unknown,
-    /// The block is known, its checksums are not.
+    /// The block can be identified, but its checksums are lost.
     Damaged,
-    /// The device cannot read a sector that is needed.
+    /// The device cannot read a required sector.
     Unreadable,
-    /// Valid, saying this.
+    /// Valid, and records the given state.
     Valid(StoredState),
 }
 
-/// How much of its data verifies. Data are read only where a crash may have torn them; otherwise this is `All`.
+/// How much of a replica's data passes verification. Data is read only if a crash may have torn it.
+/// Otherwise this is `All`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Data {
-    /// All bytes that the header names; for an open replica in a file, which names none, whatever there is.
+    /// Every byte that the header claims. The header of an open replica in a file claims no length,
+    /// so any amount qualifies.
     All,
-    /// A prefix, not shorter than what was known durable.
+    /// A prefix that includes all bytes known to have been durable.
     Prefix,
-    /// Less than was known durable.
+    /// Fewer bytes than were known to be durable.
     Short,
 }
 
-/// All that the decision depends on.
+/// The inputs to the decision table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Evidence {
     pub(crate) home: Home,
     pub(crate) header: Header,
-    /// Known to have been durable in this state. A file has a *settled* mark for it; a slot is covered by the highest
-    /// *synced sequence* in any slot header of the volume.
+    /// Whether the replica is known to have been durable in this state. A file records this with a
+    /// *settled* mark. A slot is settled if it is covered by the highest *synced sequence* in any
+    /// slot header on the volume.
     pub(crate) settled: bool,
-    /// The metadata agree: both files are long enough, and the tail record that the header names is there.
+    /// Whether the metadata is consistent: both files are long enough, and the tail record that the
+    /// header refers to exists.
     pub(crate) whole: bool,
     pub(crate) data: Data,
 }
 
-/// What becomes of it.
+/// What to do with a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Decision {
     /// The slot is free.
     Free,
-    /// Removed: it was never acknowledged, or is a copy in flight.
+    /// Remove the replica, because it was never acknowledged or is an incomplete transfer.
     Remove,
-    /// Damaged: reported, and kept aside if it is a file.
+    /// Report the replica as corrupt. If it has its own files, quarantine them.
     Corrupt,
-    /// FINALIZED.
+    /// Load the replica as FINALIZED.
     Finalized,
-    /// RWR: it waits for block recovery, with the bytes that verify.
+    /// Load the bytes that pass verification as an RWR replica, which waits for block recovery.
     Waiting,
 }
 
@@ -76,9 +81,10 @@ fn valid(evidence: &Evidence, state: StoredState) -> bool {
     evidence.header == Header::Valid(state)
 }
 
-/// The table rests on the order of writes. Files get data and checksums, then the header that names them, then one flush
-/// each, then the settled mark. A slot gets header and data in one write. So a valid FINALIZED header proves only that
-/// its data were *submitted*; the settled mark proves that they are durable.
+/// The table depends on the order of writes. For files, the store writes the data and checksums,
+/// then the header that describes them, then flushes each file, and finally writes the settled
+/// mark. For a slot, it writes the header and data together. A valid FINALIZED header therefore
+/// proves only that the data was *submitted*. The settled mark proves that the data is durable.
 const TABLE: [Row; 14] = [
     Row {
         name: "a free slot",
@@ -155,7 +161,7 @@ const TABLE: [Row; 14] = [
     },
 ];
 
-/// The decision, and the name of its row.
+/// Returns the decision and the name of the matching row.
 pub(crate) fn decide(evidence: &Evidence) -> (Decision, &'static str) {
     let row = TABLE
         .iter()
@@ -164,27 +170,30 @@ pub(crate) fn decide(evidence: &Evidence) -> (Decision, &'static str) {
     (row.decision, row.name)
 }
 
-/// One version of a block found on a volume: what [`choose`] needs to know of it.
+/// One version of a block found on a volume, with the details that [`choose`] needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Version {
     pub(crate) decision: Decision,
     pub(crate) sequence: u64,
     pub(crate) settled: bool,
-    /// All bytes that its header names verify.
+    /// Whether every byte that the header claims passes verification.
     pub(crate) intact: bool,
     pub(crate) stamp: GenerationStamp,
-    /// Bytes that verify.
+    /// Number of bytes that pass verification.
     pub(crate) length: u64,
 }
 
-/// Chooses between several versions of a block on one volume: an interrupted change leaves the old and the new one. Returns
-/// the index of the version to keep, `None` if there is none, or as error the index of a damaged one to report.
+/// Chooses among several versions of a block on one volume. An interrupted update leaves both the
+/// old and the new version behind. Returns the index of the version to keep, or `None` if there is
+/// none. An `Err` holds the index of a corrupt version to report.
 ///
-/// * The newest sound and intact version counts. A torn one was never acknowledged; the one before it may have been.
-/// * A damaged version that was durable is an error: the older ones are outdated. One that was not durable is passed over,
-///   as it was never acknowledged.
-/// * Within one generation stamp a replica only grows. So of the sound versions with the chosen stamp the longest counts:
-///   while a replica moves from a slot to a file, the file may still be the shorter one.
+/// * The newest valid, intact version wins. A torn version was never acknowledged, but its
+///   predecessor may have been.
+/// * A corrupt version that was durable is an error, because the older versions are stale. A
+///   corrupt version that was not durable is skipped, because it was never acknowledged.
+/// * A replica only grows within one generation stamp, so the longest valid version with the chosen
+///   stamp wins. This matters while a replica is moving from a slot to a file, when the file may
+///   still be the shorter of the two.
 pub(crate) fn choose(versions: &[Version]) -> Result<Option<usize>, usize> {
     let mut order: Vec<usize> = (0..versions.len()).collect();
     order.sort_by_key(|index| std::cmp::Reverse(versions[*index].sequence));
@@ -223,7 +232,7 @@ pub(crate) fn choose(versions: &[Version]) -> Result<Option<usize>, usize> {
 mod tests {
     use super::*;
 
-    /// Every input matches exactly one row, and every row is reached.
+    /// Every input matches exactly one row, and every row is reachable.
     #[test]
     fn every_input_matches_exactly_one_row() {
         let mut reached = [0; TABLE.len()];

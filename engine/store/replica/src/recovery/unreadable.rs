@@ -1,26 +1,29 @@
-//! Sectors that cannot be read when a store is opened. One costs the replica it belongs to; many fail the volume.
+//! Handles unreadable sectors while a store is being opened. A single bad sector loses only the
+//! replica it belongs to, but too many fail the volume.
 
 use crate::StoreError;
 use hadal_env::DiskOp;
 use std::cell::Cell;
 
-/// How many replicas of one volume may be unreadable at a start. With more, the disk itself is failing.
+/// Maximum number of unreadable replicas per volume at startup. Any more indicates that the disk
+/// itself is failing.
 pub(crate) const UNREADABLE_MAX: u32 = 16;
 
-/// How often an unreadable replica is tried. An attempt takes a handful of reads.
+/// Number of attempts to read a replica before giving up. Each attempt takes a handful of reads.
 const ATTEMPTS: u32 = 8;
 
-/// `EIO`: the device failed to read.
+/// `EIO`, which indicates that the device failed to read.
 const IO_ERROR: i32 = 5;
 
-/// The unreadable replicas of one volume, counted while it is opened.
+/// Counts the unreadable replicas on a volume while it is being opened.
 #[derive(Debug, Default)]
 pub(crate) struct Unreadable {
     replicas: Cell<u32>,
 }
 
 impl Unreadable {
-    /// Whether the error concerns one file or slot only: a read failed, or the device could not open the file.
+    /// Returns whether the error affects only one file or slot, meaning that a read failed or that
+    /// opening the file caused an I/O error.
     pub(crate) fn is_local(error: &StoreError) -> bool {
         match error {
             StoreError::Disk(error) if error.op == DiskOp::Read => true,
@@ -31,10 +34,11 @@ impl Unreadable {
         }
     }
 
-    /// Counts one replica as unreadable, because of this error.
+    /// Counts one replica as unreadable because of `error`.
     ///
     /// # Errors
-    /// The error itself, when it concerns more than that replica, or there were too many.
+    /// Returns `error` if it affects more than that replica, or if too many replicas are already
+    /// unreadable.
     pub(crate) fn tolerate(&self, error: StoreError) -> Result<(), StoreError> {
         if !Self::is_local(&error) || self.replicas.get() == UNREADABLE_MAX {
             return Err(error);
@@ -43,8 +47,9 @@ impl Unreadable {
         Ok(())
     }
 
-    /// Runs `attempt`, and again when it meets an unreadable sector: the next read may succeed, and this may be the last
-    /// replica of its block. `None` when all attempts failed and the replica counts as unreadable.
+    /// Runs `attempt`, retrying if it hits an unreadable sector. The next read may succeed, and
+    /// this could be the last replica of its block. If every attempt fails, counts the replica as
+    /// unreadable and returns `None`.
     pub(crate) async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Result<Option<T>, StoreError>
     where
         F: Future<Output = Result<T, StoreError>>,

@@ -10,13 +10,14 @@ use hadal_env::{Disk, DiskError};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// What a write is of.
+/// The kind of data being written.
 pub(crate) enum WriteKind<D: Disk> {
-    /// Complete units from this byte on. With `keep`, the buffer comes back for gathering more of the same group.
+    /// Complete units, starting at byte `from`. If `keep` is set, the buffer is returned so that
+    /// more of the same group can be gathered in it.
     Units { from: u64, keep: bool },
     /// A tail record.
     Tail(TailRef),
-    /// A header page or a group's head.
+    /// A header page or a group header.
     Page,
     /// The copy of the tail at the end of the data file.
     TailCopy,
@@ -28,7 +29,7 @@ pub(crate) enum WriteKind<D: Disk> {
     },
 }
 
-/// A write that has completed, or failed.
+/// A write that has finished, successfully or not.
 pub(crate) struct CompletedWrite<D: Disk> {
     pub(crate) result: Result<(), DiskError>,
     pub(crate) buf: D::Buf,
@@ -38,34 +39,36 @@ pub(crate) struct CompletedWrite<D: Disk> {
 /// The write state of an open replica: the bytes being gathered and the writes in flight.
 pub(crate) struct Body<D: Disk> {
     pub(crate) geometry: Geometry,
-    /// Bytes kept free before the data in a gather buffer, for a head or header.
+    /// The number of bytes reserved for a header at the front of a gather buffer.
     pub(crate) front: usize,
-    /// The gather buffer: bytes of the current group that are not in place yet. `None` while it is being written.
+    /// The gather buffer, which holds the bytes of the current group that are not yet in their
+    /// final location on disk. `None` while it is being written.
     pub(crate) gather: Option<D::Buf>,
-    /// Data bytes of the first gather buffer: fewer than a group when the replica is expected to be small.
+    /// The data capacity of the first gather buffer. This is less than a full group if the replica
+    /// is expected to be small.
     pub(crate) gather_bytes: usize,
-    /// A buffer that came back from a write, for the next use.
+    /// A buffer returned by a completed write, kept for reuse.
     pub(crate) spare: Option<D::Buf>,
     /// Index of the current group.
     pub(crate) group: u64,
-    /// Bytes received of the current group.
+    /// The number of bytes received for the current group.
     pub(crate) fill: usize,
-    /// CRC32C of the current group's chunks.
+    /// The CRC32C of each chunk in the current group.
     pub(crate) checksums: Vec<u32>,
-    /// Bytes of the block, from its start, that were handed to the disk in complete units.
+    /// The length of the block's prefix that has been submitted to the disk as complete units.
     pub(crate) submitted: u64,
     pub(crate) file: Option<Rc<ReplicaFile<D>>>,
     pub(crate) handles: Option<Handles<D>>,
-    /// How full groups are written. Only a new replica that was never flushed uses direct I/O.
+    /// How full groups are written. Only a new replica that has never been flushed uses direct I/O.
     pub(crate) access: Access,
-    /// Flushes into slots so far.
+    /// The number of flushes into slots so far.
     pub(crate) flushes: u32,
-    /// Starts of unit writes that have not completed.
+    /// The start offsets of the unit writes that are still in flight.
     pub(crate) units_in_flight: BTreeSet<u64>,
     pub(crate) in_flight: FuturesUnordered<LocalBoxFuture<'static, CompletedWrite<D>>>,
-    /// A write failed: what is on disk is not what this body believes.
+    /// Set if a write failed, meaning that the disk no longer matches this body's state.
     pub(crate) broken: bool,
-    /// Shortened since the last tail record was written. New bytes may differ from those in it, so it does not count even if
-    /// its length fits again.
+    /// Set if the replica was truncated after the last tail record was written. New bytes may
+    /// differ from those in the record, so the record is stale even if its length matches again.
     pub(crate) cut: bool,
 }

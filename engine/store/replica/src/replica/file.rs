@@ -1,9 +1,9 @@
-//! A replica in files of its own. [`Geometry`] describes them.
+//! A replica stored in its own files. [`Geometry`] describes their layout.
 //!
-//! The meta file always goes through the page cache. The data file starts with direct I/O, which
-//! costs a bulk transfer the least CPU time, and changes to the page cache for good at the first
-//! flush. So no page is written both ways, and a reader only has to avoid the other kind of access
-//! until the next sync: see [`ReplicaFile::required_access`].
+//! The meta file always goes through the page cache. The data file starts out with direct I/O,
+//! which uses the least CPU time for bulk transfers, and permanently switches to the page cache at
+//! the first flush. As a result, no page is written both ways, and a reader only needs to match the
+//! access mode of the writes until the next sync. See [`ReplicaFile::required_access`].
 
 use super::names::{self, meta_path};
 use crate::StoreError;
@@ -25,27 +25,27 @@ pub(crate) enum Access {
     Direct,
 }
 
-/// Keeps the files of a replica open, even if they are renamed or removed.
+/// Keeps a replica's files open, even if they are renamed or removed.
 pub(crate) struct Handles<D: Disk> {
     pub(crate) meta: Rc<D::File>,
-    /// The data file, through the page cache.
+    /// The data file, opened for cached I/O.
     pub(crate) data: Rc<D::File>,
-    /// The data file with direct I/O, if that may be needed.
+    /// The data file, opened for direct I/O. Present only if it may be needed.
     pub(crate) direct: Option<Rc<D::File>>,
 }
 
-/// The current tail record of a file.
+/// A reference to a file's current tail record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct TailRef {
     pub(crate) slot: u8,
     pub(crate) sequence: u64,
-    /// Index of the unit it holds.
+    /// Index of the unit that the record holds.
     pub(crate) unit: u64,
-    /// Bytes of the unit.
+    /// Number of data bytes in the record.
     pub(crate) bytes: u32,
 }
 
-/// The state of a [`ReplicaFile`] as plain data, to hand it to another shard.
+/// The state of a [`ReplicaFile`] as plain data that can be sent to another shard.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FileFacts {
     data_length: u64,
@@ -59,13 +59,14 @@ pub(crate) struct FileFacts {
     tail_floor: u64,
 }
 
-/// The files of a replica. They change only while the replica's body is locked.
+/// A replica's data file and meta file. They are modified only while the replica's body is locked.
 pub(crate) struct ReplicaFile<D: Disk> {
     pub(crate) volume: Rc<Volume<D>>,
     pub(crate) id: BlockId,
     /// The path of the data file.
     pub(crate) path: PathBuf,
-    /// The open files, as long as somebody reads or writes them. A replica at rest holds no file descriptor.
+    /// File handles, which stay open only while a reader or writer uses them. An idle replica holds
+    /// no file descriptors.
     meta: RefCell<Weak<D::File>>,
     data: RefCell<Weak<D::File>>,
     direct: RefCell<Weak<D::File>>,
@@ -75,27 +76,29 @@ pub(crate) struct ReplicaFile<D: Disk> {
     pub(crate) meta_length: Cell<u64>,
     /// Whether the data file has changed since the last sync.
     dirty: Cell<bool>,
-    /// The end of the direct writes since the last sync.
+    /// The end offset of the direct writes made since the last sync.
     direct_end: Cell<u64>,
     /// Whether a client has read a long range since this process started.
     pub(crate) was_scanned: Cell<bool>,
-    /// Bytes of the block, from its start, that lie in their final place: complete units whose writes have completed.
+    /// Length of the block's prefix that is in its final location, meaning complete units whose
+    /// writes have finished.
     pub(crate) in_place: Cell<u64>,
     pub(crate) tail: Cell<Option<TailRef>>,
-    /// Slot of the newest tail known durable.
+    /// Slot of the newest tail that is known to be durable.
     pub(crate) durable_tail: Cell<Option<u8>>,
     /// Header page to write next.
     pub(crate) next_page: Cell<u8>,
-    /// Whether its name survives a crash: its directory was synced.
+    /// Whether the parent directory has been synced, so that the file names survive a crash.
     pub(crate) name_durable: Cell<bool>,
-    /// Whether units and checksums from before a truncation may lie behind its length.
+    /// Whether truncated units and checksums may remain past the replica's length.
     pub(crate) stale_beyond: Cell<bool>,
-    /// Least sequence of a tail record that counts while the replica is open. Older ones are from before a truncation.
+    /// The lowest sequence number of a valid tail record while the replica is open. Older records
+    /// predate a truncation.
     pub(crate) tail_floor: Cell<u64>,
 }
 
 impl<D: Disk> ReplicaFile<D> {
-    /// Creates the files of a new replica: empty, and not durable.
+    /// Creates empty files for a new replica. They are not yet durable.
     pub(crate) async fn create(
         volume: &Rc<Volume<D>>,
         id: BlockId,
@@ -112,7 +115,8 @@ impl<D: Disk> ReplicaFile<D> {
             let (meta, has_old_meta) = create(meta_path(&file.path)).await?;
             let (data, has_old_data) = create(file.path.clone()).await?;
             if has_old_meta || has_old_data {
-                // Leftovers are never reused: a short-circuit reader may still have them open.
+                // Never reuse leftover files, because a short-circuit reader may still have them
+                // open.
                 names::remove(volume, &file.path).await?;
                 volume.sync_replicas_dir().await?;
                 continue;
@@ -120,14 +124,14 @@ impl<D: Disk> ReplicaFile<D> {
             volume.counters.update(|c| c.files_created += 1);
             *file.meta.borrow_mut() = Rc::downgrade(&meta);
             *file.data.borrow_mut() = Rc::downgrade(&data);
-            // Even an empty data file needs a sync to be there after a power failure.
+            // Even an empty data file needs a sync to survive a power failure.
             file.dirty.set(true);
             let direct = None;
             return Ok((file, Handles { meta, data, direct }));
         }
     }
 
-    /// A replica file that is not open and counts as empty.
+    /// Creates the in-memory state for an empty replica file, without opening anything.
     pub(crate) fn new(
         volume: &Rc<Volume<D>>,
         id: BlockId,
@@ -183,18 +187,18 @@ impl<D: Disk> ReplicaFile<D> {
         self.tail_floor.set(facts.tail_floor);
     }
 
-    /// The bytes that both files take on the disk.
+    /// The combined size of both files on disk, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.data_length.get() + self.meta_length.get()
     }
 
-    /// Opens the meta file, unless it is open.
+    /// Opens the meta file, or returns the existing handle.
     pub(crate) async fn open_meta(&self) -> Result<Rc<D::File>, StoreError> {
         self.open_once(&self.meta, meta_path, OpenOptions::write())
             .await
     }
 
-    /// Opens the data file, unless it is open.
+    /// Opens the data file, or returns the existing handle.
     pub(crate) async fn open_data(&self, access: Access) -> Result<Rc<D::File>, StoreError> {
         let (known, options) = match access {
             Access::Cached => (&self.data, OpenOptions::write()),
@@ -203,7 +207,7 @@ impl<D: Disk> ReplicaFile<D> {
         self.open_once(known, |path| path.to_owned(), options).await
     }
 
-    /// Opens both files, without direct I/O.
+    /// Opens both files for cached I/O.
     pub(crate) async fn open(&self) -> Result<Handles<D>, StoreError> {
         Ok(Handles {
             meta: self.open_meta().await?,
@@ -235,7 +239,8 @@ impl<D: Disk> ReplicaFile<D> {
         Ok(handle)
     }
 
-    /// How the group with this byte must be read because of unsynced writes; `None` if either way is fine.
+    /// Returns the access mode that unsynced writes require for reading the group at `position`, or
+    /// `None` if either mode works.
     pub(crate) fn required_access(&self, position: u64) -> Option<Access> {
         if position < self.direct_end.get() {
             Some(Access::Direct)
@@ -244,7 +249,7 @@ impl<D: Disk> ReplicaFile<D> {
         }
     }
 
-    /// Records that a write to the data file begins, which ends at `end`.
+    /// Records the start of a data file write that ends at offset `end`.
     pub(crate) fn begin_data_write(&self, access: Access, end: u64) {
         self.dirty.set(true);
         if access == Access::Direct {
@@ -253,12 +258,13 @@ impl<D: Disk> ReplicaFile<D> {
         self.grow(&self.data_length, end);
     }
 
-    /// Records that a write to the meta file begins, which ends at `end`.
+    /// Records the start of a meta file write that ends at offset `end`.
     pub(crate) fn begin_meta_write(&self, end: u64) {
         self.grow(&self.meta_length, end);
     }
 
-    /// Accounts for a file that is now at least `end` bytes long. Returns by how much it grew.
+    /// Updates the space accounting for a file that is now at least `end` bytes long. Returns the
+    /// number of bytes it grew by.
     fn grow(&self, length: &Cell<u64>, end: u64) -> u64 {
         let more = end.saturating_sub(length.get());
         if more > 0 {
@@ -269,7 +275,7 @@ impl<D: Disk> ReplicaFile<D> {
         more
     }
 
-    /// A header of this replica with the next sequence.
+    /// Builds a header for this replica with the next sequence number.
     pub(crate) fn header(
         &self,
         state: StoredState,
@@ -293,14 +299,15 @@ impl<D: Disk> ReplicaFile<D> {
         }
     }
 
-    /// Offset of the header page to write next. The two take turns, so that a torn write leaves the other one.
+    /// Returns the offset of the header page to write next. The two pages alternate, so a torn
+    /// write leaves the other one intact.
     pub(crate) fn next_header_offset(&self) -> u64 {
         let page = self.next_page.get();
         self.next_page.set(1 - page);
         u64::from(page) * PAGE as u64
     }
 
-    /// A tail slot that holds neither the durable nor the last written tail.
+    /// Returns a tail slot that holds neither the durable tail nor the most recently written one.
     pub(crate) fn free_tail_slot(&self) -> u8 {
         let current = self.tail.get().map(|tail| tail.slot);
         let durable = self.durable_tail.get();
@@ -309,7 +316,8 @@ impl<D: Disk> ReplicaFile<D> {
             .expect("three slots, two in use at most")
     }
 
-    /// Reserves the space for headers and tail records, so that a full disk does not prevent a recovery.
+    /// Preallocates space for the headers and tail records, so that a full disk cannot prevent
+    /// recovery.
     pub(crate) async fn allocate_meta(&self) -> Result<(), StoreError> {
         let (have, end) = (self.meta_length.get(), self.geometry.head_offset(0));
         if have < end {
@@ -320,7 +328,8 @@ impl<D: Disk> ReplicaFile<D> {
         Ok(())
     }
 
-    /// Reserves space for the data up to `end`, in steps. Returns the bytes newly allocated.
+    /// Preallocates space for data up to `end`, in fixed steps. Returns the number of newly
+    /// allocated bytes.
     pub(crate) async fn allocate_data(&self, end: u64) -> Result<u64, StoreError> {
         let have = self.data_length.get();
         if end <= have {
@@ -330,7 +339,7 @@ impl<D: Disk> ReplicaFile<D> {
         let target = end.max(have + step).next_multiple_of(PAGE as u64);
         let file = self.open_data(Access::Cached).await?;
         let result = match file.allocate(have, target - have).await {
-            // Near the end of the disk the step may be too much where the need is not.
+            // A nearly full disk may have room for this write but not for a whole step.
             Err(error) if error.is_full() && target > end => {
                 file.allocate(have, end - have).await.map(|()| end)
             }
@@ -339,7 +348,7 @@ impl<D: Disk> ReplicaFile<D> {
         Ok(self.grow(&self.data_length, self.volume.check(result)?))
     }
 
-    /// Removes everything from both files that a replica of this length does not need.
+    /// Truncates both files to the size needed for a replica of `length` bytes.
     pub(crate) async fn cut_to(&self, length: u64) -> Result<(), StoreError> {
         if self.data_length.get() > length {
             let data = self.open_data(Access::Cached).await?;
@@ -360,13 +369,14 @@ impl<D: Disk> ReplicaFile<D> {
         Ok(())
     }
 
-    /// Makes all completed writes, and the names of the files, durable. No write may be in flight.
+    /// Makes all completed writes and both directory entries durable. There must be no writes in
+    /// flight.
     pub(crate) async fn sync(&self) -> Result<(), StoreError> {
         let tail = self.tail.get();
         let Handles { meta, data, .. } = self.open().await?;
         self.volume.alive()?;
         self.volume.counters.update(|c| c.syncs += 1);
-        // Most calls of `hsync` have changed only the tail record.
+        // For most `hsync` calls, only the tail record has changed.
         let sync_data = async {
             if self.dirty.get() {
                 self.volume.check(data.sync_data().await)
@@ -374,7 +384,7 @@ impl<D: Disk> ReplicaFile<D> {
                 Ok(())
             }
         };
-        // Both at once, so that the file system commits its journal only once.
+        // Sync both files concurrently, so that the file system commits its journal only once.
         let sync_meta = async { self.volume.check(meta.sync_data().await) };
         let (data, meta) = join(sync_data, sync_meta).await;
         data.and(meta)?;
@@ -390,7 +400,7 @@ impl<D: Disk> ReplicaFile<D> {
         Ok(())
     }
 
-    /// Reads the checksums of `range` of the block, which is whole chunks of one group.
+    /// Reads the checksums for `range`, which must consist of whole chunks within one group.
     pub(crate) async fn read_checksums(&self, range: Range<u64>) -> Result<Vec<u32>, StoreError> {
         let geometry = &self.geometry;
         let (chunk, group) = (geometry.bytes_per_checksum as u64, geometry.group as u64);
@@ -413,7 +423,7 @@ impl<D: Disk> ReplicaFile<D> {
         ))
     }
 
-    /// Reads whole units of one group into `buf[range]`, through the page cache if that is allowed.
+    /// Reads whole units from one group into `buf[range]`, using the page cache if possible.
     pub(crate) async fn read_units(
         &self,
         buf: D::Buf,

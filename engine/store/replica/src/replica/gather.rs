@@ -1,7 +1,7 @@
 //! Verifies the packets of an open replica and gathers their bytes into buffers for writing.
 //!
-//! Disk writes belong to the body, not to the call that began them. So when a caller drops its call, the next call still
-//! waits for those writes.
+//! Disk writes belong to the body, not to the call that began them. So when a caller drops its
+//! call, the next call still waits for those writes.
 
 use super::body::{Body, CompletedWrite, WriteKind};
 use super::file::{Access, ReplicaFile};
@@ -18,7 +18,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use store_record::checksum::{crc32c, crc32c_append};
 
-/// A reading position in the slices of a packet.
+/// A read cursor over a packet's slices.
 struct Pieces<'a> {
     data: &'a [Bytes],
     index: usize,
@@ -34,7 +34,7 @@ impl<'a> Pieces<'a> {
         });
     }
 
-    /// Calls `f` with the next `bytes` bytes, slice by slice.
+    /// Calls `f` on each slice that makes up the next `bytes` bytes.
     fn each(&mut self, mut bytes: usize, mut f: impl FnMut(&'a [u8])) {
         while bytes > 0 {
             let slice = &self.data[self.index][self.at..];
@@ -87,7 +87,8 @@ impl<D: Disk> Body<D> {
         self.group * self.geometry.group as u64
     }
 
-    /// An error if the replica is gone, its volume has failed, or an earlier write found the disk full.
+    /// Returns an error if the replica is gone, its volume has failed, or an earlier write ran out
+    /// of space.
     pub(crate) fn check_usable(&self, replica: &Replica<D>) -> Result<(), StoreError> {
         replica.check_present()?;
         if self.broken {
@@ -98,7 +99,8 @@ impl<D: Disk> Body<D> {
 
     // ---- completed writes
 
-    /// Takes the buffer of a completed write back, and records where the replica's bytes are now.
+    /// Reclaims the buffer of a completed write, and records where the replica's bytes are now
+    /// stored.
     pub(crate) fn completed(
         &mut self,
         replica: &Replica<D>,
@@ -113,7 +115,8 @@ impl<D: Disk> Body<D> {
             WriteKind::Units { keep: false, .. } => self.spare = Some(buf),
             WriteKind::Page => drop(buf),
         }
-        // A replica can be closed on a full disk. It gets the copy when a reader needs it.
+        // Closing a replica must work on a full disk. The tail copy is written later, when a reader
+        // needs it.
         if matches!((&kind, &result), (WriteKind::TailCopy, Err(error)) if error.is_full()) {
             return Ok(());
         }
@@ -125,7 +128,8 @@ impl<D: Disk> Body<D> {
             WriteKind::Units { from, .. } => {
                 self.units_in_flight.remove(&from);
                 let file = self.file.clone().expect("units are written to a file");
-                // Writes complete in any order. Only bytes before the first one still under way are surely there.
+                // Writes can complete in any order, so only the bytes before the first in-flight
+                // write are known to be in place.
                 file.in_place.set(
                     self.units_in_flight
                         .first()
@@ -161,7 +165,8 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// The replica's file now has `on_disk` bytes of it, at least as many as any slot.
+    /// Records that the replica's file now holds `on_disk` bytes, which is at least as many as any
+    /// slot holds.
     pub(crate) fn moved_to_file(
         &self,
         replica: &Replica<D>,
@@ -177,7 +182,7 @@ impl<D: Disk> Body<D> {
         meta.on_disk = on_disk;
     }
 
-    /// Waits for all writes in flight. Returns the first error, but only after the last write has ended.
+    /// Waits for all in-flight writes to finish, and then returns the first error, if any.
     pub(crate) async fn drain(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         let mut first = Ok(());
         while let Some(done) = self.in_flight.next().await {
@@ -187,7 +192,8 @@ impl<D: Disk> Body<D> {
         first
     }
 
-    /// Starts a write. Polled once here, so that it reaches the kernel now and not at the next wait.
+    /// Starts a write. The write is polled once here, so that it reaches the kernel immediately
+    /// instead of at the next wait.
     pub(crate) async fn submit(
         &mut self,
         replica: &Replica<D>,
@@ -206,8 +212,9 @@ impl<D: Disk> Body<D> {
 
     // ---- buffers
 
-    /// A buffer from the pool, or the first one that comes back from a write in flight. Waiting for the pool alone could
-    /// deadlock: this body may itself hold the buffers that the pool lacks.
+    /// Returns a buffer from the pool or from a completed write, whichever is available first.
+    /// Waiting only on the pool could deadlock, because this body may be holding the very buffers
+    /// that the pool needs.
     pub(crate) async fn acquire(
         &mut self,
         replica: &Replica<D>,
@@ -231,7 +238,7 @@ impl<D: Disk> Body<D> {
         }
     }
 
-    /// Makes sure the gather buffer is here and has room for `room` bytes of the current group.
+    /// Ensures that the gather buffer is available and can hold `room` bytes of the current group.
     pub(crate) async fn ensure_gather(
         &mut self,
         replica: &Replica<D>,
@@ -244,7 +251,8 @@ impl<D: Disk> Body<D> {
             self.fetch(replica).await?;
         }
         if self.gather.is_none() {
-            // Without a buffer, all bytes must be in place already: that is so after a load at the end of a unit.
+            // If there is no buffer, all bytes must already be in place. This happens after loading
+            // a replica that ends on a unit boundary.
             assert!(
                 self.submitted == self.received(),
                 "gathered bytes went missing"
@@ -274,8 +282,8 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Frees the buffers of an idle writer: flushes what they hold, which [`Self::fetch`] reads again when the writer goes on.
-    /// A small TEMPORARY replica is in memory only, and keeps its buffer.
+    /// Flushes and frees an idle writer's buffers. [`Self::fetch`] reads the data back when the
+    /// writer resumes. A small TEMPORARY replica exists only in memory, so it keeps its buffer.
     pub(crate) async fn rest(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         if self.gather.is_some() || !self.in_flight.is_empty() {
             self.flush(replica).await?;
@@ -287,7 +295,7 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Reads the gathered bytes again, after [`Self::rest`] has freed their buffer.
+    /// Reads the gathered bytes back after [`Self::rest`] has freed their buffer.
     async fn fetch(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         let loaded = Self::load(replica, self.received()).await?;
         if loaded.checksums != self.checksums {
@@ -300,10 +308,10 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    // ---- taking bytes
+    // ---- receiving data
 
-    /// Refuses a packet that cannot follow what was received, or has too few or too many bytes of checksums. Returns where it
-    /// ends.
+    /// Rejects a packet that does not continue the received data or has the wrong number of
+    /// checksum bytes. Returns the packet's end offset.
     fn check_packet(
         &self,
         replica: &Replica<D>,
@@ -343,7 +351,7 @@ impl<D: Disk> Body<D> {
         Ok(end)
     }
 
-    /// Takes a packet; see [`crate::ReplicaWriter::write`].
+    /// Appends a packet; see [`crate::ReplicaWriter::write`].
     pub(crate) async fn write(
         &mut self,
         replica: &Replica<D>,
@@ -408,8 +416,9 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Appends whole chunks with these checksums, as far as they fit into the group. Returns how
-    /// many. Bulk data takes this path: one large copy is faster than one per chunk.
+    /// Verifies and appends as many whole chunks as fit in the current group, and returns the
+    /// number appended. Bulk data takes this path, because one large copy is faster than one copy
+    /// per chunk.
     async fn append_chunks(
         &mut self,
         replica: &Replica<D>,
@@ -447,7 +456,7 @@ impl<D: Disk> Body<D> {
         }
     }
 
-    /// Counts bytes that were copied into the gather buffer and have passed verification.
+    /// Accounts for bytes that have been copied into the gather buffer and verified.
     fn took(&mut self, replica: &Replica<D>, bytes: usize) {
         self.fill += bytes;
         replica.meta.borrow_mut().received = self.received();
@@ -457,8 +466,9 @@ impl<D: Disk> Body<D> {
         });
     }
 
-    /// Appends `bytes` bytes, all within one chunk, if they match `expected`. With `alone` that checksum covers just these
-    /// bytes, otherwise the chunk from its start. Returns the checksum computed.
+    /// Appends `bytes` bytes, all within one chunk, if their checksum matches `expected`. If
+    /// `alone` is set, that checksum covers only these bytes; otherwise it covers the chunk from
+    /// its start. Returns the computed checksum.
     async fn append_verified(
         &mut self,
         replica: &Replica<D>,
@@ -483,7 +493,7 @@ impl<D: Disk> Body<D> {
         pieces.copy_to(target);
         let crc = crc32c_append(if alone { 0 } else { before }, target);
         if crc != expected {
-            // `fill` has not moved, so the bytes do not count.
+            // `fill` has not advanced, so the copied bytes are discarded.
             return Ok(crc);
         }
         let whole = if alone && inside > 0 {

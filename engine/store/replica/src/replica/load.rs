@@ -1,4 +1,4 @@
-//! Opening a replica on disk for writing.
+//! Reopens an on-disk replica for writing.
 
 use super::body::Body;
 use super::file::{Access, ReplicaFile, TailRef};
@@ -11,8 +11,9 @@ use hadal_env::Disk;
 use std::rc::Rc;
 
 impl<D: Disk> Body<D> {
-    /// A body that holds the replica's first `length` bytes, so that writing can go on from there. Reads and verifies the
-    /// bytes that will be written again: a slot's data, or the incomplete last unit of a file. Changes nothing on disk.
+    /// Loads a body with the first `length` bytes of the replica, so that writing can continue from
+    /// there. Reads and verifies the bytes that will be rewritten: the data in a slot, or the
+    /// incomplete last unit of a file. Does not modify the disk.
     pub(crate) async fn load(replica: &Replica<D>, length: u64) -> Result<Self, StoreError> {
         let small = replica.volume.options.small_bytes as usize;
         let mut body = Self::new(replica.geometry, small, 0);
@@ -140,8 +141,9 @@ impl<D: Disk> Body<D> {
     }
 }
 
-/// Reads a tail record into `buf[at..]`: its page, then its data, which the caller verifies. When another record has taken
-/// its slot meanwhile, this is [`StoreError::Corrupt`].
+/// Reads a tail record into `buf[at..]`, with the header page first and the data after it. The
+/// caller verifies the data. Returns [`StoreError::Corrupt`] if another record has since
+/// overwritten the slot.
 pub(crate) async fn read_tail<D: Disk>(
     file: &ReplicaFile<D>,
     tail: TailRef,

@@ -1,4 +1,4 @@
-//! The replicas in memory, sorted by `mix(id)`: the order of block reports.
+//! The in-memory replica map. It is sorted by `mix(id)`, the order that block reports use.
 
 pub(crate) mod body;
 pub(crate) mod file;
@@ -22,13 +22,13 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut, RangeInclusive};
 use std::rc::Rc;
 
-/// Where the bytes of a replica are.
+/// Where a replica's data is stored.
 pub(crate) enum Location<D: Disk> {
-    /// Nowhere yet: a small open replica that was never flushed.
+    /// Only in memory. This is a small open replica that has never been flushed.
     Memory,
-    /// In a slot, which is never written again.
+    /// In a slot, which is immutable once written.
     Slot(Rc<SlotLease<D>>),
-    /// In files of its own.
+    /// In the replica's own files.
     File(Rc<ReplicaFile<D>>),
 }
 
@@ -42,43 +42,43 @@ impl<D: Disk> Clone for Location<D> {
     }
 }
 
-/// What is known of a replica without asking the disk.
+/// The in-memory metadata of a replica.
 pub(crate) struct Meta<D: Disk> {
     pub(crate) stamp: GenerationStamp,
-    /// The state; while a recovery runs, the state before it.
+    /// The replica's state. During a recovery, this is the state from before the recovery.
     pub(crate) state: ReplicaState,
-    /// Id of the running recovery. With one the replica is RUR.
+    /// The ID of the recovery in progress. If set, the replica is RUR.
     pub(crate) recovery: Option<GenerationStamp>,
-    /// Bytes taken from the writer.
+    /// Bytes received from the writer.
     pub(crate) received: u64,
-    /// Bytes whose write the kernel completed.
+    /// Bytes that the kernel has finished writing.
     pub(crate) on_disk: u64,
-    /// Bytes acknowledged by all nodes downstream.
+    /// Bytes acknowledged by all downstream nodes.
     pub(crate) acked: u64,
     /// Bytes known to be on the device.
     pub(crate) durable: u64,
     pub(crate) location: Location<D>,
-    /// Slots with older versions of this replica. A deletion frees them before the newest one: else a crash in between
-    /// would bring an old version back.
+    /// Slots that hold older versions of this replica. Deletion frees these before the newest slot.
+    /// Otherwise, a crash partway through would resurrect an old version.
     pub(crate) stale: Vec<Rc<SlotLease<D>>>,
-    /// Token of the one writer that may write. Each take-over raises it.
+    /// The token of the only writer allowed to write. Every takeover increments it.
     pub(crate) writer: u64,
-    /// Out of the map.
+    /// Whether the replica has been removed from the map.
     pub(crate) gone: bool,
-    /// Bytes reserved on the volume and not yet allocated.
+    /// Bytes reserved on the volume but not yet allocated.
     pub(crate) reservation: u64,
 }
 
-/// The [`Meta`] of a replica, and the only way to change it. Each change also updates the digest tree of the volume. The
-/// NameNode compares that tree with what it knows, so the tree must always match the map. A change of a FINALIZED replica also
-/// recalls its loans.
+/// Wraps a replica's [`Meta`] and is the only way to modify it. Every change also updates the
+/// volume's digest tree. The NameNode compares that tree with its own view, so the tree must always
+/// match the map. Modifying a FINALIZED replica also recalls its loans.
 pub(crate) struct MetaCell<D: Disk> {
     meta: RefCell<Meta<D>>,
     id: BlockId,
     volume: Rc<Volume<D>>,
-    /// Whether it is in the map.
+    /// Whether the replica is in the map.
     listed: Cell<bool>,
-    /// The entry that the digest tree has for it.
+    /// The replica's current entry in the digest tree.
     counted: Cell<Option<Block>>,
 }
 
@@ -139,7 +139,7 @@ impl<D: Disk> MetaCell<D> {
     }
 }
 
-/// A change of a replica. Dropping it updates the digest tree.
+/// A guard for modifying a replica. Updates the digest tree when dropped.
 pub(crate) struct Edit<'a, D: Disk> {
     meta: RefMut<'a, Meta<D>>,
     cell: &'a MetaCell<D>,
@@ -165,14 +165,15 @@ impl<D: Disk> Drop for Edit<'_, D> {
     }
 }
 
-/// One replica.
+/// An entry in the replica map.
 pub(crate) struct Replica<D: Disk> {
     pub(crate) id: BlockId,
     pub(crate) instance: u64,
     pub(crate) volume: Rc<Volume<D>>,
     pub(crate) geometry: Geometry,
     pub(crate) meta: MetaCell<D>,
-    /// Locked by every operation that changes the replica. `None` while it has no writer.
+    /// Every operation that modifies the replica holds this lock. `None` while the replica has no
+    /// writer.
     pub(crate) body: Mutex<Option<Box<Body<D>>>>,
 }
 
@@ -190,8 +191,9 @@ impl<D: Disk> Replica<D> {
         self.meta.borrow().stamp
     }
 
-    /// Bytes a reader may see: all of a FINALIZED replica, those of an RBW that are on disk and acknowledged downstream, and
-    /// none of the others.
+    /// Returns the number of bytes visible to readers. A FINALIZED replica is fully visible. An RBW
+    /// replica exposes the bytes that are both on disk and acknowledged downstream. Other states
+    /// expose nothing.
     pub(crate) fn visible(&self) -> u64 {
         let meta = self.meta.borrow();
         match meta.state {
@@ -231,7 +233,7 @@ impl<D: Disk> Replica<D> {
         }
     }
 
-    /// An error once the replica has left the map or its volume has failed.
+    /// Fails if the replica has been removed from the map or its volume has failed.
     pub(crate) fn check_present(&self) -> Result<(), StoreError> {
         self.volume.alive()?;
         if self.meta.borrow().gone {
@@ -240,14 +242,15 @@ impl<D: Disk> Replica<D> {
         Ok(())
     }
 
-    /// Stops the current writer, and returns the token for the next one.
+    /// Fences the current writer and returns the token for the next one.
     pub(crate) fn take_over(&self) -> u64 {
         let mut meta = self.meta.borrow_mut();
         meta.writer += 1;
         meta.writer
     }
 
-    /// Releases so much of the reservation: the bytes are allocated now, or not needed.
+    /// Releases up to `bytes` of the reservation, because that space has been allocated or is no
+    /// longer needed.
     pub(crate) fn release_reservation(&self, bytes: u64) {
         let mut meta = self.meta.borrow_mut();
         let part = meta.reservation.min(bytes);
@@ -256,7 +259,7 @@ impl<D: Disk> Replica<D> {
     }
 }
 
-/// All replicas of a store.
+/// All replicas in a store.
 pub(crate) struct ReplicaMap<D: Disk> {
     by_key: BTreeMap<u64, Rc<Replica<D>>>,
 }
@@ -280,7 +283,8 @@ impl<D: Disk> ReplicaMap<D> {
         replica.meta.set_listed(true);
     }
 
-    /// Takes this instance out. Another instance of the block stays.
+    /// Removes this instance from the map. If the map holds a different instance of the block, that
+    /// instance stays.
     pub(crate) fn remove(&mut self, replica: &Rc<Replica<D>>) {
         replica.meta.borrow_mut().gone = true;
         if self
@@ -293,7 +297,7 @@ impl<D: Disk> ReplicaMap<D> {
         }
     }
 
-    /// Forgets the replicas of failed volumes.
+    /// Removes all replicas on failed volumes.
     pub(crate) fn drop_failed(&mut self) {
         self.by_key.retain(|_, replica| {
             let keep = !replica.volume.is_failed();
@@ -305,7 +309,7 @@ impl<D: Disk> ReplicaMap<D> {
         });
     }
 
-    /// Those with a key above this one, in order.
+    /// Iterates in order over the replicas whose key is greater than `after`.
     pub(crate) fn iter_after(&self, after: Option<u64>) -> impl Iterator<Item = &Rc<Replica<D>>> {
         use std::ops::Bound::{Excluded, Unbounded};
         let from = after.map_or(Unbounded, Excluded);
@@ -318,7 +322,7 @@ impl<D: Disk> ReplicaMap<D> {
         self.by_key.values()
     }
 
-    /// Those with keys in a range, in order.
+    /// Iterates in order over the replicas whose key is in `keys`.
     pub(crate) fn range(&self, keys: RangeInclusive<u64>) -> impl Iterator<Item = &Rc<Replica<D>>> {
         self.by_key.range(keys).map(|(_, replica)| replica)
     }

@@ -1,8 +1,8 @@
-//! Renames and removes the two files of a replica.
+//! Renames and removes a replica's two files.
 //!
-//! Two names cannot change atomically, so the name of the data file decides: `blk_`, `trash_`, `del_`
-//! or `bad_`. The meta file has the same name with `.meta` added. If a crash separates the two,
-//! [`reunite`] gives the meta file the right name at the next start.
+//! Two files cannot be renamed atomically, so the data file's prefix is authoritative: `blk_`,
+//! `trash_`, `del_` or `bad_`. The meta file has the same name plus `.meta`. If a crash leaves the
+//! two names out of sync, [`reunite`] fixes the meta file's name at the next startup.
 
 use crate::StoreError;
 use crate::volume::Volume;
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 pub(crate) const META_SUFFIX: &str = ".meta";
 
-/// The meta file that belongs to this data file.
+/// Returns the path of the meta file for the given data file.
 #[must_use]
 pub fn meta_path(data: &Path) -> PathBuf {
     let mut path = data.as_os_str().to_owned();
@@ -20,8 +20,8 @@ pub fn meta_path(data: &Path) -> PathBuf {
     path.into()
 }
 
-/// Whether the file was there. It is missing if an operator removed it, or if an earlier call was
-/// dropped after this step.
+/// Returns whether the file existed. It can be missing if an operator removed it, or if an earlier
+/// call was canceled after this step.
 fn existed<D: Disk>(volume: &Volume<D>, result: Result<(), DiskError>) -> Result<bool, StoreError> {
     match result {
         Err(error) if error.is_not_found() => Ok(false),
@@ -29,8 +29,8 @@ fn existed<D: Disk>(volume: &Volume<D>, result: Result<(), DiskError>) -> Result
     }
 }
 
-/// Renames a data file and its meta file. Returns whether the data file existed. The caller syncs
-/// the directory.
+/// Renames a data file and its meta file. Returns whether the data file existed. The caller must
+/// sync the directory.
 pub(crate) async fn rename<D: Disk>(
     volume: &Volume<D>,
     from: &Path,
@@ -49,14 +49,15 @@ pub(crate) async fn remove<D: Disk>(volume: &Volume<D>, data: &Path) -> Result<(
     Ok(())
 }
 
-/// The block in the name of a data file that is or may again become a replica.
+/// Extracts the block ID from the name of a data file that is a replica or could be restored as
+/// one.
 fn block_of(name: &str) -> Option<&str> {
     let in_trash = || name.strip_prefix("trash_")?.split('_').nth(1);
     name.strip_prefix("blk_").or_else(in_trash)
 }
 
-/// Finishes interrupted moves into and out of the trash, and removes meta files without data.
-/// Returns the directory's listing after that.
+/// Completes interrupted moves into and out of the trash, and removes orphaned meta files. Returns
+/// the updated directory listing.
 pub(crate) async fn reunite<D: Disk>(volume: &Volume<D>) -> Result<Vec<DirEntry>, StoreError> {
     let dir = volume.replicas_dir();
     let listing = volume.check(volume.disk.read_dir(&dir).await)?;
@@ -85,7 +86,7 @@ pub(crate) async fn reunite<D: Disk>(volume: &Volume<D>) -> Result<Vec<DirEntry>
     volume.check(volume.disk.read_dir(&dir).await)
 }
 
-/// The length of the file with this path in a listing of its directory, which is sorted.
+/// Looks up the length of the file at `path` in a sorted listing of its directory.
 pub(crate) fn length_in(listing: &[DirEntry], path: &Path) -> Option<u64> {
     let name = path.file_name()?.to_str()?;
     let index = listing.binary_search_by(|entry| entry.name.as_str().cmp(name));

@@ -1,4 +1,4 @@
-//! Writes gathered bytes to the replica's own files or to a slot, and makes them durable.
+//! Writes gathered data to a slot or to the replica's own files, and makes it durable.
 
 use super::body::{Body, WriteKind};
 use super::file::{Access, ReplicaFile, TailRef};
@@ -14,13 +14,14 @@ use std::ops::Range;
 use std::rc::Rc;
 use store_record::checksum::crc32c;
 
-/// Cached groups are handed to the device in runs of this many, so that closing finds little to sync.
+/// Writeback of cached groups starts in batches of this many groups, so that little is left to sync
+/// on close.
 const WRITEBACK_GROUPS: u64 = 8;
 
 impl<D: Disk> Body<D> {
-    // ---- own files
+    // ---- dedicated files
 
-    /// The replica's own file, created when it has none. A new one has no data yet.
+    /// Returns the replica's own file, creating an empty one if necessary.
     async fn ensure_file(
         &mut self,
         replica: &Replica<D>,
@@ -46,7 +47,8 @@ impl<D: Disk> Body<D> {
         };
         let header = file.header(state, stamp, replica.meta.borrow().durable);
         self.put_header(replica, &file, header).await?;
-        // Only now: without its header, a restart would take the file for an empty leftover and remove it.
+        // Record the file only after submitting its header. Without a header, a restart would treat
+        // the file as an empty leftover and remove it.
         self.file = Some(file.clone());
         self.handles = Some(handles);
         Ok(file)
@@ -71,7 +73,7 @@ impl<D: Disk> Body<D> {
         .await
     }
 
-    /// Starts writing the current group, which is full, and begins the next.
+    /// Starts writing the current group, which must be full, and advances to the next one.
     pub(crate) async fn close_group(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         let file = self.ensure_file(replica).await?;
         while self.in_flight.len() >= replica.volume.options.writes_in_flight.max(1) {
@@ -99,7 +101,8 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Starts writing the current group's head and its units up to `end` that are not in place yet.
+    /// Starts writing the current group's head, along with any units up to `end` that are not yet
+    /// in place.
     async fn put_units(
         &mut self,
         replica: &Replica<D>,
@@ -129,7 +132,8 @@ impl<D: Disk> Body<D> {
         file.begin_data_write(self.access, stop);
         file.begin_meta_write(head_offset + geometry.head as u64);
         let write = async move {
-            // Data first: until the head has their checksums, the new units do not count.
+            // Write the data first. The new units are not valid until the head contains their
+            // checksums.
             let units = front + (from - start) as usize..front + end;
             match data.write_at(buf, units, from).await {
                 (Ok(()), buf) => {
@@ -143,7 +147,8 @@ impl<D: Disk> Body<D> {
             .await
     }
 
-    /// Puts the checksums of the group's first `end` bytes into the buffer, directly before the data.
+    /// Encodes the checksums of the group's first `end` bytes into the buffer, immediately before
+    /// the data.
     fn fill_head(&self, replica: &Replica<D>, buf: &mut [u8], end: usize) {
         let chunks = self.geometry.chunks(end);
         let first = self.group_start() / self.geometry.bytes_per_checksum as u64;
@@ -152,7 +157,8 @@ impl<D: Disk> Body<D> {
         encode_checksums(replica.id, first, &self.checksums[..chunks], head);
     }
 
-    /// Writes everything gathered to the file. The kernel has it when this returns; it is not durable yet.
+    /// Writes all gathered data to the file. When this returns, the data has reached the kernel but
+    /// is not yet durable.
     async fn flush_file(
         &mut self,
         replica: &Replica<D>,
@@ -160,7 +166,7 @@ impl<D: Disk> Body<D> {
     ) -> Result<(), StoreError> {
         self.drain(replica).await?;
         self.access = Access::Cached;
-        // A meta file found after a crash may be shorter than its fixed part.
+        // After a crash, the meta file may be shorter than its fixed part.
         file.allocate_meta().await?;
         let (unit, fill) = (self.geometry.unit, self.fill);
         let full = fill / unit * unit;
@@ -193,8 +199,8 @@ impl<D: Disk> Body<D> {
                 bytes,
             };
             let mut buf = self.gather.take().expect("bytes are gathered");
-            // The page before the tail may be overwritten with its header: the units there are in place already, and a
-            // head is filled anew before each write.
+            // It is safe to build the tail's header in the preceding page of the buffer. Any units
+            // in that page are already in place, and the group head is rebuilt before every write.
             let (start, stop) = (self.front + full, self.front + fill);
             let padded = start + (bytes as usize).next_multiple_of(PAGE);
             record.encode(&self.geometry, &mut buf.as_mut()[start - PAGE..start]);
@@ -212,7 +218,7 @@ impl<D: Disk> Body<D> {
 
     // ---- slots
 
-    /// The slot class for this replica; `None` when it has a file of its own or needs one.
+    /// Returns the slot class for this replica, or `None` if the replica has or needs its own file.
     fn slot_class(&self, replica: &Replica<D>) -> Option<SlotClass> {
         if self.file.is_some() || self.group > 0 {
             return None;
@@ -221,7 +227,8 @@ impl<D: Disk> Body<D> {
         SlotClass::for_length(self.received(), self.geometry.bytes_per_checksum, small)
     }
 
-    /// Writes the whole replica into a free slot. The slot it was in stays until the new one is durable.
+    /// Writes the entire replica to a free slot. The previous slot is kept until the new one is
+    /// durable.
     pub(crate) async fn write_slot(
         &mut self,
         replica: &Replica<D>,
@@ -268,10 +275,10 @@ impl<D: Disk> Body<D> {
         self.drain(replica).await
     }
 
-    // ---- commands
+    // ---- operations
 
-    /// Hands everything received to the kernel, and returns when it has completed the writes. A small TEMPORARY replica stays
-    /// in memory: a restart would delete it anyway.
+    /// Submits all received data to the kernel and waits for the writes to complete. A small
+    /// TEMPORARY replica stays in memory, because a restart would delete it anyway.
     pub(crate) async fn flush(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         self.check_usable(replica)?;
         self.drain(replica).await?;
@@ -302,7 +309,7 @@ impl<D: Disk> Body<D> {
         }
     }
 
-    /// As [`Self::flush`], and everything received is on the device when this returns.
+    /// Like [`Self::flush`], but also waits until all received data is on the device.
     pub(crate) async fn sync(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         self.flush(replica).await?;
         self.sync_location(replica).await?;
@@ -323,7 +330,8 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Frees the slots of older versions. The newest version must be durable, or the replica must be on its way out.
+    /// Frees the slots that hold older versions. Call this only once the newest version is durable,
+    /// or when deleting the replica.
     pub(crate) async fn free_stale(replica: &Replica<D>) -> Result<(), StoreError> {
         loop {
             let Some(lease) = replica.meta.borrow().stale.last().cloned() else {
@@ -338,7 +346,8 @@ impl<D: Disk> Body<D> {
         }
     }
 
-    /// Closes the replica with this stamp. With `durable` it is on the device at return.
+    /// Finalizes the replica with the given generation stamp. If `durable` is set, the replica is
+    /// on the device when this returns.
     pub(crate) async fn finish(
         &mut self,
         replica: &Replica<D>,
@@ -359,7 +368,7 @@ impl<D: Disk> Body<D> {
             self.flush_file(replica, &file).await?;
             self.finish_file(replica, &file, stamp, durable).await?;
         }
-        // Without a flush the new version may be torn by a crash; then an older one is needed.
+        // Without a sync, a crash could tear the new version, so keep the older ones as a fallback.
         if durable {
             Self::free_stale(replica).await?;
         }
@@ -376,7 +385,8 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Writes the incomplete last unit to the data file too, which then holds the whole block.
+    /// Copies the incomplete last unit to the data file, so that the file contains the entire
+    /// block.
     async fn copy_tail(
         &mut self,
         replica: &Replica<D>,
@@ -405,8 +415,9 @@ impl<D: Disk> Body<D> {
     ) -> Result<(), StoreError> {
         let length = self.received();
         if file.stale_beyond.get() {
-            // After a truncation the tail record must be durable before the header that names it.
-            // And the durable header still names the units behind the new end, so they go last.
+            // After a truncation, the tail record must be durable before the header that refers to
+            // it. The current durable header also still refers to the units past the new end, so
+            // those are removed last.
             file.sync().await?;
         } else {
             file.cut_to(length).await?;
@@ -427,8 +438,9 @@ impl<D: Disk> Body<D> {
         };
         self.put_header(replica, file, header).await?;
         self.drain(replica).await?;
-        // One flush makes data and header durable. The second header, which says so, needs no flush: without it the next
-        // start only reads more.
+        // A single flush makes both the data and the header durable. The second header records that
+        // fact and needs no flush of its own. If it is lost, the next startup just has more to
+        // read.
         if durable {
             self.sync_location(replica).await?;
             file.cut_to(length).await?;
@@ -444,7 +456,8 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Makes the replica durable as an open one (RBW) with this stamp and exactly the bytes of this body.
+    /// Persists the replica in the open (RBW) state, with the given generation stamp and exactly
+    /// the bytes in this body.
     pub(crate) async fn persist_open(
         &mut self,
         replica: &Replica<D>,
@@ -460,13 +473,15 @@ impl<D: Disk> Body<D> {
             let tail = file.tail.get().filter(|_| partial);
             let tail_durable = tail.is_none_or(|tail| file.durable_tail.get() == Some(tail.slot));
             if stale || !(was_open || tail_durable) {
-                // The steps below invalidate other copies of the tail's bytes. This one must be durable first.
+                // The steps below invalidate the other copies of the tail, so this copy must be
+                // durable first.
                 file.sync().await?;
             }
             if stale && !was_open {
-                // The durable header is that of a FINALIZED replica and names an exact length, so bytes behind it can go
-                // first. If the new header came first, a crash could leave an open replica with bytes from before a
-                // truncation: of an open one, a restart takes whatever verifies.
+                // The durable header is FINALIZED and records an exact length, so it is safe to
+                // remove the bytes past that length first. Writing the new header first would be
+                // unsafe. A restart accepts any bytes of an open replica that pass verification, so
+                // a crash could bring back truncated data.
                 self.scrub(replica, &file).await?;
             }
             if stale || !was_open {
@@ -482,8 +497,9 @@ impl<D: Disk> Body<D> {
             self.put_header(replica, &file, header).await?;
             self.drain(replica).await?;
             if stale && was_open {
-                // The other order: until the new header is durable, the old one still claims the bytes behind the cut.
-                // They come from the same writer, so they do no harm meanwhile.
+                // Here the order is reversed, because the old header still claims the bytes past
+                // the truncation point until the new header is durable. Those bytes came from the
+                // same writer, so they are harmless in the meantime.
                 file.sync().await?;
                 self.scrub(replica, &file).await?;
             }
@@ -511,8 +527,8 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Durably removes units and checksums behind the current length. Of an open replica a restart takes whatever verifies,
-    /// and that must not include bytes from before a truncation.
+    /// Durably removes the units and checksums past the current length. A restart accepts any bytes
+    /// of an open replica that pass verification, and those must not include truncated data.
     async fn scrub(
         &mut self,
         replica: &Replica<D>,
@@ -537,8 +553,8 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Shortens the replica to `length` in memory, if what remains of the current group is still gathered here. Returns false
-    /// otherwise. Nothing on disk changes.
+    /// Truncates the replica to `length` in memory, without touching the disk. Returns false if the
+    /// part of the current group that would remain is no longer in the gather buffer.
     pub(crate) fn cut_in_memory(&mut self, replica: &Replica<D>, length: u64) -> bool {
         let start = self.group_start();
         if length < start
@@ -555,7 +571,8 @@ impl<D: Disk> Body<D> {
         true
     }
 
-    /// Drops the checksums behind `fill`, and computes that of an incomplete last chunk from the gathered bytes.
+    /// Drops the checksums past `fill`. If the last chunk is now partial, recomputes its checksum
+    /// from the gathered data.
     pub(crate) fn cut_checksums(&mut self) {
         let chunk = self.geometry.bytes_per_checksum;
         self.checksums.truncate(self.geometry.chunks(self.fill));

@@ -10,7 +10,8 @@ use hadal_types::{BlockId, GenerationStamp, ReplicaState};
 use std::rc::Rc;
 
 impl<D: Disk> ReplicaStore<D> {
-    /// The volume for a new replica: the one asked for, or the next in turn that has room.
+    /// Chooses the volume for a new replica: either the requested one, or the next one in
+    /// round-robin order that has room.
     fn choose_volume(&self, spec: &CreateSpec) -> Result<Rc<Volume<D>>, StoreError> {
         let volumes = &self.inner.volumes;
         let wanted = spec.expected_length.max(1);
@@ -80,8 +81,8 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(ReplicaWriter::new(self.clone(), replica, 1))
     }
 
-    /// A new RBW replica. This costs no disk operation: the first flush, sync, finish or full group writes it. Until then
-    /// nothing of it survives a crash.
+    /// Creates an RBW replica without touching the disk. The replica is first written by a flush, a
+    /// sync, a finish or a full group. Until then, none of it survives a crash.
     pub async fn create_rbw(
         &self,
         id: BlockId,
@@ -98,8 +99,9 @@ impl<D: Disk> ReplicaStore<D> {
         self.create(id, stamp, &spec, ReplicaState::Rbw)
     }
 
-    /// A new TEMPORARY replica: a copy in flight, which no reader sees and which a restart deletes. It replaces a TEMPORARY
-    /// or RBW replica with an older stamp; any other is [`StoreError::AlreadyExists`].
+    /// Creates a TEMPORARY replica for an incoming transfer. It is invisible to readers and is
+    /// deleted on restart. It replaces any TEMPORARY or RBW replica with an older generation stamp.
+    /// Any other existing replica causes [`StoreError::AlreadyExists`].
     pub async fn create_temporary(
         &self,
         id: BlockId,

@@ -1,4 +1,5 @@
-//! For the directory scanner (HDFS `DirectoryScanner`): compares the files on disk with the replica map.
+//! Compares the files on disk with the replica map, for the directory scanner (HDFS
+//! `DirectoryScanner`).
 
 use crate::replica::names::{length_in, meta_path};
 use crate::replica::{Location, Replica};
@@ -10,32 +11,36 @@ use hadal_types::{Block, BlockId, ReplicaState, StorageUuid, mix};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// How many names or replicas are compared between two pauses.
+/// The number of names or replicas to compare between pauses.
 const STEP: usize = 256;
 
-/// What one comparison found.
+/// The results of one directory scan.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DirectoryFindings {
-    /// FINALIZED replicas looked at.
+    /// The number of FINALIZED replicas checked.
     pub compared: u64,
-    /// Replicas whose file is gone. They have left the map; the caller reports them as deleted.
+    /// Replicas whose files are missing. They have been removed from the map, and the caller
+    /// reports them as deleted.
     pub missing: Vec<Block>,
-    /// Replicas whose file or extent is too short. The caller verifies them, and reports bad ones.
+    /// Replicas whose file or extent is too short. The caller verifies them and reports any that
+    /// are corrupt.
     pub short: Vec<BlockId>,
-    /// Replica files that the map does not know. Left alone: the next start decides by their headers what they are.
+    /// Replica files that are not in the map. They are left alone, and the next startup classifies
+    /// them by their headers.
     pub extra: Vec<PathBuf>,
-    /// Extent files that are gone. Nothing written into them would survive this process, so the caller takes the volume out
-    /// of use.
+    /// Extent files that are missing. Nothing written to them would outlive this process, so the
+    /// caller takes the volume out of service.
     pub lost_extents: Vec<PathBuf>,
 }
 
 impl<D: Disk> ReplicaStore<D> {
-    /// Compares the directories of a storage with the FINALIZED replicas of this shard, without reading any. Replicas come
-    /// and go meanwhile, so a difference counts only if a second look confirms it. `pace` gets the number of names or
-    /// replicas to be compared next, and is awaited first.
+    /// Compares a storage's directories with this shard's FINALIZED replicas, without reading any
+    /// replica data. Replicas are created and deleted concurrently, so a difference is reported
+    /// only if a second check confirms it. Before each batch, `pace` is awaited with the number of
+    /// names or replicas in that batch.
     ///
     /// # Errors
-    /// When the volume fails, or there is no such storage.
+    /// Returns an error if the volume fails or the storage does not exist.
     pub async fn compare_directories(
         &self,
         storage: StorageUuid,
@@ -82,8 +87,9 @@ impl<D: Disk> ReplicaStore<D> {
             for entry in some.iter().filter(|entry| !entry.is_dir) {
                 let id = block_of(&entry.name).filter(|id| self.owns(*id));
                 let Some(id) = id else { continue };
-                // A deletion renames the file before the replica leaves the map, and a creation enters the map before
-                // it makes the file. So a file that is in the directory, with no replica before and after, is extra.
+                // Deletion renames the file before removing the replica from the map, and creation
+                // adds the replica to the map before creating the file. A file is therefore extra
+                // if it exists and the map has no replica for it both before and after that check.
                 let path = dir.join(&entry.name);
                 if self.find(id).is_err() && exists(&volume, &path).await? && self.find(id).is_err()
                 {
@@ -104,13 +110,14 @@ impl<D: Disk> ReplicaStore<D> {
     ) -> Result<(), StoreError> {
         let volume = &replica.volume;
         let location = replica.meta.borrow().location.clone();
-        // `None` if a file is gone.
+        // `None` means that a file is missing.
         let is_long_enough = match &location {
             Location::Memory => return Ok(()),
             Location::Slot(lease) => {
                 let path = extent_path(volume, lease.extent.class, lease.extent.number);
                 let end = lease.offset() + lease.extent.class.slot();
-                // Not in the listing: the extent was made since, or is in `lost_extents` already.
+                // If the extent is not in the listing, it was either created since then or is
+                // already in `lost_extents`.
                 Some(length_in(extents, &path).is_none_or(|length| length >= end))
             }
             Location::File(file) => {
@@ -121,7 +128,8 @@ impl<D: Disk> ReplicaStore<D> {
                 let (length, geometry) = (replica.block().length, file.geometry);
                 let data = reaches(&file.path, geometry.whole(length)).await?;
                 let meta = reaches(&meta_path(&file.path), geometry.checksums_end(length)).await?;
-                // Data without checksums are damaged rather than missing, and may still be rescued.
+                // Data without checksums is corrupt rather than missing, and may still be
+                // salvageable.
                 data.map(|data| data && meta == Some(true))
             }
         };
@@ -140,7 +148,8 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(())
     }
 
-    /// Whether it is still the FINALIZED replica of its block, in the same place, and nobody changes it.
+    /// Returns whether `replica` is still the FINALIZED replica of its block, is in the same
+    /// location, and is not being modified.
     fn is_as_it_was(&self, replica: &Rc<Replica<D>>, location: &Location<D>) -> bool {
         let here = self.inner.map.borrow().get(replica.id);
         here.is_some_and(|here| Rc::ptr_eq(&here, replica))
@@ -158,7 +167,7 @@ async fn exists<D: Disk>(volume: &Rc<Volume<D>>, path: &Path) -> Result<bool, St
     volume.check(volume.disk.exists(path).await)
 }
 
-/// The block a file is named after.
+/// Parses the block ID from a file name.
 fn block_of(name: &str) -> Option<BlockId> {
     let id = name.strip_prefix("blk_")?.parse().ok()?;
     (name == format!("blk_{id}")).then_some(BlockId(id))

@@ -14,11 +14,11 @@ use hadal_types::{BlockId, GenerationStamp, ReplicaState};
 use std::sync::Arc;
 
 impl<D: Disk> ReplicaStore<D> {
-    /// Lends a FINALIZED replica whose stamp is at least `stamp`.
+    /// Lends a FINALIZED replica whose generation stamp is at least `stamp`.
     ///
     /// # Errors
-    /// [`StoreError::NotFound`], [`StoreError::StaleStamp`], [`StoreError::Unfinalized`], or why the
-    /// checksums cannot be read.
+    /// Returns [`StoreError::NotFound`], [`StoreError::StaleStamp`], [`StoreError::Unfinalized`],
+    /// or any error from reading the checksums.
     pub async fn lend(
         &self,
         id: BlockId,
@@ -48,7 +48,7 @@ impl<D: Disk> ReplicaStore<D> {
             ),
             Location::Slot(lease) if length > 0 => {
                 let part = read_slot(&replica, &lease, 0, length).await?;
-                // Copied, so that a slow borrower does not hold a buffer of the pool.
+                // Copy the data so that a slow borrower does not tie up a pooled buffer.
                 let data = Bytes::copy_from_slice(&part.data);
                 (LentData::Copy(data), part.crcs().collect())
             }
@@ -63,7 +63,7 @@ impl<D: Disk> ReplicaStore<D> {
     }
 }
 
-/// Makes the data file exactly the block, and returns its checksums.
+/// Ensures that the data file contains exactly the block's data, and returns the block's checksums.
 async fn prepare<D: Disk>(file: &ReplicaFile<D>, length: u64) -> Result<Vec<u32>, StoreError> {
     let (volume, geometry) = (&file.volume, file.geometry);
     let handles = file.open().await?;
@@ -73,8 +73,9 @@ async fn prepare<D: Disk>(file: &ReplicaFile<D>, length: u64) -> Result<Vec<u32>
         let end = whole.min(start + geometry.group as u64);
         checksums.extend(file.read_checksums(start..end).await?);
     }
-    // The borrower reads through the page cache. And after a crash in the middle of a truncation,
-    // only a sync makes it safe to remove the bytes behind the end.
+    // Sync if the file was written with direct I/O, because the borrower reads through the page
+    // cache. Also sync if a crash interrupted a truncation, because only then is it safe to remove
+    // the bytes past the end.
     if file.required_access(0) == Some(Access::Direct) || file.data_length.get() > length {
         file.sync().await?;
     }

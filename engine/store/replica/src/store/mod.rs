@@ -1,4 +1,4 @@
-//! The store: its map and volumes, making and removing replicas.
+//! The store itself: the replica map, the volumes, and replica creation and deletion.
 
 pub(crate) mod create;
 pub(crate) mod directory;
@@ -33,10 +33,11 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// The replicas of one shard of a DataNode, on one or several volumes. Clones share it; it is not `Send`.
+/// The replicas of one DataNode shard, spread over one or more volumes. Clones refer to the same
+/// store. It is not `Send`.
 ///
-/// A failed write, sync or directory operation fails the volume for good: its replicas leave the map, and the other
-/// volumes go on serving.
+/// A failed write, sync or directory operation permanently fails the volume. That volume's replicas
+/// are removed from the map, and the other volumes continue to serve requests.
 pub struct ReplicaStore<D: Disk> {
     pub(crate) inner: Rc<Inner<D>>,
 }
@@ -56,9 +57,9 @@ pub(crate) struct Inner<D: Disk> {
     pub(crate) counters: Rc<Counters>,
     next_instance: Cell<u64>,
     pub(crate) next_volume: Cell<usize>,
-    /// Number of failed volumes whose replicas have left the map.
+    /// Number of failed volumes whose replicas have been removed from the map.
     forgotten: Cell<usize>,
-    /// The replicas of which this process set a copy aside for an upgrade.
+    /// The replicas that this process has copied to the trash for an upgrade.
     pub(crate) copied: RefCell<BTreeSet<(TxId, Block)>>,
 }
 
@@ -83,7 +84,7 @@ impl<D: Disk> ReplicaStore<D> {
         }
     }
 
-    /// Forgets the replicas of volumes that failed since the last call.
+    /// Removes the replicas of any volumes that have failed since the last call.
     pub(crate) fn forget_failed(&self) {
         let volumes = self.inner.volumes.iter();
         let failed = volumes.filter(|volume| volume.is_failed()).count();
@@ -101,19 +102,19 @@ impl<D: Disk> ReplicaStore<D> {
             .ok_or(StoreError::NotFound { id })
     }
 
-    /// Whether replicas of this block belong to this shard.
+    /// Returns whether this shard owns the block's replicas.
     pub(crate) fn owns(&self, id: BlockId) -> bool {
         let mut volumes = self.inner.volumes.iter();
         volumes.all(|volume| shard_of(id, volume.shared.shards()) == volume.shard)
     }
 
-    /// What is known of a replica.
+    /// Returns the metadata of a replica, if it exists.
     #[must_use]
     pub fn get(&self, id: BlockId) -> Option<ReplicaInfo> {
         self.find(id).ok().map(|replica| replica.info())
     }
 
-    /// The FINALIZED replicas of a storage, sorted by `mix(id)` (the order of block reports).
+    /// Returns the FINALIZED replicas on a storage, sorted by `mix(id)` (block report order).
     #[must_use]
     pub fn finalized(&self, storage: StorageUuid) -> Vec<Block> {
         self.forget_failed();
@@ -126,8 +127,8 @@ impl<D: Disk> ReplicaStore<D> {
             .collect()
     }
 
-    /// The FINALIZED replicas of a storage whose keys `mix(id)` are in a range, in order of key. Costs what is in the
-    /// range in all storages.
+    /// Returns the FINALIZED replicas on a storage whose key, `mix(id)`, is in `keys`, sorted by
+    /// key. The cost is proportional to the number of replicas in that range across all storages.
     #[must_use]
     pub fn finalized_in(&self, storage: StorageUuid, keys: RangeInclusive<u64>) -> Vec<Block> {
         self.forget_failed();
@@ -140,8 +141,8 @@ impl<D: Disk> ReplicaStore<D> {
             .collect()
     }
 
-    /// Calls `look` with the digest tree of a storage, which covers exactly the replicas that [`Self::finalized`] lists.
-    /// `None` for an unknown storage and for a failed one.
+    /// Calls `look` with a storage's digest tree, which covers exactly the replicas that
+    /// [`Self::finalized`] lists. Returns `None` if the storage is unknown or has failed.
     pub fn with_digest<R>(
         &self,
         storage: StorageUuid,
@@ -153,7 +154,8 @@ impl<D: Disk> ReplicaStore<D> {
         Some(look(&volume.digest.borrow()))
     }
 
-    /// The replicas of a storage in every other state (TEMPORARY too), sorted by `mix(id)`.
+    /// Returns the replicas on a storage that are not FINALIZED, including TEMPORARY ones, sorted
+    /// by `mix(id)`.
     #[must_use]
     pub fn open_replicas(&self, storage: StorageUuid) -> Vec<ReplicaInfo> {
         self.forget_failed();
@@ -166,7 +168,8 @@ impl<D: Disk> ReplicaStore<D> {
             .collect()
     }
 
-    /// Every volume, failed ones too, in the order given at open. The figures are those of all shards together.
+    /// Returns the status of every volume, including failed ones, in the order they were opened.
+    /// The figures are totals across all shards.
     #[must_use]
     pub fn volumes(&self) -> Vec<VolumeStatus> {
         self.forget_failed();
@@ -174,25 +177,25 @@ impl<D: Disk> ReplicaStore<D> {
         volumes.map(|volume| volume.status()).collect()
     }
 
-    /// Notes on every volume in which version the namespace is stored. Software that cannot read that one refuses the volumes from now
-    /// on.
+    /// Records the namespace's format version on every volume. From then on, a release that cannot
+    /// read this version rejects the volumes.
     ///
     /// # Errors
-    /// When a disk fails.
+    /// Returns an error if a disk fails.
     pub async fn set_format(&self, format: FormatVersion) -> Result<(), StoreError> {
         let mut outcome = Ok(());
         for volume in &self.inner.volumes {
             if !volume.is_failed()
                 && let Err(error) = volume.set_format(format).await
             {
-                // The others are noted nevertheless.
+                // Still update the remaining volumes.
                 outcome = Err(error);
             }
         }
         outcome
     }
 
-    /// Takes a volume out of use for good, because something else on its disk failed.
+    /// Permanently takes a volume out of service because of some other failure on the same disk.
     pub fn fail_volume(&self, dir: &Path, reason: &str) {
         for volume in &self.inner.volumes {
             if volume.dir == dir {
@@ -202,11 +205,12 @@ impl<D: Disk> ReplicaStore<D> {
         self.forget_failed();
     }
 
-    /// The file of a FINALIZED replica, for readers on this host. `None` for a replica without a file of its own: an extent
-    /// also holds other users' blocks, and its slots are given to other blocks while somebody still reads them.
+    /// Returns the file of a FINALIZED replica, for readers on the same host. Returns `None` if the
+    /// replica does not have its own file. An extent cannot be exposed, because it also holds other
+    /// users' blocks and its slots could be reused while a client is still reading them.
     ///
     /// # Errors
-    /// [`StoreError::NotFound`], [`StoreError::StaleStamp`].
+    /// Returns [`StoreError::NotFound`] or [`StoreError::StaleStamp`].
     pub fn local_file(
         &self,
         id: BlockId,
@@ -244,8 +248,9 @@ impl<D: Disk> ReplicaStore<D> {
         }))
     }
 
-    /// The file that holds a replica's first byte and the byte's offset in it; `None` while it is only in memory or
-    /// not here. For people, and for tests that break things.
+    /// Returns the file that holds a replica's first byte, and the offset of that byte. Returns
+    /// `None` if the replica does not exist or is only in memory. Intended for diagnostics and for
+    /// tests that inject corruption.
     #[must_use]
     pub fn locate(&self, id: BlockId) -> Option<(PathBuf, u64)> {
         let replica = self.find(id).ok()?;
@@ -259,7 +264,7 @@ impl<D: Disk> ReplicaStore<D> {
             }
             Location::File(file) => {
                 Some(match file.tail.get() {
-                    // Nothing in place: all of it is in the tail record.
+                    // No unit is in place yet, so all of the data is in the tail record.
                     Some(tail) if file.in_place.get() == 0 => {
                         let offset = file.geometry.tail_offset(tail.slot) + PAGE as u64;
                         (meta_path(&file.path), offset)
@@ -270,7 +275,8 @@ impl<D: Disk> ReplicaStore<D> {
         }
     }
 
-    /// Asks every file system for its free room; call before each heartbeat. A volume that cannot answer has failed.
+    /// Queries each file system for its free space. Call this before each heartbeat. A volume is
+    /// marked as failed if the query fails.
     pub async fn refresh_space(&self) {
         for volume in &self.inner.volumes {
             if volume.refresh_space().await.is_err() {
@@ -279,13 +285,13 @@ impl<D: Disk> ReplicaStore<D> {
         }
     }
 
-    /// Counters since start.
+    /// Returns the cumulative counters since startup.
     #[must_use]
     pub fn counters(&self) -> StoreCounters {
         self.inner.counters.get()
     }
 
-    /// Puts a replica into the map.
+    /// Adds a replica to the map.
     pub(crate) fn admit(
         &self,
         volume: &Rc<Volume<D>>,
@@ -306,21 +312,24 @@ impl<D: Disk> ReplicaStore<D> {
         });
         self.inner.map.borrow_mut().insert(replica.clone());
         if volume.is_failed() {
-            // Another shard failed the volume meanwhile: makes `forget_failed` look again.
+            // Another shard has failed the volume in the meantime. Force `forget_failed` to check
+            // again.
             self.inner.forgotten.set(0);
         }
         replica
     }
 
-    /// Accepts a deletion: when this returns, the replica is out of the map and stays gone after a crash. The bytes of a
-    /// file go with [`ReplicaStore::collect`]. A replica with a newer stamp than `stamp` is not touched
-    /// ([`StoreError::StaleStamp`]). Open readers read on.
+    /// Deletes a replica. When this returns, the replica has been removed from the map and will not
+    /// reappear after a crash. Call [`ReplicaStore::collect`] to reclaim the space of its files. If
+    /// the replica's generation stamp is newer than `stamp`, returns [`StoreError::StaleStamp`] and
+    /// leaves it alone. Open readers can continue reading.
     pub async fn delete(&self, id: BlockId, stamp: GenerationStamp) -> Result<Deleted, StoreError> {
         let replica = self.find_up_to(id, stamp)?;
         self.delete_replica(&replica).await
     }
 
-    /// A replica that is to be deleted: one with a newer stamp than `stamp` is refused.
+    /// Looks up a replica for deletion, and rejects it if its generation stamp is newer than
+    /// `stamp`.
     pub(crate) fn find_up_to(
         &self,
         id: BlockId,
@@ -347,7 +356,8 @@ impl<D: Disk> ReplicaStore<D> {
         replica.check_present()?;
         let state = replica.state();
         if let Some(body) = held.as_mut() {
-            // Its writes must end before the slot or file goes. Whether they found room does not matter any more.
+            // In-flight writes must finish before the slot or file is removed. It no longer matters
+            // whether they ran out of space.
             let _ = body.drain(replica).await;
             replica.volume.alive()?;
         }
@@ -356,7 +366,8 @@ impl<D: Disk> ReplicaStore<D> {
         let location = replica.meta.borrow().location.clone();
         let (mut path, mut bytes) = (None, 0);
         let mut file_bytes = 0;
-        // Older versions go first. The other way round, a crash in between would bring one of them back.
+        // Free the older versions first. Otherwise, a crash partway through would resurrect one of
+        // them.
         Body::free_stale(replica).await?;
         if let Location::Slot(lease) = &location {
             lease.detach().await?;
@@ -382,7 +393,7 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(self.forget(replica, state, bytes + file_bytes, path))
     }
 
-    /// Takes a replica out of the map whose bytes are gone, or are at `path`.
+    /// Removes a replica from the map after its data has been freed or moved to `path`.
     pub(crate) fn forget(
         &self,
         replica: &Rc<Replica<D>>,
@@ -403,7 +414,7 @@ impl<D: Disk> ReplicaStore<D> {
         }
     }
 
-    /// Removes the bytes of a deleted replica.
+    /// Reclaims the disk space of a deleted replica.
     pub async fn collect(&self, deleted: Deleted) -> Result<(), StoreError> {
         let Some(path) = deleted.path else {
             return Ok(());
@@ -419,7 +430,7 @@ impl<D: Disk> ReplicaStore<D> {
     }
 }
 
-/// Checked at the end of every test of the store: each digest tree matches the map.
+/// Checks at the end of every store test that each digest tree matches the map.
 #[cfg(test)]
 impl<D: Disk> Drop for Inner<D> {
     fn drop(&mut self) {

@@ -1,4 +1,5 @@
-//! The operations that open, take over and close replicas. Each is for replicas in certain states only, as in HDFS:
+//! Operations that open, take over and close replicas. As in HDFS, each operation is allowed only
+//! in certain replica states:
 //!
 //! | Operation | FINALIZED | RBW | TEMPORARY, RWR, RUR |
 //! |---|---|---|---|
@@ -6,7 +7,7 @@
 //! | `recover_append`, `recover_close` | yes | yes | |
 //! | `recover_rbw` | | yes | |
 //!
-//! An operation that is refused changes nothing.
+//! A rejected operation has no effect.
 
 use super::writer::{Held, abandon_writer};
 use crate::replica::Replica;
@@ -16,8 +17,9 @@ use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, Planted, ReplicaState};
 use std::rc::Rc;
 
-/// Refuses a replica whose stamp is not within `least..=most`. Below, the replica is outdated: it missed an append or a
-/// pipeline recovery. Above, the request is.
+/// Rejects a replica whose generation stamp is outside `least..=most`. A lower stamp means that the
+/// replica is stale, because it missed an append or a pipeline recovery. A higher stamp means that
+/// the request is stale.
 fn check_stamp<D: Disk>(
     replica: &Replica<D>,
     least: GenerationStamp,
@@ -54,7 +56,7 @@ fn check_length<D: Disk>(replica: &Replica<D>, wanted: u64) -> Result<(), StoreE
 }
 
 impl<D: Disk> ReplicaStore<D> {
-    /// Locks a replica for a change.
+    /// Locks a replica for modification.
     async fn lock<'a>(&self, replica: &'a Rc<Replica<D>>) -> Result<Held<'a, D>, StoreError> {
         let mut held = replica.body.lock().await;
         replica.check_present()?;
@@ -65,8 +67,8 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(held)
     }
 
-    /// Flushes an open replica while its writer goes on, so that everything acknowledged can be read and copied. Does
-    /// nothing for any other replica.
+    /// Flushes an open replica without stopping its writer, so that all acknowledged data can be
+    /// read and copied. Does nothing if the replica is not open.
     pub async fn flush_open(&self, id: BlockId) -> Result<(), StoreError> {
         let replica = self.find(id)?;
         let mut held = self.lock(&replica).await?;
@@ -81,8 +83,10 @@ impl<D: Disk> ReplicaStore<D> {
         ReplicaWriter::new(self.clone(), replica.clone(), token)
     }
 
-    /// Opens a FINALIZED replica of exactly this stamp and length for appending. It becomes RBW with `new_stamp`, durable at
-    /// return. `expected_length` is how long it may get; without room for that, nothing changes.
+    /// Opens a FINALIZED replica for appending. Its generation stamp and length must match `block`
+    /// exactly. The replica durably becomes RBW with `new_stamp` before this returns.
+    /// `expected_length` is the length that it may grow to. If the volume has no room for that, the
+    /// call fails and has no effect.
     pub async fn append(
         &self,
         block: Block,
@@ -144,7 +148,7 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(self.writer(replica))
     }
 
-    /// The body of an open replica: the one in memory, or one loaded from disk.
+    /// Returns the body of an open replica, loading it from disk if it is not in memory.
     async fn open_body<'a>(
         &self,
         replica: &Replica<D>,
@@ -157,7 +161,7 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(held.as_mut().expect("just put there"))
     }
 
-    /// Makes an open replica exactly `length` bytes long.
+    /// Truncates an open replica to exactly `length` bytes.
     async fn cut<'a>(
         &self,
         replica: &Replica<D>,
@@ -177,8 +181,9 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(held.as_mut().expect("opened above"))
     }
 
-    /// For pipeline recovery: takes an RBW over from its writer, raises its stamp (durable at return) and cuts it to the
-    /// bytes acknowledged downstream. Refused when fewer than `min` bytes are acknowledged, or more than `max` received.
+    /// Takes over an RBW replica from its writer for pipeline recovery. Durably raises the
+    /// generation stamp and truncates the replica to the length acknowledged downstream. Fails if
+    /// fewer than `min` bytes were acknowledged or more than `max` bytes were received.
     pub async fn recover_rbw(
         &self,
         id: BlockId,
@@ -220,8 +225,9 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(writer)
     }
 
-    /// After an announced restart: makes an RWR the RBW it was before, of which readers see `acked` bytes (HDFS's restart
-    /// metadata). Returns false, and changes nothing, if it has another stamp or fewer bytes.
+    /// Restores an RWR replica to RBW after a planned restart, with `acked` bytes visible to
+    /// readers (like HDFS's restart metadata). Returns false and has no effect if the replica has a
+    /// different generation stamp or fewer bytes.
     pub fn resume(&self, id: BlockId, stamp: GenerationStamp, acked: u64) -> bool {
         let Ok(replica) = self.find(id) else {
             return false;
@@ -255,8 +261,9 @@ impl<D: Disk> ReplicaStore<D> {
         check_length(replica, block.length)
     }
 
-    /// Sets an append up again, whether or not the first attempt reached this DataNode: a FINALIZED replica is opened as by
-    /// [`ReplicaStore::append`], an RBW gets the new stamp.
+    /// Recovers an append, whether or not the first attempt reached this DataNode. A FINALIZED
+    /// replica is opened as in [`ReplicaStore::append`], and an RBW replica gets the new generation
+    /// stamp.
     pub async fn recover_append(
         &self,
         block: Block,
@@ -283,7 +290,8 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(writer)
     }
 
-    /// Repeats a close that failed half-way: FINALIZED with `new_stamp`, durable at return.
+    /// Retries a close that failed partway through. The replica is durably FINALIZED with
+    /// `new_stamp` before this returns.
     pub async fn recover_close(
         &self,
         block: Block,
@@ -301,8 +309,8 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(replica.block())
     }
 
-    /// Turns a TEMPORARY copy into an RBW with `visible` readable bytes, durable at return, so that it can join a pipeline.
-    /// The writer returned replaces that of the copy.
+    /// Durably converts a TEMPORARY replica to RBW with `visible` readable bytes, so that it can
+    /// join a pipeline. The returned writer replaces the writer of the transfer.
     pub async fn convert_temporary(
         &self,
         id: BlockId,
@@ -339,8 +347,8 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(writer)
     }
 
-    /// Raises the stamp of a FINALIZED or RBW replica from `stamp` to `new_stamp`, durable at return. The data stay, and the
-    /// writer of an RBW goes on.
+    /// Durably raises the generation stamp of a FINALIZED or RBW replica from `stamp` to
+    /// `new_stamp`. The data is unchanged, and the writer of an RBW replica can continue.
     pub async fn bump_generation_stamp(
         &self,
         id: BlockId,
@@ -374,12 +382,13 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(())
     }
 
-    /// Begins block recovery: stops a writer, flushes what it received, and puts the replica under recovery (RUR). `None`
-    /// when there is no replica of the block.
+    /// Starts block recovery: stops any writer, flushes the data it received, and puts the replica
+    /// under recovery (RUR). Returns `None` if there is no replica of the block.
     ///
-    /// The answer names the state before, by which the primary chooses among the replicas. So one with bytes that do not
-    /// match their checksums is refused: in a better state than the good ones it would win. A higher id pre-empts a running
-    /// recovery. Recovery ids do not survive a restart; the primary then begins again.
+    /// The result includes the previous state, which the primary uses to choose among the replicas.
+    /// A replica with a checksum mismatch is therefore rejected, because it could otherwise win
+    /// over intact replicas that are in a worse state. A higher recovery ID preempts a recovery in
+    /// progress. Recovery IDs do not survive a restart, so after one the primary starts over.
     pub async fn init_recovery(
         &self,
         id: BlockId,
@@ -426,7 +435,7 @@ impl<D: Disk> ReplicaStore<D> {
         if let Some(body) = held.as_mut()
             && let Err(error) = body.flush(&replica).await
         {
-            // On a full disk, the replica takes part with what is on disk.
+            // If the disk is full, the replica takes part with the data that is already on disk.
             let _ = body.drain(&replica).await;
             replica.volume.alive()?;
             if !matches!(error, StoreError::OutOfSpace { .. }) {
@@ -452,8 +461,9 @@ impl<D: Disk> ReplicaStore<D> {
         }))
     }
 
-    /// Ends block recovery `recovery_id`: FINALIZED with the recovery id as stamp and cut to `new_length`, durable at
-    /// return. `old_length` must be the length that [`ReplicaStore::init_recovery`] returned.
+    /// Completes block recovery `recovery_id`. Before this returns, the replica is durably
+    /// truncated to `new_length` and FINALIZED with the recovery ID as its generation stamp.
+    /// `old_length` must be the length that [`ReplicaStore::init_recovery`] returned.
     pub async fn update_recovered(
         &self,
         id: BlockId,
@@ -499,8 +509,9 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(replica.block())
     }
 
-    /// Bytes a reader may see now: of an RBW those on disk and acknowledged downstream. A replica with a stamp below `stamp`
-    /// missed a pipeline recovery, and is refused.
+    /// Returns the number of bytes currently visible to readers. For an RBW replica, these are the
+    /// bytes that are on disk and acknowledged downstream. Rejects a replica whose generation stamp
+    /// is below `stamp`, because it missed a pipeline recovery.
     pub fn visible_length(&self, id: BlockId, stamp: GenerationStamp) -> Result<u64, StoreError> {
         let replica = self.find(id)?;
         check_stamp(&replica, stamp, GenerationStamp(u64::MAX))?;

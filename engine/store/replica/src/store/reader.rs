@@ -1,4 +1,4 @@
-//! Reading a replica in parts, one part ahead.
+//! Reads a replica in parts, with one part of read-ahead.
 
 use crate::layout::format::{Found, SlotHeader, verified};
 use crate::layout::geometry::{PAGE, round_up};
@@ -16,44 +16,44 @@ use std::rc::Rc;
 use std::task::Poll;
 use store_record::checksum::crc32c;
 
-/// Reads of at least this many bytes count as sequential transfers.
+/// Reads of at least this many bytes are treated as sequential transfers.
 const LONG_READ: u64 = 256 << 10;
-/// Smaller parts are cheaper to copy than to look up in the page cache.
+/// Parts smaller than this are cheaper to copy than to look up in the page cache.
 const CACHED_PART_MIN: u64 = 128 << 10;
-/// Up to this many unwanted bytes after a slot's header are read along, to save a second read.
+/// Maximum number of unneeded bytes to read after a slot's header in order to avoid a second read.
 const READ_ALONG: u64 = 32 << 10;
 
-/// Which reads of a data file go through the page cache. The others use direct I/O, which costs less
-/// CPU time and evicts nothing.
+/// Selects which reads of a data file go through the page cache. All other reads use direct I/O,
+/// which takes less CPU time and evicts nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CachePolicy {
-    /// None, where that is possible. For checking what the device holds.
+    /// Bypass the cache whenever possible. Used to verify what is on the device.
     Never,
-    /// Short reads.
+    /// Cache only short reads.
     ShortReads,
-    /// Short reads, data that are cached already, and replicas that are read repeatedly. Programs
-    /// written for HDFS expect this.
+    /// Use the cache for short reads, for data that is already cached, and for replicas that are
+    /// read repeatedly. Hadoop clients expect this behavior.
     HotData,
 }
 
-/// A part of a replica that is in the page cache, and can be sent from there without a copy.
+/// A part of a replica that is in the page cache and can be sent from there without copying.
 pub struct CachedPart<D: Disk> {
     /// The data file.
     pub file: Rc<D::File>,
-    /// Whole chunks. The offsets are the same in the block and in the file.
+    /// The byte range, in whole chunks. Offsets are the same in the block and in the file.
     pub range: Range<u64>,
     /// The CRC32C of each chunk.
     pub checksums: Vec<u32>,
 }
 
-/// Reads a range of a replica; see [`ReplicaStore::open_reader`]. Holds at most two buffers, besides those of parts that the
-/// caller still has.
+/// Reads a range of a replica. See [`ReplicaStore::open_reader`]. Holds at most two buffers, not
+/// counting the parts that the caller still holds.
 pub struct ReplicaReader<D: Disk> {
     replica: Rc<Replica<D>>,
     location: Location<D>,
     handles: Option<Handles<D>>,
     policy: CachePolicy,
-    /// How the data file is read, unless unsynced writes require the other way.
+    /// How to read the data file, unless unsynced writes force the other access mode.
     access: Access,
     stamp: GenerationStamp,
     length: u64,
@@ -64,9 +64,10 @@ pub struct ReplicaReader<D: Disk> {
 }
 
 impl<D: Disk> ReplicaStore<D> {
-    /// Opens `offset..offset + length`, widened to whole chunks, of a replica whose stamp is at least `stamp`. Of an RBW only
-    /// bytes on disk and acknowledged downstream can be read; TEMPORARY and RWR replicas not at all. While the reader is
-    /// open, its slot is not given to another replica.
+    /// Opens a reader for `offset..offset + length`, widened to whole chunks. The replica's
+    /// generation stamp must be at least `stamp`. For an RBW replica, only bytes that are on disk
+    /// and acknowledged downstream are readable. TEMPORARY and RWR replicas cannot be read. The
+    /// replica's slot is not reused while the reader is open.
     pub async fn open_reader(
         &self,
         id: BlockId,
@@ -78,7 +79,8 @@ impl<D: Disk> ReplicaStore<D> {
             .await
     }
 
-    /// As [`Self::open_reader`], which uses [`CachePolicy::ShortReads`].
+    /// Like [`Self::open_reader`], but uses the given cache policy instead of
+    /// [`CachePolicy::ShortReads`].
     pub async fn open_reader_with(
         &self,
         id: BlockId,
@@ -119,7 +121,7 @@ impl<D: Disk> ReplicaStore<D> {
         self.reader(replica, offset, length, visible, policy).await
     }
 
-    /// Verifies all of a replica that nobody writes, whatever its state.
+    /// Verifies an entire replica, in any state. The replica must have no active writer.
     pub(crate) async fn check_frozen(&self, replica: Rc<Replica<D>>) -> Result<(), StoreError> {
         let length = replica.meta.borrow().on_disk;
         let mut reader = self
@@ -180,7 +182,8 @@ impl<D: Disk> ReplicaStore<D> {
     }
 }
 
-/// A replica that was closed without a sync can be cached only after one.
+/// Syncs a replica that was closed with unsynced direct writes, because it cannot be cached until
+/// then.
 async fn sync_direct_writes<D: Disk>(replica: &Replica<D>) -> Result<(), StoreError> {
     let unsynced = || match &replica.meta.borrow().location {
         Location::File(file) if file.required_access(0) == Some(Access::Direct) => {
@@ -199,13 +202,13 @@ async fn sync_direct_writes<D: Disk>(replica: &Replica<D>) -> Result<(), StoreEr
 }
 
 impl<D: Disk> ReplicaReader<D> {
-    /// Readable bytes of the replica when the reader was opened.
+    /// The replica's visible length when the reader was opened.
     #[must_use]
     pub fn visible_length(&self) -> u64 {
         self.length
     }
 
-    /// Stamp of the replica when the reader was opened.
+    /// The replica's generation stamp when the reader was opened.
     #[must_use]
     pub fn generation_stamp(&self) -> GenerationStamp {
         self.stamp
@@ -217,14 +220,15 @@ impl<D: Disk> ReplicaReader<D> {
         self.replica.geometry.bytes_per_checksum as u32
     }
 
-    /// What is left to read: the first byte (a chunk's start) and the end.
+    /// The byte range that remains to be read. It starts on a chunk boundary.
     #[must_use]
     pub fn range(&self) -> Range<u64> {
         self.position..self.end
     }
 
-    /// From now on it reads a part only when it is asked for one. For readers that can wait: they hold no buffer then, and leave the
-    /// disk to others.
+    /// Disables read-ahead, so that each part is read on demand. This suits readers that can
+    /// tolerate latency, because they hold no buffer between reads and leave the disk free for
+    /// other work.
     #[must_use]
     pub fn without_read_ahead(self) -> Self {
         Self {
@@ -233,17 +237,18 @@ impl<D: Disk> ReplicaReader<D> {
         }
     }
 
-    /// Frees the buffer of the part that was read ahead. For a consumer that has stalled.
+    /// Frees the read-ahead buffer. Call this when the consumer has stalled.
     pub fn rest(&mut self) {
         self.ahead = None;
     }
 
-    /// The next part in order; `None` at the end. The one after it is read meanwhile. The data are not verified here: the
-    /// client does that. The only exception is a last chunk that is cut at the visible length and so gets a new checksum.
+    /// Returns the next part, or `None` at the end, and starts reading the part after it. The data
+    /// is not verified here, because the client verifies it. The only exception is a last chunk
+    /// that is truncated to the visible length and therefore needs a new checksum.
     ///
     /// # Errors
-    /// [`StoreError::OutOfRange`] when the replica was truncated or deleted meanwhile; [`StoreError::Corrupt`]; a failed
-    /// read.
+    /// Returns [`StoreError::OutOfRange`] if the replica has since been truncated or deleted,
+    /// [`StoreError::Corrupt`] if it is corrupt, or the error from a failed read.
     pub async fn next(&mut self) -> Result<Option<ReadPart>, StoreError> {
         let read = match self.ahead.take() {
             Some(read) => read,
@@ -269,11 +274,12 @@ impl<D: Disk> ReplicaReader<D> {
         Ok(Some(part))
     }
 
-    /// The next part, if it is large and in the page cache. After `None`, call [`Self::next`]. Only
-    /// readers with [`CachePolicy::HotData`] get such parts.
+    /// Returns the next part if it is large and already in the page cache. If this returns `None`,
+    /// call [`Self::next`] instead. Only readers that use [`CachePolicy::HotData`] get cached
+    /// parts.
     ///
     /// # Errors
-    /// As [`Self::next`].
+    /// Same as [`Self::next`].
     pub async fn next_cached(&mut self) -> Result<Option<CachedPart<D>>, StoreError> {
         let range = self.ahead.is_none().then(|| self.cached_range()).flatten();
         let (Some(range), Location::File(file), Some(handles)) =
@@ -293,7 +299,7 @@ impl<D: Disk> ReplicaReader<D> {
         }))
     }
 
-    /// The range of the next part, if [`Self::next_cached`] would return it.
+    /// Returns the range of the next part if [`Self::next_cached`] would return that part.
     fn cached_range(&self) -> Option<Range<u64>> {
         let (CachePolicy::HotData, Location::File(file)) = (self.policy, &self.location) else {
             return None;
@@ -305,8 +311,9 @@ impl<D: Disk> ReplicaReader<D> {
         (is_worthwhile && self.handles.as_ref()?.data.is_cached(range.clone())).then_some(range)
     }
 
-    /// As [`ReplicaReader::next`], but verifies every chunk: [`StoreError::Corrupt`] instead of bytes that do not match. For
-    /// copies to other DataNodes: only the sender can tell that its own replica is bad, and not the network.
+    /// Like [`ReplicaReader::next`], but verifies every chunk and returns [`StoreError::Corrupt`]
+    /// on a mismatch. Used for transfers to other DataNodes, because only the sender can
+    /// distinguish a corrupt replica from corruption on the network.
     pub async fn next_verified(&mut self) -> Result<Option<ReadPart>, StoreError> {
         let Some(part) = self.next().await? else {
             return Ok(None);
@@ -331,7 +338,8 @@ impl<D: Disk> ReplicaReader<D> {
             }))),
             Location::Slot(lease) => Box::pin(async move {
                 match read_slot(&replica, &lease, position, end).await {
-                    // Not corrupt: the replica was deleted or moved, and the slot freed before it was read.
+                    // This is not corruption. The replica was deleted or moved, and its slot was
+                    // freed before the read.
                     Err(StoreError::Corrupt { .. }) if !is_in(&replica, &lease) => {
                         Err(cut(&replica, position, end))
                     }
@@ -345,13 +353,13 @@ impl<D: Disk> ReplicaReader<D> {
     }
 }
 
-/// Whether the slot still holds the replica.
+/// Returns whether the slot still holds the replica.
 fn is_in<D: Disk>(replica: &Replica<D>, lease: &Rc<SlotLease<D>>) -> bool {
     let meta = replica.meta.borrow();
     !meta.gone && matches!(&meta.location, Location::Slot(at) if Rc::ptr_eq(at, lease))
 }
 
-/// The error for a replica that now ends before the bytes to be read.
+/// Builds the error for a replica that no longer contains the requested range.
 fn cut<D: Disk>(replica: &Replica<D>, position: u64, end: u64) -> StoreError {
     StoreError::OutOfRange {
         id: replica.id,
@@ -361,8 +369,8 @@ fn cut<D: Disk>(replica: &Replica<D>, position: u64, end: u64) -> StoreError {
     }
 }
 
-/// Makes a part of a buffer. `buf[at..]` holds the block's bytes `position..stop`, of which a reader may see those before
-/// `end`.
+/// Wraps a buffer in a part. `buf[at..]` holds bytes `position..stop` of the block, and only the
+/// bytes before `end` are visible to readers.
 fn part<D: Disk>(
     replica: &Replica<D>,
     buf: D::Buf,
@@ -372,8 +380,8 @@ fn part<D: Disk>(
 ) -> Result<ReadPart, StoreError> {
     let end = end.min(stop);
     if end < stop {
-        // The last chunk is longer than the reader may see, so the shorter chunk needs a checksum of its own. The whole chunk
-        // is verified first: else the new checksum would hide damage.
+        // The last chunk is only partly visible, so the visible portion needs its own checksum.
+        // Verify the whole chunk first, or the new checksum could mask corruption.
         let chunk = replica.geometry.bytes_per_checksum as u64;
         let last = at + (end.saturating_sub(1) / chunk * chunk - position) as usize;
         let (seen, whole) = (
@@ -461,7 +469,7 @@ async fn read_file<D: Disk>(
         let in_place = file.in_place.get();
         if position < in_place {
             match read_units(replica, file, position, end, access).await {
-                // It was truncated while it was read.
+                // The replica was truncated during the read.
                 Err(StoreError::Corrupt { .. }) if file.in_place.get() < in_place => continue,
                 read => return read,
             }
@@ -480,7 +488,8 @@ async fn read_file<D: Disk>(
         };
         let buf = replica.volume.disk.buf(PAGE + tail.bytes as usize).await;
         let (buf, mut record) = match read_tail(file, tail, buf, 0).await {
-            // An open replica's tail moved on while it was read: its bytes are in the newer one, or in place.
+            // The tail of an open replica advanced during the read. The bytes are now in a newer
+            // tail record or in the data file.
             Err(StoreError::Corrupt { .. })
                 if file.tail.get() != Some(tail) || position < file.in_place.get() =>
             {
@@ -509,7 +518,8 @@ async fn read_file<D: Disk>(
     }
 }
 
-/// Where a part that starts at `position` ends: with its group, with what is in place, or at `end`.
+/// Returns the end of the part that starts at `position`. This is the end of the group, the end of
+/// the in-place data, or `end`, whichever comes first.
 fn part_end<D: Disk>(file: &ReplicaFile<D>, position: u64, end: u64) -> u64 {
     let group_end = round_up(position + 1, file.geometry.group as u64);
     end.min(group_end).min(file.in_place.get())

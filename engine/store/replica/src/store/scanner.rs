@@ -1,4 +1,4 @@
-//! For the block scanner: verifies whole replicas.
+//! Verifies entire replicas for the block scanner.
 
 use crate::{CachePolicy, ReplicaInfo, ReplicaStore, StoreError, VerifyOutcome};
 use hadal_env::{Disk, DiskOp};
@@ -6,14 +6,15 @@ use hadal_types::{BlockId, ReplicaState, StorageUuid};
 use std::rc::Rc;
 
 impl<D: Disk> ReplicaStore<D> {
-    /// Whether a storage is here and has not failed. Unlike [`ReplicaStore::volumes`] this costs nothing.
+    /// Returns whether a storage exists and has not failed. Unlike [`ReplicaStore::volumes`], this
+    /// is cheap.
     #[must_use]
     pub fn is_usable(&self, storage: StorageUuid) -> bool {
         let mut volumes = self.inner.volumes.iter();
         volumes.any(|volume| volume.storage == storage && !volume.is_failed())
     }
 
-    /// The FINALIZED replica of a storage with the lowest `mix(id)` above `after`.
+    /// Returns the FINALIZED replica on `storage` with the lowest `mix(id)` greater than `after`.
     #[must_use]
     pub fn next_finalized(&self, storage: StorageUuid, after: Option<u64>) -> Option<ReplicaInfo> {
         self.forget_failed();
@@ -26,13 +27,15 @@ impl<D: Disk> ReplicaStore<D> {
             .map(|replica| replica.info())
     }
 
-    /// Reads a FINALIZED replica and checks every chunk. A chunk that cannot be read counts as corrupt. A replica that is not
-    /// FINALIZED, or changes while it is read, is [`VerifyOutcome::Gone`]: a later scan checks it.
+    /// Reads a FINALIZED replica and verifies every chunk. An unreadable chunk is treated as
+    /// corrupt. Returns [`VerifyOutcome::Gone`] if the replica is not FINALIZED or changes during
+    /// the read, leaving it for a later scan.
     pub async fn verify(&self, id: BlockId) -> Result<VerifyOutcome, StoreError> {
         self.verify_paced(id, async || {}, async |_| {}).await
     }
 
-    /// As [`ReplicaStore::verify`], but awaits `ready` before each part that it reads, and `done` after it, with its length in bytes.
+    /// Like [`ReplicaStore::verify`], but awaits `ready` before reading each part and `done`
+    /// afterward. `done` receives the length of the part in bytes.
     pub async fn verify_paced(
         &self,
         id: BlockId,
@@ -54,7 +57,7 @@ impl<D: Disk> ReplicaStore<D> {
             .await
         {
             Ok(reader) => Some(reader.without_read_ahead()),
-            // Its file is gone.
+            // The replica's file is missing.
             Err(StoreError::Corrupt { .. }) => None,
             Err(error) => return Err(error),
         };

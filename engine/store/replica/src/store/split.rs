@@ -1,5 +1,6 @@
-//! Divides a store among the shards of a DataNode. One shard opens and recovers the volumes, and hands the others what it
-//! found of their replicas. So the number of shards may change at every start, and no data move.
+//! Splits a store among a DataNode's shards. One shard opens and recovers the volumes, then sends
+//! each of the other shards the metadata of its replicas. The number of shards can therefore change
+//! at any restart without moving data.
 
 use crate::layout::geometry::{Geometry, SlotClass};
 use crate::replica::file::{FileFacts, ReplicaFile};
@@ -12,7 +13,8 @@ use hadal_env::Disk;
 use hadal_types::{BlockId, GenerationStamp, ReplicaState, shard_of};
 use std::rc::Rc;
 
-/// One shard's part of a store, as plain data. [`ReplicaStore::open_part`] opens it on the shard's own thread.
+/// One shard's part of a store, as plain data. [`ReplicaStore::open_part`] opens it on the shard's
+/// own thread.
 #[derive(Debug)]
 pub struct StorePart {
     shard: u16,
@@ -20,7 +22,7 @@ pub struct StorePart {
     volumes: Vec<(VolumeParts, Vec<IdleReplica>)>,
 }
 
-/// A replica that nobody reads or writes.
+/// A replica with no readers or writers.
 #[derive(Debug)]
 struct IdleReplica {
     id: BlockId,
@@ -71,8 +73,9 @@ impl IdleReplica {
 }
 
 impl<D: Disk> ReplicaStore<D> {
-    /// Divides the store: this one keeps the blocks of shard 0 (by [`shard_of`]), and the parts of shards 1 and up are
-    /// returned in their order. To be called right after [`ReplicaStore::open`], before anything is read or written.
+    /// Splits the store. This store keeps the blocks of shard 0 (according to [`shard_of`]), and
+    /// the parts for shards 1 and up are returned in order. Call this immediately after
+    /// [`ReplicaStore::open`], before any reads or writes.
     #[must_use]
     pub fn split(&self, shards: u16) -> Vec<StorePart> {
         self.forget_failed();
@@ -103,8 +106,8 @@ impl<D: Disk> ReplicaStore<D> {
         parts
     }
 
-    /// Opens the store of any shard but the first, from its part of [`ReplicaStore::split`]. A volume that this shard cannot
-    /// use fails for all shards.
+    /// Opens the store for a shard other than the first, using its part from
+    /// [`ReplicaStore::split`]. If this shard cannot use a volume, the volume fails for all shards.
     pub async fn open_part(disk: &D, part: StorePart) -> Self {
         let counters = Rc::new(Counters::default());
         let (shard, options) = (part.shard, part.options);

@@ -1,7 +1,8 @@
-//! Opens a store: formats empty volumes, and recovers the replicas of the others.
+//! Opens a store, formatting empty volumes and recovering the replicas on the others.
 //!
-//! The previous process may have been killed, and its last writes may still be in the page cache only. Whatever this start
-//! builds on is therefore synced first; else a power failure later could take it away.
+//! The previous process may have been killed while its last writes were still only in the page
+//! cache. Startup therefore syncs everything it depends on, so that a later power failure cannot
+//! undo those writes.
 
 use crate::layout::format::Found;
 use crate::recovery::candidate::{Candidate, Place, classify_file};
@@ -27,14 +28,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 
-/// Replica files looked at side by side.
+/// Number of replica files to inspect concurrently.
 const FILES_AT_ONCE: usize = 8;
 
 impl<D: Disk> ReplicaStore<D> {
-    /// Opens the volumes, formatting empty ones, and recovers their replicas by the table of `recovery`:
-    /// FINALIZED ones by their metadata (read only if a crash may have torn them), RBW ones become RWR of their longest
-    /// verified prefix, TEMPORARY ones and leftovers are removed. A volume that cannot be used is reported and left
-    /// out; with none left this is [`StoreError::NoVolume`].
+    /// Opens the volumes, formats the empty ones, and recovers replicas according to the table in
+    /// `recovery`. FINALIZED replicas are loaded from their metadata, and their data is read only
+    /// if a crash may have torn it. RBW replicas become RWR and keep their longest verified prefix.
+    /// TEMPORARY replicas and leftovers are removed. An unusable volume is reported and skipped.
+    /// Returns [`StoreError::NoVolume`] if no usable volume remains.
     pub async fn open(
         disk: D,
         volumes: Vec<VolumeSpec>,
@@ -129,8 +131,9 @@ impl<D: Disk> ReplicaStore<D> {
             let slots = free.remove(&(extent.class.0, extent.number));
             async move {
                 let slots = slots.unwrap_or_default();
-                // A slot may be free in the page cache only. If it were written again before that is durable, a power failure
-                // could leave the header of the old replica with the bytes of the new one.
+                // A slot may have been freed only in the page cache. If it were reused before that
+                // became durable, a power failure could leave the old replica's header with the new
+                // replica's data.
                 if !slots.is_empty() {
                     extent.sync(volume).await?;
                 }
@@ -150,7 +153,7 @@ impl<D: Disk> ReplicaStore<D> {
         volume.sync_replicas_dir().await
     }
 
-    /// Keeps the version of a block that counts, and removes the others.
+    /// Keeps the authoritative version of a block and removes the others.
     async fn recover_block(
         &self,
         volume: &Rc<Volume<D>>,
@@ -177,10 +180,12 @@ impl<D: Disk> ReplicaStore<D> {
         if let Some(kept) = &kept
             && !candidates.is_empty()
         {
-            // It may be in the page cache only, while one of the others is durable. So it is synced before they go.
+            // The kept version may exist only in the page cache while another version is durable,
+            // so sync it before removing the others.
             make_durable(volume, kept).await?;
         }
-        // The newest goes last. The other way round, a crash could leave an outdated version as the newest.
+        // Remove the oldest first. Otherwise, a crash could leave a stale version as the newest
+        // one.
         candidates.sort_by_key(|candidate| candidate.sequence);
         for other in candidates {
             report.removed += 1;
@@ -227,7 +232,8 @@ impl<D: Disk> ReplicaStore<D> {
             Place::Slot(extent, slot) => {
                 let overstated = kept.overstated.then_some(kept.sequence);
                 if !kept.settled {
-                    // The header of the next slot write vouches for all earlier slots, so this one must be durable.
+                    // The header of the next slot write vouches for all earlier slots, so this slot
+                    // must be durable first.
                     extent.sync(volume).await?;
                 }
                 let lease = SlotLease::found(volume, &extent, slot);
@@ -237,7 +243,8 @@ impl<D: Disk> ReplicaStore<D> {
                 let settled = found.evidence.settled;
                 let file = found.into_file(volume, kept.block.length);
                 if !settled {
-                    // Its newest tail record may be in the page cache only, and the next one may overwrite the durable one.
+                    // The newest tail record may exist only in the page cache, and the next record
+                    // could overwrite the durable one.
                     file.sync().await?;
                 }
                 Location::File(Rc::new(file))
@@ -263,7 +270,8 @@ impl<D: Disk> ReplicaStore<D> {
             |replica: &Replica<D>| (replica.stamp(), replica.state(), replica.block().length);
         let replica = self.admit(volume, kept.block.id, geometry, meta, None);
         if let Some(other) = other {
-            // The same block on two volumes, for example because one was unplugged for a while: the better one stays.
+            // The block exists on two volumes, for example because one of them was unplugged for a
+            // while. Keep the better replica.
             report.removed += 1;
             let loser = if worth(&other) >= worth(&replica) {
                 self.inner.map.borrow_mut().insert(other);
@@ -278,7 +286,7 @@ impl<D: Disk> ReplicaStore<D> {
     }
 }
 
-/// Makes a version durable as it was found, with its name.
+/// Makes a version durable in its current state, including its directory entries.
 async fn make_durable<D: Disk>(
     volume: &Rc<Volume<D>>,
     candidate: &Candidate<D>,
@@ -308,7 +316,7 @@ async fn remove<D: Disk>(volume: &Rc<Volume<D>>, home: Place<D>) -> Result<(), S
     }
 }
 
-/// Opens and inspects every replica file; removes what was deleted.
+/// Opens and inspects every replica file, and removes the files of deleted replicas.
 async fn list_files<D: Disk>(
     volume: &Rc<Volume<D>>,
     unreadable: &Unreadable,
@@ -331,7 +339,8 @@ async fn list_files<D: Disk>(
             }
             continue;
         }
-        // `del_`, `bad_` and `trash_` names end in a sequence number. Raising ours above them keeps new names unique.
+        // `del_`, `bad_` and `trash_` names end in a sequence number. Advance our sequence past it
+        // to keep new names unique.
         if let Some((_, sequence)) = entry.name.rsplit_once('_').filter(|_| id.is_none()) {
             volume.shared.raise_sequence(sequence.parse().unwrap_or(0));
         }

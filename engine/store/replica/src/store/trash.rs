@@ -1,8 +1,10 @@
-//! Replicas that were deleted or cut while an upgrade is open (HDFS: the DataNode's trash). They stay on disk, out of the map, until
-//! the upgrade is finalized. If it is rolled back, they are replicas again.
+//! The trash, which holds replicas that were deleted or truncated during an upgrade (like the
+//! DataNode trash in HDFS). They stay on disk, outside the map, until the upgrade is finalized. A
+//! rollback restores them.
 //!
-//! The file of such a replica is renamed to `trash_<upgrade>_<block>_<sequence>`, and the header of a slot names the upgrade. An upgrade
-//! is named by the txid of the edit that began it.
+//! A replica's file is renamed to `trash_<upgrade>_<block>_<sequence>`. For a slot, the upgrade is
+//! recorded in the header instead. An upgrade is identified by the txid of the edit that started
+//! it.
 
 use crate::layout::format::StoredState;
 use crate::layout::geometry::PAGE;
@@ -26,11 +28,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// Bytes copied at a time.
+/// Number of bytes to copy at a time.
 const COPY_BYTES: usize = 1 << 20;
-/// Slots that are freed, and blocks that are brought back, side by side. They share flushes.
+/// Number of slots to free, or blocks to restore, concurrently. Concurrent operations share
+/// flushes.
 const SLOTS_AT_ONCE: usize = 32;
-/// Replicas that are looked at side by side, and how many are in memory between that and their return.
+/// Number of replicas to inspect concurrently, and the maximum number held in memory between
+/// inspection and restoration.
 const LOOKS_AT_ONCE: usize = 8;
 const LOOKED_AT_MAX: usize = 4_096;
 
@@ -39,7 +43,7 @@ fn file_path<D: Disk>(volume: &Volume<D>, upgrade: TxId, id: BlockId, sequence: 
     volume.replicas_dir().join(name)
 }
 
-/// The generation stamps that a rollback gave up.
+/// The range of generation stamps that a rollback discarded.
 #[derive(Clone, Copy, Debug)]
 struct GivenUp {
     after: GenerationStamp,
@@ -47,8 +51,10 @@ struct GivenUp {
 }
 
 impl GivenUp {
-    /// Orders the versions of a block by how well they fit the namespace that went back: first the newest one written after that, then
-    /// the newest one from before the upgrade, then the one that was changed least since. Within one stamp a replica only grows.
+    /// Ranks the versions of a block by how well they match the rolled-back namespace. Best is the
+    /// newest version written after the rollback, then the newest version from before the upgrade,
+    /// and then the version that changed least during the upgrade. Within one generation stamp, a
+    /// replica only grows.
     fn fitness(self, block: &Block) -> (u8, u64, u64) {
         let stamp = block.generation_stamp;
         if stamp > self.last {
@@ -62,11 +68,11 @@ impl GivenUp {
 }
 
 impl<D: Disk> ReplicaStore<D> {
-    /// As [`ReplicaStore::delete`], but the bytes stay for this upgrade. Copies in flight, and what is not on disk yet, are deleted for
-    /// good.
+    /// Like [`ReplicaStore::delete`], but keeps the data in the trash for `upgrade`. Incomplete
+    /// transfers and data that is not yet on disk are deleted permanently.
     ///
     /// # Errors
-    /// As [`ReplicaStore::delete`].
+    /// Same as [`ReplicaStore::delete`].
     pub async fn set_aside(
         &self,
         id: BlockId,
@@ -85,16 +91,18 @@ impl<D: Disk> ReplicaStore<D> {
                 return Ok(self.forget(&replica, state, 0, None));
             }
         }
-        // On a full disk or with unreadable sectors, too: the deletion was ordered, and must not wait for ever.
+        // Also fall back to deletion if the disk is full or has unreadable sectors. A delete
+        // command must not wait forever.
         drop(held);
         self.delete_replica(&replica).await
     }
 
-    /// Sets a copy of a replica aside that block recovery is about to cut. To be called between [`ReplicaStore::init_recovery`] and
-    /// [`ReplicaStore::update_recovered`]. Does nothing for a replica that was not FINALIZED.
+    /// Copies a replica to the trash before block recovery truncates it. Call this between
+    /// [`ReplicaStore::init_recovery`] and [`ReplicaStore::update_recovered`]. Does nothing if the
+    /// replica was not FINALIZED.
     ///
     /// # Errors
-    /// When there is no such replica, its bytes cannot be read, or the disk is full or fails.
+    /// Fails if the replica does not exist or cannot be read, or if the disk is full or fails.
     pub async fn set_copy_aside(&self, id: BlockId, upgrade: TxId) -> Result<(), StoreError> {
         let replica = self.find(id)?;
         let held = replica.body.lock().await;
@@ -106,7 +114,8 @@ impl<D: Disk> ReplicaStore<D> {
         if held.is_some() || state != ReplicaState::Finalized {
             return Ok(());
         }
-        // A copy can take so long that the recovery is ordered again. Another one each time would fill the disk.
+        // Copying can take so long that the NameNode restarts the recovery. Making another copy
+        // each time would fill the disk.
         let version = (upgrade, replica.block());
         if self.inner.copied.borrow().contains(&version) {
             return Ok(());
@@ -124,10 +133,12 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(())
     }
 
-    /// Removes for good what all shards set aside for this upgrade. Returns how many replicas that were.
+    /// Permanently removes everything that any shard moved to the trash for `upgrade`. Returns the
+    /// number of replicas removed.
     ///
     /// # Errors
-    /// The last error, if a volume failed. The others are emptied nevertheless.
+    /// If any volumes fail, returns the last error. The trash is still emptied on the other
+    /// volumes.
     pub async fn empty_trash(&self, upgrade: TxId) -> Result<usize, StoreError> {
         let (mut removed, mut failed) = (0, None);
         for volume in self.inner.volumes.iter().filter(|it| !it.is_failed()) {
@@ -141,7 +152,7 @@ impl<D: Disk> ReplicaStore<D> {
         failed.map_or(Ok(removed), Err)
     }
 
-    /// The upgrades for which a shard has set something aside.
+    /// Returns the upgrades that have replicas in the trash on any shard.
     #[must_use]
     pub fn trash_upgrades(&self) -> Vec<TxId> {
         let volumes = self.inner.volumes.iter();
@@ -152,10 +163,11 @@ impl<D: Disk> ReplicaStore<D> {
         upgrades.into_iter().collect()
     }
 
-    /// Makes replicas again of what was set aside of this shard's blocks, because the upgrade was rolled back. Returns how many.
-    /// `last_stamp` is the last generation stamp of the namespace that counts again, and those up to `given_up` were handed out until it
-    /// did: of several versions of a block, the newest one with another stamp than these stays. What a crash interrupts, the next call
-    /// completes.
+    /// Restores this shard's replicas from the trash after `upgrade` was rolled back, and returns
+    /// how many were restored. `last_stamp` is the last generation stamp of the restored namespace.
+    /// The stamps after it, up to `given_up`, were issued before the rollback and are now
+    /// discarded. If a block has several versions, the newest one without a discarded stamp is
+    /// kept. If a crash interrupts this call, the next call finishes the work.
     pub async fn bring_back(
         &self,
         upgrade: TxId,
@@ -191,7 +203,8 @@ impl<D: Disk> ReplicaStore<D> {
         let mut back = 0;
         for some in trash.chunks(LOOKED_AT_MAX) {
             let looks = some.iter().map(|trashed| look(volume, unreadable, trashed));
-            // All of them before the next step: a look that waits holds a buffer, and that step needs some.
+            // Finish all inspections before the next step. A pending inspection holds a buffer, and
+            // the next step needs buffers too.
             let found: Vec<_> = stream::iter(looks).buffered(LOOKS_AT_ONCE).collect().await;
             let mut blocks: BTreeMap<BlockId, Vec<_>> = BTreeMap::new();
             for (trashed, found) in some.iter().zip(found) {
@@ -213,7 +226,7 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(back)
     }
 
-    /// Looks through the versions of one block, one after the other. Returns how many came back.
+    /// Tries to restore each version of a block in turn. Returns the number of versions restored.
     async fn restore_block(
         &self,
         volume: &Rc<Volume<D>>,
@@ -227,14 +240,15 @@ impl<D: Disk> ReplicaStore<D> {
                     let is_back = self.restore(volume, trashed, found, given_up).await?;
                     back += usize::from(is_back);
                 }
-                // Damaged, and so of no use.
+                // This version is corrupt, so discard it.
                 None => remove(volume, trashed).await?,
             }
         }
         Ok(back)
     }
 
-    /// Puts one replica back into the map, unless the one that is there fits better. The caller makes it durable.
+    /// Restores one replica to the map, unless the existing replica is a better match. The caller
+    /// must make the change durable.
     async fn restore(
         &self,
         volume: &Rc<Volume<D>>,
@@ -262,7 +276,7 @@ impl<D: Disk> ReplicaStore<D> {
                 file.path = path;
             }
         }
-        // They are counted again with the replica.
+        // These bytes are counted again when the replica is added.
         volume.shared.free_bytes(trashed.bytes);
         self.keep(volume, found, &mut StartupReport::default())
             .await?;
@@ -270,14 +284,15 @@ impl<D: Disk> ReplicaStore<D> {
     }
 }
 
-/// Moves the bytes of a replica that nobody writes any more to the trash. `false` when there are none on disk.
+/// Moves a replica that is no longer being written to the trash. Returns `false` if it has no data
+/// on disk.
 async fn move_to_trash<D: Disk>(
     replica: &Replica<D>,
     body: Option<&mut Body<D>>,
     upgrade: TxId,
 ) -> Result<bool, StoreError> {
     if let Some(body) = body {
-        // All that was received is in one place then, and durable.
+        // After the sync, all received data is durable and in one location.
         body.sync(replica).await?;
     }
     let (location, is_durable) = {
@@ -286,7 +301,8 @@ async fn move_to_trash<D: Disk>(
     };
     let volume = &replica.volume;
     let trashed = match &location {
-        // One that a crash has torn would have to be verified at each start, so it is not kept.
+        // A slot that was torn by a crash is not kept, because it would have to be verified at
+        // every startup.
         Location::Slot(lease) if lease.overstated.is_none() => {
             if !is_durable {
                 lease.sync().await?;
@@ -304,7 +320,8 @@ async fn move_to_trash<D: Disk>(
             let sequence = volume.next_sequence();
             let path = file_path(volume, upgrade, replica.id, sequence);
             if !names::rename(volume, &file.path, &path).await? {
-                // An earlier call was dropped after its rename. The next start lists the file.
+                // An earlier call was canceled after renaming the file. The next startup will find
+                // it.
                 return Ok(false);
             }
             volume.sync_replicas_dir().await?;
@@ -317,7 +334,7 @@ async fn move_to_trash<D: Disk>(
     Ok(true)
 }
 
-/// Writes a small replica to another slot. The old slot is the copy.
+/// Writes a small replica to a new slot. The old slot becomes the copy in the trash.
 async fn copy_slot<D: Disk>(
     replica: &Rc<Replica<D>>,
     old: &Rc<SlotLease<D>>,
@@ -341,15 +358,15 @@ async fn copy_slot<D: Disk>(
     Ok(())
 }
 
-/// Copies the files of a replica byte by byte.
+/// Copies a replica's files byte for byte.
 async fn copy_file<D: Disk>(file: &ReplicaFile<D>, upgrade: TxId) -> Result<(), StoreError> {
     let volume = &file.volume;
     let sequence = volume.next_sequence();
-    // By this name, the next start removes a copy that is not complete.
+    // Use a `del_` name, so that the next startup removes the copy if it is incomplete.
     let unfinished = format!("del_{}_{sequence}", file.id.0);
     let unfinished = volume.replicas_dir().join(unfinished);
     let copies = async {
-        // After a sync the data may be read with direct I/O.
+        // Sync first, so that the data can be read with direct I/O.
         file.sync().await?;
         let (data, meta) = (
             file.open_data(Access::Direct).await?,
@@ -363,7 +380,8 @@ async fn copy_file<D: Disk>(file: &ReplicaFile<D>, upgrade: TxId) -> Result<(), 
     let (data, meta) = match copies.await {
         Ok(lengths) => lengths,
         Err(error) => {
-            // On a full disk the bytes are needed. Any other failure is in `error` already.
+            // Free the space in case the disk is full. Any other failure is already reported by
+            // `error`.
             let _ = names::remove(volume, &unfinished).await;
             return Err(error);
         }
@@ -378,7 +396,7 @@ async fn copy_file<D: Disk>(file: &ReplicaFile<D>, upgrade: TxId) -> Result<(), 
     Ok(())
 }
 
-/// Copies one of the files of a replica. Returns its length; the copy is durable then.
+/// Durably copies one of a replica's files and returns its length.
 async fn write_copy<D: Disk>(
     file: &ReplicaFile<D>,
     from: &D::File,
@@ -406,7 +424,7 @@ async fn write_copy<D: Disk>(
     Ok(length)
 }
 
-/// The replica that was set aside, as a start would find it. `None` if it is damaged.
+/// Inspects a replica in the trash in the same way as at startup. Returns `None` if it is corrupt.
 async fn look<D: Disk>(
     volume: &Rc<Volume<D>>,
     unreadable: &Unreadable,
@@ -427,7 +445,8 @@ async fn look<D: Disk>(
                 slot,
                 found,
             };
-            // It was durable before it was set aside, whatever its sequence.
+            // The slot was made durable before it moved to the trash, so its sequence number does
+            // not matter.
             match classify_slot(volume, unreadable, slot, u64::MAX).await? {
                 SlotVerdict::Candidate(found) => found,
                 SlotVerdict::Free(..) | SlotVerdict::Unknown(..) => return Ok(None),
@@ -439,7 +458,7 @@ async fn look<D: Disk>(
         } => {
             let Trashed { upgrade, id, .. } = *trashed;
             let path = file_path(volume, upgrade, id, sequence);
-            // An operator who needed room may have removed it by hand.
+            // An operator may have removed the file by hand to free up space.
             if !volume.check(volume.disk.exists(&path).await)? {
                 return Ok(None);
             }
@@ -461,13 +480,14 @@ async fn remove_all<D: Disk>(
 ) -> Result<(), StoreError> {
     let is_file = |trashed: &Trashed| matches!(trashed.place, TrashPlace::File { .. });
     let (files, slots): (Vec<_>, Vec<_>) = trash.into_iter().partition(is_file);
-    // One by one: removing a large file can keep the device busy for long.
+    // Remove files one at a time, because removing a large file can keep the device busy for a long
+    // time.
     let has_files = !files.is_empty();
     for file in files {
         remove(volume, file).await?;
     }
     if has_files {
-        // Otherwise a power failure would bring them back.
+        // Without this sync, a power failure would bring the files back.
         volume.sync_replicas_dir().await?;
     }
     let removals = slots.into_iter().map(|slot| remove(volume, slot));
@@ -499,7 +519,7 @@ async fn remove<D: Disk>(volume: &Rc<Volume<D>>, trashed: Trashed) -> Result<(),
 }
 
 impl Trashed {
-    /// What the header of a slot says of it, if it was set aside.
+    /// Builds an entry from a slot's header, if the slot is in the trash.
     pub(crate) fn in_slot<D: Disk>(found: &SlotFound<D>) -> Option<Self> {
         let (upgrade, id) = found.set_aside()?;
         Some(Self::slot(upgrade, id, &found.extent, found.slot))

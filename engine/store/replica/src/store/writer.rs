@@ -1,4 +1,4 @@
-//! Writing one open replica.
+//! Writes to an open replica.
 
 use crate::replica::Replica;
 use crate::replica::body::Body;
@@ -9,12 +9,13 @@ use hadal_env::Disk;
 use hadal_types::{Block, ReplicaState};
 use std::rc::Rc;
 
-/// The one writer of an open replica. A recovery, a take-over by another pipeline or a deletion stops it: its
-/// next call answers [`StoreError::Fenced`].
+/// The exclusive writer of an open replica. A recovery, a deletion or a takeover by another
+/// pipeline stops the writer, and its next call returns [`StoreError::Fenced`].
 ///
-/// It holds one aligned buffer of at most `group_bytes` while bytes are gathered (until [`ReplicaWriter::rest`]), and up to
-/// `writes_in_flight` more. Dropping it leaves the replica as it is, with its buffer; call
-/// [`ReplicaWriter::keep_for_recovery`] when the connection is lost.
+/// While gathering data, the writer holds one aligned buffer of at most `group_bytes` (until
+/// [`ReplicaWriter::rest`]), plus up to `writes_in_flight` more. Dropping the writer leaves the
+/// replica and its buffer as they are, so call [`ReplicaWriter::keep_for_recovery`] when the
+/// connection is lost.
 pub struct ReplicaWriter<D: Disk> {
     store: ReplicaStore<D>,
     replica: Rc<Replica<D>>,
@@ -41,28 +42,32 @@ impl<D: Disk> ReplicaWriter<D> {
         Ok(held)
     }
 
-    /// Whether this is still the replica's writer: no recovery, take-over or deletion has stopped it.
+    /// Returns whether this is still the replica's writer, meaning that no recovery, takeover or
+    /// deletion has stopped it.
     #[must_use]
     pub fn is_current(&self) -> bool {
         let meta = self.replica.meta.borrow();
         !meta.gone && meta.writer == self.token
     }
 
-    /// What is known of the replica.
+    /// Returns the replica's current metadata.
     #[must_use]
     pub fn info(&self) -> ReplicaInfo {
         self.replica.info()
     }
 
-    /// Takes one packet, in any number of slices. `checksums` holds a little-endian CRC32C for every chunk the packet
-    /// touches. Bytes are verified while they are copied into the aligned buffer; on
-    /// [`StoreError::ChecksumMismatch`] the chunks before the bad one were taken.
+    /// Writes one packet, which may be split into any number of slices. `checksums` holds a
+    /// little-endian CRC32C for every chunk that the packet touches. The data is verified as it is
+    /// copied into the aligned buffer. On [`StoreError::ChecksumMismatch`], the chunks before the
+    /// bad one have been accepted.
     ///
-    /// `offset` is the number of bytes received so far, or the start of a chunk at or below it: bytes known already (a
-    /// partial chunk sent again after a flush, or whole packets sent again after a pipeline recovery) are verified and
-    /// skipped. A packet that starts inside a chunk (append) has a first checksum over its own bytes only.
+    /// `offset` must be the number of bytes received so far, or a chunk boundary at or below that.
+    /// Bytes that were already received are verified and skipped. This happens when a client
+    /// resends a partial chunk after a flush, or whole packets after a pipeline recovery. If a
+    /// packet starts mid-chunk, as in an append, its first checksum covers only the packet's own
+    /// bytes.
     ///
-    /// Waits only for a buffer, or for the oldest write when enough are in flight.
+    /// Waits only for a buffer, or for the oldest write if the maximum number is already in flight.
     pub async fn write(
         &mut self,
         offset: u64,
@@ -76,8 +81,9 @@ impl<D: Disk> ReplicaWriter<D> {
             .await
     }
 
-    /// hflush: the kernel has completed the write of every byte received; they survive the death of this process.
-    /// Returns how many. (A small TEMPORARY replica promises nothing and stays in memory.)
+    /// Implements hflush. Waits until the kernel has written every byte received, so that the data
+    /// survives a crash of this process, and returns the number of bytes. A small TEMPORARY replica
+    /// offers no such guarantee and stays in memory.
     pub async fn flush(&mut self) -> Result<u64, StoreError> {
         let mut held = self.hold().await?;
         let body = held.as_mut().expect("held");
@@ -85,7 +91,8 @@ impl<D: Disk> ReplicaWriter<D> {
         Ok(body.received())
     }
 
-    /// hsync: as [`ReplicaWriter::flush`], and on the device.
+    /// Implements hsync. Like [`ReplicaWriter::flush`], but also waits until the data is on the
+    /// device.
     pub async fn sync(&mut self) -> Result<u64, StoreError> {
         let mut held = self.hold().await?;
         let body = held.as_mut().expect("held");
@@ -93,14 +100,16 @@ impl<D: Disk> ReplicaWriter<D> {
         Ok(body.received())
     }
 
-    /// For an idle writer: flushes what was received and frees the buffers. The next bytes take new ones.
+    /// Flushes the received data and frees the buffers of an idle writer. The next write acquires
+    /// new buffers.
     pub async fn rest(&mut self) -> Result<(), StoreError> {
         let mut held = self.hold().await?;
         held.as_mut().expect("held").rest(&self.replica).await
     }
 
-    /// Tells the store that every node downstream has acknowledged this many bytes (for the last node of a pipeline: that it
-    /// received them). Readers see them once they are on disk; a pipeline recovery keeps them. Never goes back.
+    /// Records that every downstream node has acknowledged `length` bytes. On the last node of a
+    /// pipeline, this is the number of bytes received. These bytes become visible to readers once
+    /// they are on disk, and pipeline recovery preserves them. The value never decreases.
     pub fn set_visible_length(&self, length: u64) {
         let mut meta = self.replica.meta.borrow_mut();
         if meta.writer == self.token {
@@ -108,8 +117,9 @@ impl<D: Disk> ReplicaWriter<D> {
         }
     }
 
-    /// Closes the replica: FINALIZED. With `durable` it is on the device at return. Otherwise a restart keeps it FINALIZED
-    /// only if all of it verifies.
+    /// Closes the replica and marks it FINALIZED. If `durable` is set, the replica is on the device
+    /// when this returns. Otherwise, it stays FINALIZED after a restart only if all of its data
+    /// passes verification.
     pub async fn finish(self, durable: bool) -> Result<Block, StoreError> {
         let mut held = self.hold().await?;
         let stamp = self.replica.stamp();
@@ -124,8 +134,8 @@ impl<D: Disk> ReplicaWriter<D> {
         Ok(self.replica.block())
     }
 
-    /// For a lost connection: flushes what was received, frees the buffers, and leaves an RBW to pipeline recovery. A
-    /// TEMPORARY replica is deleted.
+    /// Handles a lost connection. Flushes the received data, frees the buffers, and leaves an RBW
+    /// replica in place for pipeline recovery. A TEMPORARY replica is deleted.
     pub async fn keep_for_recovery(self) -> Result<(), StoreError> {
         let mut held = self.hold().await?;
         if self.replica.meta.borrow().state == ReplicaState::Temporary {
@@ -145,11 +155,12 @@ impl<D: Disk> ReplicaWriter<D> {
 
 pub(crate) type Held<'a, D> = MutexGuard<'a, Option<Box<Body<D>>>>;
 
-/// Ends a writer after a failed write, mostly on a full disk, and frees its buffers. The replica keeps what is on disk. The
-/// rest is lost, but was never acknowledged as flushed.
+/// Stops a writer after a failed write, usually caused by a full disk, and frees its buffers. The
+/// replica keeps the data that is already on disk. The rest is lost, but it was never acknowledged
+/// as flushed.
 pub(crate) async fn abandon_writer<D: Disk>(replica: &Replica<D>, held: &mut Held<'_, D>) {
     if let Some(body) = held.as_mut() {
-        // The running writes own buffers, so they must end first. Their outcome changes nothing.
+        // In-flight writes own buffers, so wait for them to finish. Their results do not matter.
         let _ = body.drain(replica).await;
     }
     **held = None;

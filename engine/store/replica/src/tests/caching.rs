@@ -1,4 +1,4 @@
-//! What goes through the page cache, and what goes straight to the device.
+//! Tests which I/O goes through the page cache and which goes directly to the device.
 
 use super::*;
 use crate::CachePolicy;
@@ -13,7 +13,7 @@ fn flushes_do_not_touch_the_device() {
         let (store, _) = open(&disk, small()).await;
         let data = content(1, 70_000);
         let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
-        // The first one creates an extent.
+        // The first flush creates an extent.
         writer.flush().await.unwrap();
         let before = store.counters();
         for end in (700..=data.len()).step_by(700) {
@@ -56,7 +56,7 @@ fn only_bulk_transfers_and_scans_bypass_the_cache() {
     });
 }
 
-/// The test disk panics if the two meet on an unsynced page.
+/// The test disk panics if direct and cached I/O are mixed on an unsynced page.
 #[test]
 fn readers_never_mix_direct_and_cached_io_with_a_writer() {
     block_on(async {

@@ -1,29 +1,29 @@
-//! Every disk operation fails, or the machine crashes there. After a power failure any part of the unsynced writes may be on
-//! the disk. What clients were promised must hold each time.
+//! Injects a failure or a crash at every disk operation. After a power failure, any subset of the
+//! unsynced writes may be on disk. The guarantees given to clients must hold in every case.
 
 use super::*;
 use crate::testing::{Fault, Keep, block_on};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// What was promised about one block.
+/// The guarantees that the store has given for one block.
 #[derive(Clone, Default)]
 struct Promise {
-    /// What it holds, or will hold when the running operation is done.
+    /// The block's contents, as they will be once the current operation completes.
     content: Vec<u8>,
-    /// What it may still hold instead, while an operation runs.
+    /// The previous contents, which are also acceptable while an operation is in progress.
     before: Option<Vec<u8>>,
     /// Bytes acknowledged by hflush.
     flushed: usize,
     /// Bytes acknowledged by hsync or close.
     synced: usize,
-    /// Stamp, if a durable close was acknowledged and nothing came after.
+    /// The generation stamp, if the last operation was an acknowledged durable close.
     finalized: Option<u64>,
-    /// An operation runs that may have had any part of its effect.
+    /// Whether an operation is in progress and may have partly taken effect.
     busy: bool,
-    /// A deletion has begun.
+    /// Whether a deletion has started.
     deleting: bool,
-    /// A deletion was acknowledged.
+    /// Whether a deletion was acknowledged.
     deleted: bool,
 }
 
@@ -33,7 +33,7 @@ fn note(ledger: &Ledger, n: u64, change: impl FnOnce(&mut Promise)) {
     change(ledger.borrow_mut().entry(n).or_default());
 }
 
-/// Writes `data[from..to]`, and records what the acknowledgements promise.
+/// Writes `data[from..to]` and records what the acknowledgments guarantee.
 async fn write_on(
     ledger: &Ledger,
     writer: &mut Writer,
@@ -90,8 +90,8 @@ async fn create_on(
     store.create_rbw(id(n), gs(10), chunk(512)).await
 }
 
-/// A bit of everything: slots, a replica that outgrows its slot, files, append, truncation, deletion, and a block that comes
-/// back.
+/// Exercises a bit of everything: slots, a replica that outgrows its slot, files, append,
+/// truncation, deletion, and rewriting a deleted block.
 async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
     let mut one = create_on(ledger, store, 1, content(1, 9000)).await?;
     write_on(ledger, &mut one, 1, 9000, "").await?;
@@ -122,7 +122,7 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
     }
     finish_on(ledger, three, 3, 10).await?;
 
-    // Append to the one in a slot and to the one in a file.
+    // Append to one replica in a slot and one in a file.
     for (n, length, to) in [(1, 9000, 14_000), (2, 50_000, 60_001)] {
         let mut grown = ledger.borrow()[&n].content.clone();
         let before = grown.clone();
@@ -138,7 +138,7 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
         finish_on(ledger, writer, n, 11).await?;
     }
 
-    // Truncate by recovery, then append other bytes.
+    // Truncate through block recovery, then append different data.
     for (n, length, cut) in [(1, 14_000, 8192 + 77), (2, 60_001, 33_333)] {
         let before = ledger.borrow()[&n].content.clone();
         note(ledger, n, |p| {
@@ -169,7 +169,7 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
         note(ledger, n, |p| p.deleted = true);
         store.collect(deleted).await?;
     }
-    // A new replica uses the space that came free, and a deleted block is written again.
+    // A new replica reuses the freed space, and a deleted block is written again.
     let mut four = create_on(ledger, store, 4, content(4, 16_000)).await?;
     write_on(ledger, &mut four, 4, 16_000, "").await?;
     finish_on(ledger, four, 4, 10).await?;
@@ -179,10 +179,11 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// What pipeline recovery asks of a store: a copy that joins a pipeline, take-overs of open replicas, an append that is set
-/// up twice, a repeated close.
+/// Exercises the store operations behind pipeline recovery: a transferred replica that joins a
+/// pipeline, takeovers of open replicas, a retried append and a retried close.
 async fn pipelines(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
-    // A node that joins: TEMPORARY, then RBW, then a pipeline goes on.
+    // A node joins the pipeline. Its replica goes from TEMPORARY to RBW, and then writing
+    // continues.
     for (n, copied, to) in [(1, 9000, 12_000), (2, 40_000, 50_001), (3, 0, 700)] {
         note(ledger, n, |p| p.content = content(n, to));
         let mut copy = store.create_temporary(id(n), gs(10), chunk(512)).await?;
@@ -202,7 +203,7 @@ async fn pipelines(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
         write_on(ledger, &mut writer, n, to, "").await?;
         finish_on(ledger, writer, n, 12).await?;
     }
-    // A repeated close: first of an open replica, then of the closed one.
+    // Retry a close, first on an open replica and then on the finalized one.
     for (n, length) in [(4, 5000), (5, 33_333)] {
         let mut writer = create_on(ledger, store, n, content(n, length)).await?;
         write_on(ledger, &mut writer, n, length, "flush").await?;
@@ -218,7 +219,7 @@ async fn pipelines(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
             });
         }
     }
-    // An append that is set up, abandoned, and set up again.
+    // Set up an append, abandon it, and set it up again.
     for (n, length, to) in [(6, 4001, 6000), (7, 40_000, 45_001)] {
         let data = content(n, to);
         let mut writer = create_on(ledger, store, n, data[..length].to_vec()).await?;
@@ -238,7 +239,7 @@ async fn pipelines(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Which history is run.
+/// The sequence of operations to run.
 #[derive(Clone, Copy, Debug)]
 enum Course {
     Everything,
@@ -247,8 +248,9 @@ enum Course {
 
 const COURSES: [Course; 2] = [Course::Everything, Course::Pipelines];
 
-/// Opens the store after a crash. All that was promised must be there, and all that is there must be right. With `alive` the
-/// machine went on, and only the process died: then hflush counts, too.
+/// Opens the store after a crash and checks that all guaranteed data is present and that all data
+/// present is correct. If `alive` is set, only the process died, so hflushed data must have
+/// survived as well.
 async fn check(
     disk: &TestDisk,
     options: StoreOptions,
@@ -304,7 +306,7 @@ async fn check(
             got.len()
         );
     }
-    // The next start finds the same again, and the store works.
+    // The store still works, and another restart finds the same replicas.
     put(&store, 99, 1, &content(99, 5000), chunk(512)).await;
     let before: Vec<Block> = store.finalized(StorageUuid(1));
     drop(store);
@@ -338,8 +340,8 @@ fn courses() -> impl Iterator<Item = (Course, StoreOptions)> {
         .flat_map(|course| kinds().map(|options| (course, options)))
 }
 
-/// Runs a course, with a fault after so many operations. Returns the disk, the promises, whether the course got to its end,
-/// and the number of disk operations.
+/// Runs `course`, optionally injecting a fault after the given number of operations. Returns the
+/// disk, the guarantees, whether the run completed, and the number of disk operations.
 fn run(
     course: Course,
     options: StoreOptions,
@@ -363,8 +365,9 @@ fn run(
     })
 }
 
-/// Power fails at every operation. Of up to 6 unsynced changes every subset survives in turn, of more 32 random subsets; and
-/// changes torn at 512 bytes.
+/// Cuts the power at every operation. With up to 6 unsynced changes, the test tries every subset of
+/// surviving changes. With more, it tries 32 random subsets. It also tears changes at 512-byte
+/// boundaries.
 #[test]
 fn a_power_failure_at_any_operation_breaks_no_promise() {
     for (course, options) in courses() {
@@ -407,7 +410,8 @@ fn a_power_failure_at_any_operation_breaks_no_promise() {
     }
 }
 
-/// The process is killed at every operation. What the kernel has completed is there, so hflushed bytes survive, too.
+/// Kills the process at every operation. Writes that the kernel has completed are kept, so hflushed
+/// bytes must survive as well.
 #[test]
 fn flushed_bytes_survive_the_death_of_the_process() {
     for (course, options) in courses() {
@@ -429,9 +433,10 @@ fn flushed_bytes_survive_the_death_of_the_process() {
     }
 }
 
-/// The process is killed, or power fails, at every operation. The next process writes and closes a block, and ends in one of
-/// these ways, too. What the first one left in the page cache, names of extents included, must be durable before the second
-/// builds on it. What the first one left torn must be verified again by the third.
+/// Kills the process or cuts the power at every operation. A second process then writes and closes
+/// a block, and is stopped in one of the same two ways. Anything that the first process left in the
+/// page cache, including the directory entries of extents, must be durable before the second
+/// depends on it. A third process must verify again anything that the first left torn.
 #[test]
 fn a_second_crash_breaks_no_promise() {
     for (course, options) in courses() {
@@ -465,8 +470,9 @@ fn a_second_crash_breaks_no_promise() {
     }
 }
 
-/// A process is killed while it deletes a replica. The next one writes another replica into the freed slot, and power fails.
-/// The slot was free in the page cache only: it must not come back with the old header and the new bytes.
+/// A process is killed while deleting a replica. The next process writes another replica to the
+/// freed slot, and then the power fails. The slot was freed only in the page cache, and it must not
+/// come back with the old header and the new data.
 #[test]
 fn a_slot_freed_by_a_killed_process_is_free_before_it_is_written() {
     let (one, other) = (content(1, 9000), content(2, 9000));
@@ -475,7 +481,7 @@ fn a_slot_freed_by_a_killed_process_is_free_before_it_is_written() {
         let deleted = block_on(async {
             let (store, _) = open(&disk, small()).await;
             put(&store, 1, 1, &one, chunk(512)).await;
-            // The header of this one, in another extent, vouches for the first.
+            // This replica is in a different extent, and its header vouches for the first one.
             put(&store, 3, 1, &content(3, 900), chunk(512)).await;
             disk.inject(k, Fault::Crash);
             match store.delete(id(1), gs(1)).await {
@@ -515,8 +521,8 @@ fn a_slot_freed_by_a_killed_process_is_free_before_it_is_written() {
     }
 }
 
-/// Every operation fails once, with an error or because the disk is full, and the machine crashes right after. No
-/// acknowledgement was false, and no replica is in a wrong state.
+/// Fails each operation in turn with an I/O error or a disk-full error, then crashes the machine.
+/// Every acknowledgment must hold, and no replica may end up in the wrong state.
 #[test]
 fn a_failed_disk_operation_is_reported_and_breaks_no_promise() {
     for (course, options) in courses() {
@@ -552,7 +558,7 @@ fn a_failed_disk_operation_is_reported_and_breaks_no_promise() {
     }
 }
 
-/// Every operation of a start fails once. The next start finds everything.
+/// Fails each disk operation of startup in turn. The next startup must find all of the data.
 #[test]
 fn a_failed_start_loses_nothing() {
     for (course, options) in courses() {
@@ -594,7 +600,7 @@ enum Now {
     Closed(u64),
 }
 
-/// One random step on block `n`.
+/// Performs one random operation on block `n`.
 async fn step(
     store: &Store,
     ledger: &Ledger,
@@ -684,7 +690,7 @@ async fn step(
     }
 }
 
-/// Block recovery to a random length.
+/// Runs block recovery, truncating the block to a random length.
 async fn cut(
     store: &Store,
     ledger: &Ledger,
@@ -713,7 +719,7 @@ async fn cut(
     Ok(Now::Closed(stamp + 1))
 }
 
-/// Random histories of a few blocks, with a crash at a random operation.
+/// Runs random histories on a few blocks and crashes at a random operation.
 #[test]
 fn a_crash_in_a_random_history_breaks_no_promise() {
     let mut crashes = 0;

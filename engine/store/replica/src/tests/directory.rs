@@ -1,4 +1,4 @@
-//! The directory scanner's comparison: missing, extra and short files.
+//! Tests that the directory scanner detects missing, extra and truncated files.
 
 use super::*;
 use crate::testing::{Keep, block_on};
@@ -17,7 +17,8 @@ async fn compare(store: &Store) -> DirectoryFindings {
         .expect("compares")
 }
 
-/// A store with three FINALIZED replicas, an open one and a deleted one: nothing to find.
+/// Builds a store with three FINALIZED replicas, one open replica and one deleted replica, and
+/// checks that the scanner finds no problems.
 async fn filled(options: StoreOptions) -> (TestDisk, Store) {
     let disk = &TestDisk::default();
     let (store, _) = open(disk, options).await;
@@ -46,7 +47,8 @@ async fn filled(options: StoreOptions) -> (TestDisk, Store) {
     (disk, store)
 }
 
-/// A replica whose file was removed behind the store's back leaves the map, and is reported once. The others stay.
+/// A replica whose file was removed behind the store's back is dropped from the map and reported
+/// once. Other replicas are unaffected.
 #[test]
 fn a_missing_file_leaves_the_map_and_is_named() {
     block_on(async {
@@ -58,13 +60,14 @@ fn a_missing_file_leaves_the_map_and_is_named() {
         let again = compare(&store).await;
         assert_eq!((again.compared, again.missing), (2, Vec::new()));
         assert_eq!(read_all(&store, 1).await, Ok(content(1, 9_000)));
-        // The block may come here again.
+        // The block can be stored here again.
         put(&store, 2, 11, &content(2, 9_000), chunk(512)).await;
         assert_eq!(compare(&store).await.compared, 3);
     });
 }
 
-/// A replica whose file or extent was cut behind the store's back is reported as short, and does not verify.
+/// A replica whose file or extent was truncated behind the store's back is reported as short and
+/// fails verification.
 #[test]
 fn a_short_file_or_extent_is_suspect_and_bad() {
     for options in [small(), files_only()] {
@@ -93,7 +96,7 @@ fn a_short_file_or_extent_is_suspect_and_bad() {
     }
 }
 
-/// The disk of these tests: a file that is put beside others replaces none of them.
+/// Checks the test disk itself: adding a file must not replace an existing one.
 #[test]
 fn a_file_put_on_the_disk_replaces_no_other() {
     block_on(async {
@@ -105,7 +108,7 @@ fn a_file_put_on_the_disk_replaces_no_other() {
     });
 }
 
-/// A file of a block the map does not know is named and left alone; a lost extent is named.
+/// A file whose block is not in the map is reported and left alone. A lost extent is also reported.
 #[test]
 fn an_extra_file_and_a_lost_extent_are_named() {
     block_on(async {
@@ -129,7 +132,7 @@ fn an_extra_file_and_a_lost_extent_are_named() {
     });
 }
 
-/// A FINALIZED replica whose file is gone counts as bad when it is read.
+/// A FINALIZED replica whose file is missing is reported as corrupt when it is read.
 #[test]
 fn a_missing_file_is_bad_when_it_is_verified() {
     block_on(async {

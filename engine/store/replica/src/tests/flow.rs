@@ -1,4 +1,4 @@
-//! Writing, reading and deleting without crashes.
+//! Tests writing, reading and deleting in the absence of crashes.
 
 use super::*;
 use crate::VerifyOutcome;
@@ -6,7 +6,8 @@ use crate::testing::{Fault, Keep, block_on, poll_and_drop};
 use futures_util::future::join_all;
 use hadal_env::{Disk, File, OpenOptions};
 
-/// Bytes are read back as written, whatever the length and chunk size, from slots and from files, also after a restart.
+/// Data reads back unchanged for any length and chunk size, from both slots and files, before and
+/// after a restart.
 #[test]
 fn what_was_written_is_read_back() {
     for options in [small(), files_only()] {
@@ -85,7 +86,8 @@ fn reads_any_range_widened_to_chunks() {
     });
 }
 
-/// A small replica costs no file and no directory flush, and concurrent ones share device flushes.
+/// A small replica needs no new file and no directory flush, and concurrent small replicas share
+/// device flushes.
 #[test]
 fn small_replicas_share_a_file_and_its_flushes() {
     let options = StoreOptions {
@@ -125,7 +127,8 @@ fn small_replicas_share_a_file_and_its_flushes() {
     });
 }
 
-/// Each stored byte is copied once, and a file costs two flushes: one for its data, one for its name.
+/// Each stored byte is copied once, and a file takes two flushes: one for its data and one for its
+/// directory entry.
 #[test]
 fn a_large_replica_is_copied_once_and_flushed_once() {
     block_on(async {
@@ -184,8 +187,8 @@ fn a_wrong_chunk_is_refused_and_named() {
     });
 }
 
-/// Clients send a partial chunk again after a flush, or continue inside it (append), and send whole packets again after a
-/// pipeline recovery. A resend with other bytes is noticed.
+/// Clients resend a partial chunk after a flush, continue mid-chunk on append, and resend whole
+/// packets after a pipeline recovery. The store detects a resend that carries different data.
 #[test]
 fn resent_bytes_are_checked_and_skipped() {
     for options in [small(), files_only()] {
@@ -221,8 +224,9 @@ fn resent_bytes_are_checked_and_skipped() {
     }
 }
 
-/// A reader of an open replica sees what is on disk and acknowledged downstream, even if that ends inside a chunk. A copy
-/// made from it can join the pipeline and ends up as the exact block.
+/// A reader of an open replica sees the data that is on disk and acknowledged downstream, even if
+/// it ends mid-chunk. A replica copied from that reader can join the pipeline and ends up identical
+/// to the block.
 #[test]
 fn an_open_replica_is_readable_up_to_what_was_acknowledged() {
     for options in [small(), files_only()] {
@@ -331,7 +335,7 @@ fn space_is_reserved_used_and_given_back() {
     });
 }
 
-/// A full disk is an error of the write, not of the volume; what was there stays readable.
+/// A full disk fails the write but not the volume, and existing data stays readable.
 #[test]
 fn a_full_disk_is_out_of_space_and_nothing_else() {
     block_on(async {
@@ -367,7 +371,8 @@ fn a_full_disk_is_out_of_space_and_nothing_else() {
     });
 }
 
-/// A flush that finds no space has lost bytes, like any other failed flush. It fails the volume and is not tried again.
+/// A flush that runs out of space has lost data, like any other failed flush. It fails the volume
+/// and is not retried.
 #[test]
 fn a_flush_without_space_fails_the_volume() {
     for options in [small(), files_only()] {
@@ -399,7 +404,8 @@ fn a_flush_without_space_fails_the_volume() {
     }
 }
 
-/// Bytes acknowledged without a flush become readable when the replica is flushed to be copied.
+/// Bytes that were acknowledged without a flush become readable once the replica is flushed for a
+/// transfer.
 #[test]
 fn acknowledged_bytes_are_flushed_for_a_copy() {
     for options in [small(), files_only()] {
@@ -418,7 +424,7 @@ fn acknowledged_bytes_are_flushed_for_a_copy() {
     }
 }
 
-/// A reader ends with an error when the replica is truncated before the bytes it still wants.
+/// A reader fails if the bytes it has yet to read are truncated away.
 #[test]
 fn a_reader_overtaken_by_a_truncation_ends() {
     for left in [1, 512, 20_000, 32_768, 33_000, 49_151] {
@@ -450,7 +456,8 @@ fn a_reader_overtaken_by_a_truncation_ends() {
     }
 }
 
-/// A reader whose slot is freed before it is read ends with an error. That error is not corruption: the replica is just gone.
+/// A reader fails if its slot is freed before the read. The error must not indicate corruption,
+/// because the replica was only deleted.
 #[test]
 fn a_reader_overtaken_by_a_deletion_is_not_told_of_corruption() {
     block_on(async {
@@ -464,7 +471,7 @@ fn a_reader_overtaken_by_a_deletion_is_not_told_of_corruption() {
     });
 }
 
-/// A writer that can neither be finished nor kept for recovery frees its buffers.
+/// A writer frees its buffers even if it cannot be finished or kept for recovery.
 #[test]
 fn a_writer_that_ends_in_an_error_keeps_no_buffer() {
     block_on(async {
@@ -491,8 +498,8 @@ fn a_writer_that_ends_in_an_error_keeps_no_buffer() {
     });
 }
 
-/// An idle writer keeps no buffer, and goes on as if it had one: whatever it wrote and flushed before, wherever its bytes
-/// are, and whatever comes next.
+/// An idle writer releases its buffer and later resumes correctly, regardless of what it has
+/// written and flushed, where its data is stored, and which operation comes next.
 #[test]
 fn an_idle_writer_keeps_no_buffer_and_goes_on() {
     for options in [small(), files_only()] {
@@ -578,7 +585,7 @@ fn an_idle_writer_keeps_no_buffer_and_goes_on() {
     }
 }
 
-/// The slot of a deleted replica is not given to another one while somebody still reads it.
+/// A deleted replica's slot is not reused while a reader still has it open.
 #[test]
 fn a_reader_outlives_the_replica_it_reads() {
     block_on(async {
@@ -604,7 +611,7 @@ fn a_reader_outlives_the_replica_it_reads() {
     });
 }
 
-/// Calls may be dropped at any point: the next call waits for the writes they left.
+/// A call can be canceled at any point. The next call waits for any writes that it left in flight.
 #[test]
 fn calls_may_be_dropped_at_any_point() {
     for seed in 0..300 {
@@ -645,7 +652,7 @@ fn calls_may_be_dropped_at_any_point() {
     }
 }
 
-/// A deletion may be dropped at any point and repeated.
+/// A deletion can be canceled at any point and retried.
 #[test]
 fn a_dropped_deletion_can_be_repeated() {
     for options in [small(), files_only()] {
@@ -669,7 +676,7 @@ fn a_dropped_deletion_can_be_repeated() {
     }
 }
 
-/// The bytes of a replica are where the store says: in a file, in a tail record, in a slot.
+/// `locate` finds a replica's data, whether it is in a file, a tail record or a slot.
 #[test]
 fn a_replica_is_located() {
     for (options, length) in [
@@ -706,7 +713,7 @@ fn a_replica_is_located() {
     }
 }
 
-/// When a volume is taken out of use, its replicas go with it. The other volume serves on.
+/// Taking a volume out of service removes its replicas. The other volume keeps serving.
 #[test]
 fn a_volume_can_be_taken_out_of_use() {
     block_on(async {

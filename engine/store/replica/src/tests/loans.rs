@@ -1,4 +1,4 @@
-//! Replicas that are lent to programs on the same host.
+//! Tests lending replicas to programs on the same host.
 
 use super::*;
 use crate::testing::{Keep, block_on};
@@ -17,7 +17,7 @@ impl Borrower for Recorder {
 
 const DATA_FILE: &str = "/d1/replicas/blk_1";
 
-/// Borrows block 1, and checks that the loan is exactly `data`.
+/// Borrows block 1 and checks that the loan contains exactly `data`.
 async fn borrow(disk: &TestDisk, store: &Store, data: &[u8]) -> Arc<Recorder> {
     let recorder = Arc::new(Recorder::default());
     let borrower: Arc<dyn Borrower> = recorder.clone();
@@ -92,7 +92,7 @@ fn a_data_file_is_the_bare_block_and_its_end_is_repaired() {
     });
 }
 
-/// Checksums that were computed from the data would hide damage from the borrower.
+/// Checksums recomputed from the data would hide corruption from the borrower.
 #[test]
 fn a_loan_has_the_stored_checksums() {
     block_on(async {

@@ -1,4 +1,4 @@
-//! Which operation is for replicas in which state, and block recovery.
+//! Tests which operations are allowed in each replica state, and tests block recovery.
 
 use super::*;
 use crate::RecoveryInfo;
@@ -6,7 +6,8 @@ use crate::testing::block_on;
 
 const LENGTH: u64 = 5000;
 
-/// A store with a replica in each state: 1 FINALIZED, 2 TEMPORARY, 3 RBW, 4 RWR, 5 RUR; all with stamp 10.
+/// Builds a store with one replica in each state: 1 is FINALIZED, 2 is TEMPORARY, 3 is RBW, 4 is
+/// RWR and 5 is RUR. All have generation stamp 10.
 async fn every_state(options: StoreOptions) -> Store {
     let disk = TestDisk::default();
     let (store, _) = open(&disk, options).await;
@@ -38,7 +39,7 @@ async fn every_state(options: StoreOptions) -> Store {
     store
 }
 
-/// What an operation answered, in one or two words.
+/// Summarizes the result of an operation as a short label.
 fn word<T>(result: Result<T, StoreError>) -> &'static str {
     match result {
         Ok(_) => "ok",
@@ -51,11 +52,12 @@ fn word<T>(result: Result<T, StoreError>) -> &'static str {
     }
 }
 
-/// Every operation on a replica in every state, as in HDFS. One that is refused changes nothing.
+/// Runs every operation on a replica in every state and expects the same results as HDFS. A
+/// rejected operation must have no effect.
 #[test]
 fn an_operation_runs_only_in_the_states_it_is_for() {
     let neither = "unfinalised and non-RBW";
-    // In the order FINALIZED, TEMPORARY, RBW, RWR, RUR, absent.
+    // The columns are FINALIZED, TEMPORARY, RBW, RWR, RUR and absent.
     let rows: [(&str, [&str; 6]); 6] = [
         (
             "append",
@@ -137,7 +139,8 @@ fn an_operation_runs_only_in_the_states_it_is_for() {
     }
 }
 
-/// A copy replaces an older TEMPORARY or RBW replica, never a replica that may be the last good one.
+/// A transfer replaces an older TEMPORARY or RBW replica, but never one that could be the last good
+/// replica.
 #[test]
 fn a_temporary_replica_is_replaced_by_a_newer_stamp_only() {
     block_on(async {
@@ -167,7 +170,7 @@ fn a_temporary_replica_is_replaced_by_a_newer_stamp_only() {
     });
 }
 
-/// An append without room for it leaves the replica as it was.
+/// An append that does not fit on the volume leaves the replica unchanged.
 #[test]
 fn an_append_without_room_changes_nothing() {
     block_on(async {
@@ -191,7 +194,8 @@ fn an_append_without_room_changes_nothing() {
     });
 }
 
-/// A request with a stamp or length that does not fit the replica is outdated, or the replica is.
+/// If the generation stamp or length in a request does not match the replica, then either the
+/// request or the replica is stale.
 #[test]
 fn wrong_stamps_and_lengths_are_refused() {
     block_on(async {
@@ -241,7 +245,8 @@ fn wrong_stamps_and_lengths_are_refused() {
     });
 }
 
-/// A recovery with a higher id takes over, one with a lower or equal id is refused. The answer names the original state.
+/// A recovery with a higher ID takes over, and one with a lower or equal ID is rejected. The result
+/// includes the original state.
 #[test]
 fn only_a_newer_recovery_preempts_a_running_one() {
     block_on(async {
@@ -278,7 +283,7 @@ fn only_a_newer_recovery_preempts_a_running_one() {
     });
 }
 
-/// An outdated replica, a copy in flight and a missing one take no part in a recovery.
+/// Stale, TEMPORARY and missing replicas do not take part in recovery.
 #[test]
 fn unfit_replicas_take_no_part_in_recovery() {
     block_on(async {
@@ -303,8 +308,9 @@ fn unfit_replicas_take_no_part_in_recovery() {
     });
 }
 
-/// The end of a recovery must name the running recovery and the length the replica had. Then the replica is FINALIZED with
-/// the new stamp and length, from every original state, also after a restart.
+/// Completing a recovery requires the current recovery ID and the replica's previous length. The
+/// replica then becomes FINALIZED with the new generation stamp and length, whatever its original
+/// state, even after a restart.
 #[test]
 fn a_recovery_ends_only_with_its_own_id_and_length() {
     for options in [
@@ -350,7 +356,7 @@ fn a_recovery_ends_only_with_its_own_id_and_length() {
     }
 }
 
-/// A recovery, a take-over and a deletion stop the writer; a recovery keeps what it received.
+/// Recovery, takeover and deletion all stop the writer. Recovery keeps the data received so far.
 #[test]
 fn a_writer_is_stopped_by_recovery_take_over_and_deletion() {
     for options in [
@@ -419,7 +425,7 @@ fn a_writer_is_stopped_by_recovery_take_over_and_deletion() {
     }
 }
 
-/// Append, close, append again, over restarts, with lost connections and raised stamps.
+/// Appends and closes repeatedly across restarts, with lost connections and generation stamp bumps.
 #[test]
 fn append_close_and_bump_over_restarts() {
     for options in [

@@ -1,4 +1,4 @@
-//! Tests of the store on a disk in memory that fails and crashes.
+//! Store tests that run on an in-memory disk with injected failures and crashes.
 
 mod caching;
 mod crash;
@@ -28,7 +28,7 @@ use store_record::checksum::crc32c;
 type Store = ReplicaStore<TestDisk>;
 type Writer = ReplicaWriter<TestDisk>;
 
-/// Small sizes, so that few bytes reach every case.
+/// Options with small sizes, so that a little data is enough to reach every code path.
 fn small() -> StoreOptions {
     StoreOptions {
         group_bytes: 16 << 10,
@@ -39,7 +39,7 @@ fn small() -> StoreOptions {
     }
 }
 
-/// Every replica in a file of its own.
+/// Options that give every replica its own file.
 fn files_only() -> StoreOptions {
     StoreOptions {
         small_bytes: 0,
@@ -97,7 +97,7 @@ fn chunk(bytes_per_checksum: u32) -> CreateSpec {
     }
 }
 
-/// Bytes that differ everywhere and between seeds.
+/// Generates pseudorandom data that differs by offset and by seed.
 fn content(seed: u64, length: usize) -> Vec<u8> {
     let mut rng = Rng(seed.wrapping_mul(77));
     let mut bytes: Vec<u8> = (0..length.div_ceil(8))
@@ -119,12 +119,13 @@ fn checksums(data: &[u8], offset: u64, chunk: usize) -> Vec<u8> {
         .collect()
 }
 
-/// In slices of odd sizes.
+/// Splits `data` into odd-sized slices.
 fn slices(data: &[u8]) -> Vec<Bytes> {
     data.chunks(1431).map(Bytes::copy_from_slice).collect()
 }
 
-/// Sends `data[from..to]` as a client does: packets start on a chunk boundary, known bytes are sent again.
+/// Sends `data[from..to]` the way a client does. Packets start on a chunk boundary, so some bytes
+/// may be resent.
 async fn send(writer: &mut Writer, data: &[u8], from: usize, to: usize) -> Result<(), StoreError> {
     let chunk = writer.info().bytes_per_checksum as usize;
     let mut at = from / chunk * chunk;
@@ -144,7 +145,7 @@ async fn send(writer: &mut Writer, data: &[u8], from: usize, to: usize) -> Resul
     Ok(())
 }
 
-/// Reads as a client does: every chunk against its checksum.
+/// Reads the way a client does, verifying the checksum of every chunk.
 async fn read(store: &Store, n: u64, offset: u64, length: u64) -> Result<Vec<u8>, String> {
     let mut reader = store
         .open_reader(id(n), gs(0), offset, length)
@@ -181,7 +182,7 @@ async fn read_all(store: &Store, n: u64) -> Result<Vec<u8>, String> {
     read(store, n, 0, length).await
 }
 
-/// Writes and finishes a replica.
+/// Writes and finalizes a replica.
 async fn put(store: &Store, n: u64, stamp: u64, data: &[u8], spec: CreateSpec) -> Block {
     let mut writer = store
         .create_rbw(id(n), gs(stamp), spec)
@@ -195,7 +196,8 @@ fn state(store: &Store, n: u64) -> Option<ReplicaState> {
     store.get(id(n)).map(|info| info.state)
 }
 
-/// The bytes of a replica in any state. An RWR is not readable, so it is first recovered at its full length.
+/// Reads a replica in any state. An RWR replica is not readable, so it is first recovered at its
+/// full length.
 async fn read_recovered(store: &Store, n: u64) -> Result<Vec<u8>, String> {
     let info = store.get(id(n)).ok_or("absent")?;
     if info.state == ReplicaState::Rwr {

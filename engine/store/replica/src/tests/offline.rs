@@ -1,4 +1,4 @@
-//! Replicas that are verified in their files, without a store.
+//! Tests verifying replicas directly from their files, without a store.
 
 use super::rot::file_with;
 use super::*;
@@ -7,7 +7,8 @@ use crate::{VerifyOutcome, compute_checksums, meta_path, verify_file};
 use hadal_env::Disk;
 use std::path::{Path, PathBuf};
 
-/// A disk with a FINALIZED replica of these bytes. Also returns its file, and where its first byte is in there.
+/// Creates a disk with a FINALIZED replica of `data`. Also returns the replica's file and the
+/// offset of its first byte.
 async fn stored(options: StoreOptions, data: &[u8]) -> (TestDisk, PathBuf, usize) {
     let disk = TestDisk::default();
     let (store, _) = open(&disk, options).await;
@@ -41,7 +42,7 @@ fn damage_is_found_without_a_store() {
     }
 }
 
-/// With the new meta file, the bytes count as good as they are.
+/// With the new meta file, the data passes verification as it is.
 #[test]
 fn checksums_are_computed_for_what_is_there() {
     block_on(async {

@@ -1,4 +1,4 @@
-//! Restarts: what is found, kept, removed, reported.
+//! Tests which replicas a restart finds, keeps, removes and reports.
 
 use super::*;
 use crate::testing::{Keep, block_on};
@@ -13,7 +13,7 @@ fn file_of(disk: &TestDisk, prefix: &str) -> PathBuf {
     disk.files().into_iter().find(named).expect("file")
 }
 
-/// The disk after the process was killed with an RBW of `length` flushed bytes.
+/// Returns the disk left by a process that was killed after flushing `data` to an RBW replica.
 async fn killed(options: StoreOptions, data: &[u8], bytes_per_checksum: u32) -> TestDisk {
     let disk = TestDisk::default();
     let (store, _) = open(&disk, options).await;
@@ -26,7 +26,8 @@ async fn killed(options: StoreOptions, data: &[u8], bytes_per_checksum: u32) -> 
     disk.after_crash(Keep::All)
 }
 
-/// After a restart an RBW is an RWR of what was flushed. No reader sees it before block recovery.
+/// After a restart, an RBW replica becomes an RWR replica with the flushed data. It is invisible to
+/// readers until block recovery.
 #[test]
 fn an_rbw_is_an_rwr_of_its_flushed_length_after_a_restart() {
     for options in [small(), files_only()] {
@@ -51,7 +52,7 @@ fn an_rbw_is_an_rwr_of_its_flushed_length_after_a_restart() {
     }
 }
 
-/// HDFS's checksums of files depend on it.
+/// HDFS file checksums depend on the writer's CRC settings.
 #[test]
 fn the_writers_choice_of_a_crc_is_kept() {
     for options in [small(), files_only()] {
@@ -83,8 +84,9 @@ fn the_writers_choice_of_a_crc_is_kept() {
     }
 }
 
-/// A replica is synced in a slot and then grows into a file, which is in the page cache only when the process is killed. The
-/// next start must sync that file before it frees the slot: else a power failure loses both.
+/// A replica is synced in a slot and then grows into a file, which is still only in the page cache
+/// when the process is killed. The next startup must sync that file before freeing the slot, or a
+/// power failure would lose both.
 #[test]
 fn synced_bytes_survive_a_kill_and_then_a_power_failure() {
     for keep in [Keep::Mask(0), Keep::Torn(1), Keep::Torn(2), Keep::Torn(3)] {
@@ -109,8 +111,8 @@ fn synced_bytes_survive_a_kill_and_then_a_power_failure() {
     }
 }
 
-/// The header of a slot vouches for all slots written before it. So the start syncs slots that a killed process left in the
-/// page cache, before it writes another one.
+/// A slot's header vouches for all earlier slots. Startup must therefore sync any slots that a
+/// killed process left in the page cache before it writes a new one.
 #[test]
 fn slots_left_in_the_page_cache_are_durable_before_the_next_one_is() {
     for keep in (0..24)
@@ -127,7 +129,8 @@ fn slots_left_in_the_page_cache_are_durable_before_the_next_one_is() {
             let disk = disk.after_crash(Keep::Cached);
             let (store, report) = open(&disk, small()).await;
             assert_eq!(report.finalized, 1);
-            // Of another size, and so in another file, which alone is flushed for it.
+            // This replica has a different size, so it goes to a different extent, and only that
+            // extent is flushed.
             put(&store, 2, 10, &other, chunk(512)).await;
             assert_ne!(
                 store.locate(id(1)).map(|(path, _)| path),
@@ -141,7 +144,8 @@ fn slots_left_in_the_page_cache_are_durable_before_the_next_one_is() {
     }
 }
 
-/// Of 515 bytes whose last one is damaged, 512 count: those up to the last chunk that verifies.
+/// If the last of 515 bytes is corrupt, the replica keeps 512 bytes, up to the end of the last
+/// valid chunk.
 #[test]
 fn an_rbw_with_a_bad_tail_ends_at_its_last_verified_chunk() {
     block_on(async {
@@ -169,7 +173,7 @@ fn an_rbw_with_a_bad_tail_ends_at_its_last_verified_chunk() {
     });
 }
 
-/// Without the checksum of its last chunk, an RBW is one chunk shorter.
+/// An RBW replica loses its last chunk if that chunk's checksum is missing.
 #[test]
 fn a_chunk_without_its_checksum_does_not_count() {
     block_on(async {
@@ -189,7 +193,8 @@ fn a_chunk_without_its_checksum_does_not_count() {
     });
 }
 
-/// A start removes unfinished copies and deleted replicas. FINALIZED ones stay as they are.
+/// Startup removes incomplete transfers and deleted replicas, and leaves FINALIZED replicas
+/// unchanged.
 #[test]
 fn leftovers_are_removed_and_finalized_replicas_stay() {
     block_on(async {
@@ -226,7 +231,7 @@ fn leftovers_are_removed_and_finalized_replicas_stay() {
     });
 }
 
-/// Bytes acknowledged by hsync survive the loss of everything that was not synced.
+/// Bytes acknowledged by hsync survive even if all unsynced writes are lost.
 #[test]
 fn synced_bytes_survive_the_loss_of_all_else() {
     for options in [small(), files_only()] {
@@ -267,7 +272,8 @@ fn synced_bytes_survive_the_loss_of_all_else() {
     }
 }
 
-/// An RBW with damage below its synced length is corrupt, not short: else block recovery would cut the other replicas to it.
+/// An RBW replica with corruption below its synced length is reported as corrupt rather than
+/// shortened. Otherwise, block recovery would truncate the other replicas to match it.
 #[test]
 fn an_rbw_below_its_synced_length_is_corrupt() {
     block_on(async {
@@ -296,7 +302,7 @@ fn an_rbw_below_its_synced_length_is_corrupt() {
     });
 }
 
-/// Bytes from before a truncation never come back, however the append after it ended.
+/// Truncated bytes never reappear, no matter how the following append ends.
 #[test]
 fn truncated_bytes_do_not_return() {
     for options in [small(), files_only()] {
@@ -419,7 +425,7 @@ fn a_directory_of_somebody_else_or_in_use_is_refused_by_name() {
     });
 }
 
-/// A failed write fails its volume, finally; the others keep serving.
+/// A failed write permanently fails its volume. The other volumes keep serving.
 #[test]
 fn a_failed_volume_leaves_the_others_serving() {
     block_on(async {
@@ -479,7 +485,7 @@ fn a_failed_volume_leaves_the_others_serving() {
     });
 }
 
-/// The same block on two volumes: the newer one stays.
+/// If a block exists on two volumes, the newer replica is kept.
 #[test]
 fn a_block_on_two_volumes_is_kept_once() {
     block_on(async {

@@ -1,4 +1,4 @@
-//! No flipped bit, cut or misplaced sector makes a reader see wrong bytes.
+//! Tests that bit flips, truncation and misplaced sectors never cause a reader to see wrong data.
 
 use super::*;
 use crate::testing::{Keep, block_on};
@@ -15,14 +15,14 @@ pub(super) fn file_with(disk: &TestDisk, n: u64, options: StoreOptions) -> PathB
         .expect("an extent")
 }
 
-/// Every file that holds a part of block 1.
+/// Returns every file that holds part of block 1.
 fn files_of(disk: &TestDisk, options: StoreOptions) -> Vec<PathBuf> {
     let path = file_with(disk, 1, options);
     let meta = (options.small_bytes == 0).then(|| meta_path(&path));
     meta.into_iter().chain([path]).collect()
 }
 
-/// Every byte of these files, as its file and its offset.
+/// Returns the file and offset of every byte in those files.
 fn bytes_of(disk: &TestDisk, options: StoreOptions) -> Vec<(PathBuf, usize)> {
     let of_file = |path: PathBuf| (0..disk.content(&path).len()).map(move |at| (path.clone(), at));
     files_of(disk, options)
@@ -31,7 +31,7 @@ fn bytes_of(disk: &TestDisk, options: StoreOptions) -> Vec<(PathBuf, usize)> {
         .collect()
 }
 
-/// A disk with one FINALIZED replica of these bytes.
+/// Creates a disk with one FINALIZED replica of `data`.
 async fn with_replica(options: StoreOptions, data: &[u8], bytes_per_checksum: u32) -> TestDisk {
     let disk = TestDisk::default();
     let (store, _) = open(&disk, options).await;
@@ -39,8 +39,8 @@ async fn with_replica(options: StoreOptions, data: &[u8], bytes_per_checksum: u3
     disk.after_crash(Keep::All)
 }
 
-/// Bits of a 64 KiB replica and its header flip under an open store, in a slot and in a file. Each read fails or gives the
-/// right bytes.
+/// Flips bits in a 64 KiB replica and its header while the store is open, both in a slot and in a
+/// file. Each read must either fail or return the correct data.
 #[test]
 fn every_flipped_bit_of_a_replica_is_noticed_when_read() {
     for small_bytes in [1 << 20, 0] {
@@ -57,7 +57,8 @@ fn every_flipped_bit_of_a_replica_is_noticed_when_read() {
             let (mut noticed, mut unchanged) = (0, 0);
             for (path, byte) in bytes_of(&disk, options) {
                 for bit in 0..8 {
-                    // Every bit where bits differ in meaning, one of eight inside the data.
+                    // Flip every bit in areas that may hold metadata, but only one bit per byte
+                    // elsewhere.
                     if bit != byte % 8 && byte % 4096 >= 512 {
                         continue;
                     }
@@ -81,8 +82,8 @@ fn every_flipped_bit_of_a_replica_is_noticed_when_read() {
     }
 }
 
-/// Flips are noticed at the next start or when the replica is read, by readers and scanner alike. A replica is never
-/// FINALIZED with another length.
+/// Bit flips are detected at the next startup or when the replica is read, by both readers and the
+/// scanner. A replica is never FINALIZED with the wrong length.
 #[test]
 fn every_flipped_bit_is_noticed_after_a_restart() {
     for options in [small(), files_only()] {
@@ -116,7 +117,8 @@ fn every_flipped_bit_is_noticed_after_a_restart() {
     }
 }
 
-/// A file cut anywhere is corrupt at the next start, never a shorter replica.
+/// A file truncated at any offset is reported as corrupt at the next startup, and is never loaded
+/// as a shorter replica.
 #[test]
 fn a_cut_file_is_never_a_shorter_replica() {
     block_on(async {
@@ -124,7 +126,8 @@ fn a_cut_file_is_never_a_shorter_replica() {
         let disk = with_replica(files_only(), &data, 512).await;
         let geometry =
             crate::layout::geometry::Geometry::new(512, files_only().group_bytes).unwrap();
-        // The meta file ends with padding, and the data file with a copy of the tail record.
+        // The meta file ends with padding, and the data file ends with a copy of the tail. Neither
+        // is required.
         let is_needed = |path: &PathBuf, at: usize| match path.extension() {
             Some(_) => (at as u64) < geometry.checksums_end(40_000),
             None => (at as u64) < geometry.whole(40_000),
@@ -154,7 +157,8 @@ fn a_cut_file_is_never_a_shorter_replica() {
     });
 }
 
-/// Any sector may hold zeros, or the sector of another replica or of another place.
+/// Replaces each sector in turn with zeros, with a sector from another replica, and with a sector
+/// from another offset.
 #[test]
 fn lost_and_misdirected_sectors_are_noticed() {
     for options in [small(), files_only()] {
@@ -196,7 +200,8 @@ fn lost_and_misdirected_sectors_are_noticed() {
     }
 }
 
-/// A whole group that a misdirected write put into another block, data and checksums alike, does not verify.
+/// If a misdirected write puts a whole group into another block, the group fails verification even
+/// though its checksums came with it.
 #[test]
 fn a_misdirected_group_does_not_verify() {
     block_on(async {
@@ -236,7 +241,8 @@ fn a_misdirected_group_does_not_verify() {
     });
 }
 
-/// A rotten replica takes no part in block recovery, whatever its state: in a better state than the good ones it would win.
+/// A corrupt replica is excluded from block recovery regardless of its state. Otherwise, it could
+/// win over intact replicas that are in a worse state.
 #[test]
 fn a_rotten_replica_takes_no_part_in_recovery() {
     for options in [small(), files_only()] {

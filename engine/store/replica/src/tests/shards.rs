@@ -1,4 +1,4 @@
-//! A store divided among shards, whose number changes from start to start.
+//! Tests a sharded store whose shard count changes between restarts.
 
 use super::*;
 use crate::StorePart;
@@ -45,14 +45,14 @@ impl Shards {
     }
 }
 
-/// A part must be able to go to another thread.
+/// A part must be `Send`, so that it can move to another thread.
 const _: fn() = || {
     fn is_send<T: Send>() {}
     is_send::<StorePart>();
 };
 
-/// Each start has another number of shards. Every replica stays where it was, the account of space stays the same, and the
-/// reports of all shards add up to that of a single one.
+/// Restarts with a different number of shards each time. No replica moves, space accounting is
+/// unchanged, and the shards' reports add up to the report of a single shard.
 #[test]
 fn another_number_of_shards_moves_nothing() {
     for options in [small(), files_only()] {
@@ -90,8 +90,8 @@ fn another_number_of_shards_moves_nothing() {
     }
 }
 
-/// Several shards write, append and delete; then the machine crashes, again and again. Whatever number of shards comes next
-/// finds all that was acknowledged.
+/// Several shards write, append and delete, and then the machine crashes, over many rounds. Each
+/// restart must find all acknowledged data, whatever the new number of shards.
 #[test]
 fn what_was_acknowledged_survives_crashes_between_numbers_of_shards() {
     for seed in 0..60_u64 {
@@ -149,7 +149,7 @@ fn what_was_acknowledged_survives_crashes_between_numbers_of_shards() {
     }
 }
 
-/// A write that fails in one shard takes the volume from all.
+/// A failed write in one shard fails the volume for all shards.
 #[test]
 fn a_volume_fails_for_all_shards_at_once() {
     block_on(async {
@@ -178,7 +178,8 @@ fn a_volume_fails_for_all_shards_at_once() {
     });
 }
 
-/// On a disk without room for another extent, every shard can still use the free slots of the others.
+/// When the disk has no room for another extent, a shard can still use the free slots of other
+/// shards.
 #[test]
 fn shards_share_the_last_free_slots() {
     block_on(async {
@@ -210,7 +211,7 @@ fn shards_share_the_last_free_slots() {
             let deleted = store.of(n).delete(id(n), gs(10)).await.unwrap();
             store.of(n).collect(deleted).await.unwrap();
         }
-        // Freed slots go back to the shard that gives them out.
+        // Freed slots return to their home shard.
         for n in first.iter().skip(1).take(3).copied() {
             put(store.of(n), n, 10, &content(n, 900), chunk(512)).await;
         }

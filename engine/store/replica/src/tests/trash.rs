@@ -1,4 +1,4 @@
-//! What is set aside while an upgrade is open.
+//! Tests the trash, which keeps replicas while an upgrade is in progress.
 
 use super::*;
 use crate::testing::{Fault, Keep, block_on};
@@ -10,13 +10,13 @@ fn used(store: &Store) -> u64 {
     store.volumes()[0].pool_used
 }
 
-/// As a DataNode does when it is told to delete a replica.
+/// Moves a replica to the trash, as a DataNode does when it receives a delete command.
 async fn set_aside(store: &Store, n: u64, upgrade: TxId) {
     let deleted = store.set_aside(id(n), gs(10), upgrade).await.unwrap();
     store.collect(deleted).await.unwrap();
 }
 
-/// Cuts replica 1 as a truncate does while an upgrade is open.
+/// Truncates replica 1 the way a truncate does during an upgrade.
 async fn cut(store: &Store, length: u64, new_length: u64) -> Result<(), StoreError> {
     store.init_recovery(id(1), gs(10), gs(20)).await?;
     store.set_copy_aside(id(1), UPGRADE).await?;
@@ -55,7 +55,7 @@ fn a_replica_that_was_set_aside_comes_back_as_it_was() {
     }
 }
 
-/// The file was open when the upgrade began, and was removed before it was closed.
+/// The file was open when the upgrade started, and was deleted before it was closed.
 #[test]
 fn an_open_replica_comes_back_with_all_it_had() {
     for options in [small(), files_only()] {
@@ -78,7 +78,8 @@ fn an_open_replica_comes_back_with_all_it_had() {
 fn truncated_bytes_come_back_if_the_cut_is_taken_back() {
     for options in [small(), files_only()] {
         for length in [9_000, 70_000] {
-            // The namespace goes back to before the cut, or to after it. Or it was cut after the rollback, while this disk was away.
+            // The namespace is rolled back to a point either before or after the truncation. In the
+            // third case, the truncation happened after the rollback, while this disk was offline.
             for (last_stamp, given_up, whole) in [(15, 90, true), (25, 90, false), (15, 19, false)]
             {
                 block_on(async {
@@ -103,7 +104,8 @@ fn truncated_bytes_come_back_if_the_cut_is_taken_back() {
     }
 }
 
-/// A copy can take longer than the NameNode waits for a recovery. Then it orders the next one, which finds that copy.
+/// Copying a replica can outlast the NameNode's recovery timeout. The NameNode then starts another
+/// recovery, which reuses the existing copy.
 #[test]
 fn a_repeated_cut_copies_the_replica_once() {
     for options in [small(), files_only()] {
@@ -151,7 +153,8 @@ fn an_emptied_trash_gives_its_room_back() {
     }
 }
 
-/// A replica is cut and then deleted. The power fails meanwhile, and again while it comes back.
+/// A replica is truncated and then deleted. The power fails during those steps, and again while the
+/// replica is being restored.
 #[test]
 fn no_power_failure_loses_what_can_come_back() {
     let keeps = [Keep::Mask(0), Keep::Torn(1), Keep::Torn(2), Keep::All];

@@ -1,4 +1,4 @@
-//! Sectors that cannot be read at a start cost only the replica they belong to.
+//! Tests that an unreadable sector at startup affects only the replica that it belongs to.
 
 use super::*;
 use crate::recovery::unreadable::UNREADABLE_MAX;
@@ -9,7 +9,7 @@ fn file_of(n: u64) -> PathBuf {
     format!("/d1/replicas/blk_{n}.meta").into()
 }
 
-/// A disk with `count` FINALIZED replicas, as found after the process ended.
+/// Returns a disk with `count` FINALIZED replicas, as left by a process that has exited.
 async fn with_replicas(options: StoreOptions, count: u64, length: usize) -> TestDisk {
     let disk = TestDisk::default();
     let (store, _) = open(&disk, options).await;
@@ -19,8 +19,8 @@ async fn with_replicas(options: StoreOptions, count: u64, length: usize) -> Test
     disk.after_crash(Keep::All)
 }
 
-/// The header or tail of a replica file cannot be read. That replica is reported and its file kept aside; the others are
-/// served. The next start no longer sees it.
+/// If a replica file's header or tail is unreadable, that replica is reported and its file is
+/// quarantined, while the other replicas are still served. The next startup no longer sees it.
 #[test]
 fn an_unreadable_sector_costs_one_file() {
     for bytes in [0..512, 4096..4608, 4 * 4096..4 * 4096 + 1] {
@@ -36,7 +36,7 @@ fn an_unreadable_sector_costs_one_file() {
             for n in [1, 3, 4] {
                 assert_eq!(read_all(&store, n).await, Ok(content(n, 20_001)));
             }
-            // The block may be copied here again.
+            // The block can be copied here again.
             put(&store, 2, 10, &content(2, 20_001), chunk(512)).await;
             drop(store);
             let (store, report) = open(&disk.after_crash(Keep::All), files_only()).await;
@@ -46,7 +46,8 @@ fn an_unreadable_sector_costs_one_file() {
     }
 }
 
-/// The header of one slot cannot be read. The other slots of the same read are found, and that slot is not used again.
+/// If one slot's header is unreadable, the other slots in the same read are still found, and the
+/// bad slot is not reused.
 #[test]
 fn an_unreadable_sector_costs_one_slot() {
     block_on(async {
@@ -72,7 +73,8 @@ fn an_unreadable_sector_costs_one_slot() {
     });
 }
 
-/// The data of an open replica must be read at start. If they cannot be, the replica is corrupt.
+/// Startup must read the data of an open replica. If the data is unreadable, the replica is
+/// corrupt.
 #[test]
 fn unreadable_data_of_an_open_slot_is_a_corrupt_replica() {
     block_on(async {
@@ -95,7 +97,8 @@ fn unreadable_data_of_an_open_slot_is_a_corrupt_replica() {
     });
 }
 
-/// With more than a few unreadable replicas the disk is failing: the volume fails, and its files keep their names.
+/// More than a few unreadable replicas indicate a failing disk. The volume is marked as failed, and
+/// its files are not renamed.
 #[test]
 fn many_unreadable_sectors_fail_the_volume() {
     block_on(async {

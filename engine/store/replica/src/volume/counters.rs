@@ -3,7 +3,7 @@
 use crate::StoreCounters;
 use std::cell::Cell;
 
-/// The live form of [`StoreCounters`].
+/// The mutable counterpart of [`StoreCounters`].
 #[derive(Debug, Default)]
 pub(crate) struct Counters(Cell<StoreCounters>);
 

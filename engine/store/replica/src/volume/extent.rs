@@ -5,15 +5,16 @@ use crate::layout::geometry::SlotClass;
 use hadal_env::Disk;
 use std::cell::RefCell;
 
-/// One extent file: `slots` slots of one class, named `x<class>_<number>`. It has no header of its own; a slot's
-/// header names class, extent and slot, and a file cut short by a crash is extended again at the next start.
+/// An extent file, named `x<class>_<number>`, with `slots` slots of one class. The file has no
+/// header of its own, because each slot's header identifies its class, extent and slot. If a crash
+/// leaves the file too short, it is extended at the next startup.
 pub(crate) struct Extent<D: Disk> {
     pub(crate) class: SlotClass,
     pub(crate) number: u32,
     pub(crate) slots: u32,
     pub(crate) file: D::File,
     pub(crate) sync: GroupSync,
-    /// Sequences of completed slot writes that no flush has covered yet.
+    /// The sequence numbers of completed slot writes that have not been flushed yet.
     pub(crate) written: RefCell<Vec<u64>>,
 }
 
@@ -22,13 +23,13 @@ impl<D: Disk> Extent<D> {
         u64::from(slot) * self.class.slot()
     }
 
-    /// Notes that the write of this sequence has completed.
+    /// Records that the write with this sequence number has completed.
     pub(crate) fn wrote(&self, sequence: u64) {
         self.written.borrow_mut().push(sequence);
     }
 }
 
-/// The class and number of an extent's file name.
+/// Parses the class and number from an extent's file name.
 pub(crate) fn parse_extent_name(name: &str) -> Option<(SlotClass, u32)> {
     let (class, number) = name.strip_prefix('x')?.split_once('_')?;
     let class = SlotClass::all().find(|known| known.0.to_string() == class)?;

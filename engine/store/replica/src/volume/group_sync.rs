@@ -1,11 +1,12 @@
-//! Group commit: one device flush serves everybody who waits for one.
+//! Group commit: concurrent callers share a single device flush.
 
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::task::{Poll, Waker};
 
-/// Shares flushes between callers. Each is served by any flush that *starts* after its call: one that runs already may miss
-/// its writes. The first caller runs the flush; if its call is dropped meanwhile, another takes over.
+/// Shares flushes among callers. A caller is satisfied only by a flush that *starts* after its
+/// call, because a flush already in progress may miss its writes. The first caller runs the flush.
+/// If that caller is canceled, another one takes over.
 #[derive(Debug, Default)]
 pub(crate) struct GroupSync {
     state: RefCell<State>,
@@ -33,9 +34,10 @@ impl Drop for Running<'_> {
 }
 
 impl GroupSync {
-    /// Returns once a flush that started after this call has succeeded. Runs `flush` unless another caller does. An error
-    /// goes to the caller whose flush failed, which must make it final (see [`crate::volume::Volume::check`]): the others
-    /// then run their own flush, and it must fail, too.
+    /// Waits until a flush that started after this call has succeeded, running `flush` if no other
+    /// caller does. If a flush fails, only the caller that ran it gets the error, and that caller
+    /// must make the failure permanent (see [`crate::volume::Volume::check`]). The other callers
+    /// then run their own flushes, which must also fail.
     pub(crate) async fn run<E, F>(&self, flush: impl Fn() -> F) -> Result<(), E>
     where
         F: Future<Output = Result<(), E>>,

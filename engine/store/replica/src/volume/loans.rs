@@ -1,4 +1,5 @@
-//! Lends FINALIZED replicas to programs on this host, which read them without the DataNode.
+//! Lends FINALIZED replicas to programs on the same host, which then read them without going
+//! through the DataNode.
 
 use bytes::Bytes;
 use hadal_types::BlockId;
@@ -7,13 +8,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-/// Why a loan ends.
+/// The reason a loan was recalled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Recall {
-    /// The replica is gone. Files that are open keep their content.
+    /// The replica was removed. Files that are already open keep their contents.
     Removed,
     /// The replica is about to be appended to or truncated, so its data file will no longer match
-    /// the checksums of the loan.
+    /// the loan's checksums.
     Changed,
 }
 
@@ -23,23 +24,24 @@ pub trait Borrower: Send + Sync {
     fn recall(&self, reason: Recall);
 }
 
-/// The bytes of a lent replica.
+/// The data of a lent replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LentData {
-    /// A file with exactly these bytes. It never holds another block.
+    /// A file that contains exactly the replica's data. It is never reused for another block.
     File(PathBuf),
-    /// A copy. Small replicas share a file with other blocks, so that file is never lent.
+    /// A copy of the data. A small replica shares its file with other blocks, so that file is never
+    /// lent.
     Copy(Bytes),
 }
 
-/// A replica as it was when it was lent.
+/// A snapshot of a replica at the time it was lent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Loan {
-    /// Its bytes.
+    /// The replica's data, as a file or as a copy.
     pub data: LentData,
     /// Data bytes per checksum.
     pub bytes_per_checksum: u32,
-    /// The stored CRC32C of each chunk, so that the borrower notices damage to the data.
+    /// The stored CRC32C of each chunk, so that the borrower can detect corruption.
     pub checksums: Vec<u32>,
 }
 
@@ -47,7 +49,7 @@ pub struct Loan {
 #[derive(Default)]
 pub(crate) struct Loans {
     borrowers: RefCell<BTreeMap<BlockId, Vec<Weak<dyn Borrower>>>>,
-    /// How many loans may be added before those that have ended are swept out.
+    /// Number of loans that can be added before the next sweep for ended loans.
     until_sweep: Cell<usize>,
 }
 

@@ -1,4 +1,4 @@
-//! One data directory as a shard uses it.
+//! A shard's view of one data directory.
 
 pub(crate) mod counters;
 pub(crate) mod extent;
@@ -26,14 +26,15 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Directory of the replicas that have files of their own.
+/// Subdirectory for replicas that have their own files.
 pub(crate) const REPLICAS: &str = "replicas";
-/// Directory of the extents.
+/// Subdirectory for extents.
 pub(crate) const EXTENTS: &str = "extents";
-/// Locked while a process uses the volume.
+/// Lock file, held while a process is using the volume.
 const LOCK: &str = "in_use.lock";
 
-/// What a shard needs to open a volume that another shard has opened already. Plain data, so it can go to another thread.
+/// The state that a shard needs to open a volume that another shard has already opened. It is plain
+/// data, so it can be sent to another thread.
 #[derive(Clone, Debug)]
 pub(crate) struct VolumeParts {
     pub(crate) dir: PathBuf,
@@ -45,7 +46,8 @@ pub(crate) struct VolumeParts {
 /// Open extents, by class and number.
 type Extents<D> = BTreeMap<(SlotClass, u32), Rc<Extent<D>>>;
 
-/// An open data directory. Extents are opened by every shard that has replicas in them, or gives out their slots.
+/// An open data directory. A shard opens an extent if it has replicas there or allocates the
+/// extent's slots.
 pub(crate) struct Volume<D: Disk> {
     pub(crate) disk: D,
     pub(crate) dir: PathBuf,
@@ -54,7 +56,7 @@ pub(crate) struct Volume<D: Disk> {
     pub(crate) counters: Rc<Counters>,
     pub(crate) digest_key: DigestKey,
     pub(crate) shared: Arc<Shared>,
-    /// The shard this value belongs to.
+    /// The shard that owns this handle.
     pub(crate) shard: u16,
     replicas_sync: GroupSync,
     extents_sync: GroupSync,
@@ -62,14 +64,14 @@ pub(crate) struct Volume<D: Disk> {
     /// Digest tree of this shard's FINALIZED replicas.
     pub(crate) digest: RefCell<DigestTree>,
     pub(crate) loans: Loans,
-    /// Locked while an extent is added.
+    /// Held while an extent is being added.
     pub(crate) growing: Mutex<()>,
-    /// The lock on the directory, which the first shard holds for all.
+    /// The directory lock, which the first shard holds on behalf of all shards.
     _lock: Option<D::Lock>,
 }
 
 impl<D: Disk> Volume<D> {
-    /// Locks the directory and checks (or, in an empty one, writes) its identity.
+    /// Locks the directory and checks its identity, or writes one if the directory is empty.
     pub(crate) async fn open(
         disk: &D,
         spec: &VolumeSpec,
@@ -88,7 +90,8 @@ impl<D: Disk> Volume<D> {
         let storage = match identity::read(disk, &spec.dir).await? {
             Some(found) => {
                 found.check(&expected, identity.readable, &spec.dir)?;
-                // A process that was killed may have renamed it into place without syncing the directory.
+                // A killed process may have renamed the identity file into place without syncing
+                // the directory.
                 disk.sync_dir(&spec.dir).await?;
                 found.storage
             }
@@ -109,7 +112,7 @@ impl<D: Disk> Volume<D> {
         Ok(Self::new(disk, parts, 0, options, counters, Some(lock)))
     }
 
-    /// The volume as this shard uses it, with nothing in it yet.
+    /// Creates this shard's handle to the volume, initially empty.
     pub(crate) fn new(
         disk: &D,
         parts: VolumeParts,
@@ -137,7 +140,8 @@ impl<D: Disk> Volume<D> {
         })
     }
 
-    /// Notes in the directory in which version the namespace is stored. It never becomes older: a standby that says so is late.
+    /// Records the namespace's format version in the directory. The version never decreases,
+    /// because an older version can only come from a lagging standby.
     pub(crate) async fn set_format(&self, format: FormatVersion) -> Result<(), StoreError> {
         let found = identity::read(&self.disk, &self.dir).await?;
         if let Some(found) = found.filter(|found| found.format < format) {
@@ -147,7 +151,7 @@ impl<D: Disk> Volume<D> {
         Ok(())
     }
 
-    /// What another shard needs to open this volume.
+    /// Returns the state that another shard needs to open this volume.
     pub(crate) fn parts(&self) -> VolumeParts {
         VolumeParts {
             dir: self.dir.clone(),
@@ -159,8 +163,8 @@ impl<D: Disk> Volume<D> {
 
     // ---- extents
 
-    /// Adds an open extent. If another task has opened the same one meanwhile, that one is kept and returned: all writers of
-    /// an extent must share one [`GroupSync`].
+    /// Adds an open extent. If another task has opened the same extent in the meantime, keeps and
+    /// returns that one, because all writers of an extent must share one [`GroupSync`].
     pub(crate) fn add_extent(&self, extent: Extent<D>) -> Rc<Extent<D>> {
         let (class, number) = (extent.class, extent.number);
         self.shared.know_extent(class, number);
@@ -174,7 +178,8 @@ impl<D: Disk> Volume<D> {
         self.extents.borrow().values().cloned().collect()
     }
 
-    /// Closes extents that hold no replica of this shard and whose slots other shards give out.
+    /// Closes the extents that hold none of this shard's replicas and whose slots are allocated by
+    /// another shard.
     pub(crate) fn close_idle_extents(&self) {
         self.extents.borrow_mut().retain(|(_, number), extent| {
             Rc::strong_count(extent) > 1 || self.shared.home(*number) == self.shard
@@ -189,7 +194,7 @@ impl<D: Disk> Volume<D> {
         self.replicas_dir().join(format!("blk_{}", id.0))
     }
 
-    /// Why the volume failed, if it did.
+    /// Returns the cause of the failure, if the volume has failed.
     pub(crate) fn failure(&self) -> Option<String> {
         self.shared.failure().map(str::to_owned)
     }
@@ -198,7 +203,7 @@ impl<D: Disk> Volume<D> {
         self.shared.failure().is_some()
     }
 
-    /// An error if the volume has failed.
+    /// Returns an error if the volume has failed.
     pub(crate) fn alive(&self) -> Result<(), StoreError> {
         match self.shared.failure() {
             None => Ok(()),
@@ -209,16 +214,18 @@ impl<D: Disk> Volume<D> {
         }
     }
 
-    /// Passes a result on, and fails the volume for an error that puts its content in doubt. That is every error but three: a
-    /// failed read, a full disk when space is asked for, and a lack of file descriptors. A *flush* that finds the disk full
-    /// (late allocation, a quota) does fail the volume: it has lost bytes.
+    /// Converts a disk result, and fails the volume if the error casts doubt on its contents. Only
+    /// three errors leave the volume in service: a failed read, a full disk while requesting space,
+    /// and running out of file descriptors. A *flush* that hits a full disk (because of delayed
+    /// allocation or a quota) does fail the volume, because it has lost data.
     pub(crate) fn check<T>(&self, result: Result<T, DiskError>) -> Result<T, StoreError> {
         result.map_err(|error| {
             let asks = matches!(error.op, DiskOp::Write | DiskOp::Allocate | DiskOp::Open);
             if asks && error.is_full() {
                 return StoreError::OutOfSpace { wanted: 0 };
             }
-            // Too many open files, of the process (EMFILE, 24) or of the machine (ENFILE, 23): not the disk's fault.
+            // The process (EMFILE, 24) or the system (ENFILE, 23) has too many open files. That is
+            // not the disk's fault.
             let descriptors = matches!(error.source.raw_os_error(), Some(23 | 24));
             if error.op != DiskOp::Read && !descriptors {
                 self.shared.fail(|| error.to_string());
@@ -227,23 +234,23 @@ impl<D: Disk> Volume<D> {
         })
     }
 
-    /// Fails the volume for this reason.
+    /// Marks the volume as failed because of `error`.
     pub(crate) fn fail(&self, error: &StoreError) {
         self.shared.fail(|| error.to_string());
     }
 
-    /// The next sequence number of this volume.
+    /// Returns the volume's next sequence number.
     pub(crate) fn next_sequence(&self) -> u64 {
         self.shared.next_sequence()
     }
 
-    /// Makes names in `replicas` durable.
+    /// Syncs the `replicas` directory.
     pub(crate) async fn sync_replicas_dir(&self) -> Result<(), StoreError> {
         self.sync_dir(&self.replicas_sync, &self.replicas_dir())
             .await
     }
 
-    /// Makes names in `extents` durable.
+    /// Syncs the `extents` directory.
     pub(crate) async fn sync_extents_dir(&self) -> Result<(), StoreError> {
         self.sync_dir(&self.extents_sync, &self.dir.join(EXTENTS))
             .await
@@ -259,8 +266,9 @@ impl<D: Disk> Volume<D> {
             .await
     }
 
-    /// Reads all of `range`; a file that ends before its last page is [`StoreError::Corrupt`]. (A crash can cut the padding
-    /// of the last page; it reads as zeros.)
+    /// Reads all of `range`. Returns [`StoreError::Corrupt`] if the file ends before the last page
+    /// of the range. A crash can truncate the padding in the last page, so missing bytes there read
+    /// as zeros.
     pub(crate) async fn read(
         &self,
         id: BlockId,
@@ -283,7 +291,7 @@ impl<D: Disk> Volume<D> {
         Ok(buf)
     }
 
-    /// Asks the file system how much room there is.
+    /// Queries the file system for its free space.
     pub(crate) async fn refresh_space(&self) -> Result<(), StoreError> {
         self.alive()?;
         let space = self.check(self.disk.space(&self.dir).await)?;
@@ -291,7 +299,7 @@ impl<D: Disk> Volume<D> {
         Ok(())
     }
 
-    /// Bytes that can still be promised to replicas.
+    /// Returns the number of bytes that replicas can still reserve.
     pub(crate) fn remaining(&self) -> u64 {
         let StoreOptions {
             reserved_bytes,

@@ -1,4 +1,4 @@
-//! What all shards that use a volume share: whether it has failed, its account of space, the order of its writes, and its
+//! Per-volume state that all shards share: failure status, space accounting, write ordering and
 //! free slots.
 
 use super::trashed::Trashed;
@@ -10,38 +10,39 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// The shared state of one volume. The mutex is taken only when a small replica gets or leaves a slot, never for a packet.
+/// The shared state of one volume. The mutex is locked only when a small replica acquires or
+/// releases a slot, never per packet.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    /// Why the volume failed. Never taken back.
+    /// The reason the volume failed. Once set, it is never cleared.
     failed: OnceLock<String>,
     sequence: AtomicU64,
-    /// The account of the disk, which the volumes of other block pools may share.
+    /// Space accounting for the disk, which may be shared with the volumes of other block pools.
     space: DiskSpace,
-    /// Bytes that replicas use here.
+    /// Bytes used by replicas on this volume.
     used: AtomicU64,
     listed: AtomicUsize,
     shards: AtomicU16,
     slots: Mutex<Slots>,
-    /// What is set aside for each upgrade.
+    /// The replicas in the trash, by upgrade.
     trash: Mutex<BTreeMap<TxId, Vec<Trashed>>>,
 }
 
-/// The slots of all extents. Each extent has a home: the shard that gives out its slots. So a shard has few extents of the
-/// others open.
+/// The slots of all extents. Each extent has a home shard that allocates its slots, so a shard
+/// rarely needs to open another shard's extents.
 #[derive(Debug, Default)]
 struct Slots {
-    /// Free ones, by class, home and extent.
+    /// Free slots, keyed by class, home shard and extent.
     free: BTreeMap<(SlotClass, u16, u32), Vec<u32>>,
     free_bytes: u64,
-    /// The number after the highest of an extent.
+    /// The highest extent number in each class, plus one.
     next_extent: BTreeMap<SlotClass, u32>,
-    /// Sequences of writes not known durable yet.
+    /// Sequence numbers of writes that are not yet known to be durable.
     unsynced: BTreeSet<u64>,
 }
 
-/// A number for a new extent. Without [`Self::keep`] it is given out again, so that the next attempt reuses the file that
-/// this one may have left.
+/// A number reserved for a new extent. Unless [`Self::keep`] is called, the number is released on
+/// drop, so that the next attempt reuses any file that this attempt left behind.
 pub(crate) struct ExtentNumber<'a> {
     shared: &'a Shared,
     class: SlotClass,
@@ -89,26 +90,28 @@ impl Shared {
         self.failed.get().map(String::as_str)
     }
 
-    /// Fails the volume. Only the first reason is kept.
+    /// Marks the volume as failed. Only the first reason is kept.
     pub(crate) fn fail(&self, reason: impl FnOnce() -> String) {
         self.failed.get_or_init(reason);
     }
 
-    // ---- the order of writes
+    // ---- write ordering
 
     pub(crate) fn next_sequence(&self) -> u64 {
         self.sequence.fetch_add(1, Relaxed) + 1
     }
 
-    /// Sequence numbers continue after this one.
+    /// Ensures that future sequence numbers are greater than `seen`.
     pub(crate) fn raise_sequence(&self, seen: u64) {
         self.sequence.fetch_max(seen, Relaxed);
     }
 
-    /// A sequence for a slot write that begins now, and the sequence up to which all slot writes are durable.
+    /// Starts a slot write. Returns its sequence number and the sequence number up to which all
+    /// slot writes are durable.
     pub(crate) fn begin_slot_write(&self) -> (u64, u64) {
-        // Numbered under the lock. Else another shard could enter a later write before this one is in the set, and its
-        // header would report this one as durable.
+        // Assign the number under the lock. Otherwise, another shard could register a later write
+        // before this one is in the set, and that write's header would claim that this one is
+        // durable.
         let mut slots = self.slots();
         let sequence = self.next_sequence();
         slots.unsynced.insert(sequence);
@@ -116,8 +119,9 @@ impl Shared {
         (sequence, first - 1)
     }
 
-    /// Counts the write of this sequence as not durable until [`Self::slots_durable`] names it. Until then no new header
-    /// vouches for it or anything after it, so the next start verifies those slots.
+    /// Marks a write as not durable until its sequence number is passed to [`Self::slots_durable`].
+    /// Until then, no new header vouches for this write or any later one, so the next startup
+    /// verifies those slots.
     pub(crate) fn mark_unsynced(&self, sequence: u64) {
         self.slots().unsynced.insert(sequence);
     }
@@ -134,17 +138,17 @@ impl Shared {
 
     // ---- slots
 
-    /// How many shards use the volume.
+    /// Number of shards that use the volume.
     pub(crate) fn shards(&self) -> u16 {
         self.shards.load(Relaxed)
     }
 
-    /// The shard that gives out the slots of this extent.
+    /// Returns the shard that allocates this extent's slots.
     pub(crate) fn home(&self, extent: u32) -> u16 {
         (extent % u32::from(self.shards())) as u16
     }
 
-    /// Sets how many shards use the volume, and divides its extents among them.
+    /// Sets the number of shards that use the volume, and distributes its extents among them.
     pub(crate) fn set_shards(&self, shards: u16) {
         let mut slots = self.slots();
         self.shards.store(shards.max(1), Relaxed);
@@ -154,14 +158,14 @@ impl Shared {
         }
     }
 
-    /// An extent of this number exists.
+    /// Records that an extent with this number exists.
     pub(crate) fn know_extent(&self, class: SlotClass, extent: u32) {
         let mut slots = self.slots();
         let next = slots.next_extent.entry(class).or_default();
         *next = (*next).max(extent + 1);
     }
 
-    /// The number of a new extent whose home is this shard.
+    /// Reserves a number for a new extent whose home is `shard`.
     pub(crate) fn new_extent(&self, class: SlotClass, shard: u16) -> ExtentNumber<'_> {
         let mut slots = self.slots();
         let next = slots.next_extent.entry(class).or_default();
@@ -178,7 +182,7 @@ impl Shared {
         }
     }
 
-    /// These slots may be given out. The last is given out first.
+    /// Adds slots to the free list. The last one is allocated first.
     pub(crate) fn free_slots(
         &self,
         class: SlotClass,
@@ -197,7 +201,7 @@ impl Shared {
         slots.free_bytes += class.slot() * more as u64;
     }
 
-    /// An extent with a free slot that this shard gives out.
+    /// Returns an extent that has a free slot and whose home is `shard`.
     pub(crate) fn extent_with_room(&self, class: SlotClass, shard: u16) -> Option<u32> {
         let slots = self.slots();
         let mut own = slots
@@ -206,7 +210,8 @@ impl Shared {
         own.next().map(|((.., extent), _)| *extent)
     }
 
-    /// An extent with a free slot, whatever its home: for when the disk has no room for another extent.
+    /// Returns any extent that has a free slot, regardless of its home shard. Used when the disk
+    /// has no room for another extent.
     pub(crate) fn any_extent_with_room(&self, class: SlotClass) -> Option<u32> {
         let slots = self.slots();
         let mut all = slots
@@ -215,7 +220,7 @@ impl Shared {
         all.next().map(|((.., extent), _)| *extent)
     }
 
-    /// A free slot of this extent, if there still is one.
+    /// Takes a free slot from the extent, if any are left.
     pub(crate) fn take_slot(&self, class: SlotClass, extent: u32) -> Option<u32> {
         let mut slots = self.slots();
         let key = (class, self.home(extent), extent);
@@ -230,7 +235,7 @@ impl Shared {
         slot
     }
 
-    // ---- the trash
+    // ---- trash
 
     fn trash(&self) -> MutexGuard<'_, BTreeMap<TxId, Vec<Trashed>>> {
         self.trash.lock().unwrap_or_else(PoisonError::into_inner)
@@ -241,7 +246,7 @@ impl Shared {
         trash.entry(trashed.upgrade).or_default().push(trashed);
     }
 
-    /// Takes out what was set aside for an upgrade, as far as `chosen` accepts the blocks.
+    /// Removes and returns an upgrade's trash entries for the blocks that `chosen` accepts.
     pub(crate) fn take_trash(
         &self,
         upgrade: TxId,
@@ -256,19 +261,20 @@ impl Shared {
         taken
     }
 
-    /// The upgrades for which something is set aside.
+    /// Returns the upgrades that have entries in the trash.
     pub(crate) fn trash_upgrades(&self) -> Vec<TxId> {
         self.trash().keys().copied().collect()
     }
 
-    // ---- the account of space
+    // ---- space accounting
 
-    /// The account of the disk.
+    /// Space accounting for the underlying disk.
     pub(crate) fn space(&self) -> &DiskSpace {
         &self.space
     }
 
-    /// Bytes that can still be promised to replicas. `kept` bytes of the disk stay free, and replicas use at most `allowed`.
+    /// Returns the number of bytes that replicas can still reserve. `kept` bytes of the disk must
+    /// stay free, and replicas may use at most `allowed` bytes.
     pub(crate) fn remaining(&self, kept: u64, allowed: u64) -> u64 {
         let free = self.slots().free_bytes;
         self.space.remaining(kept, allowed, free)
@@ -282,12 +288,12 @@ impl Shared {
         self.space.release(bytes);
     }
 
-    /// Bytes were allocated from the file system.
+    /// Records that `bytes` bytes were allocated from the file system.
     pub(crate) fn took(&self, bytes: u64) {
         self.space.took(bytes);
     }
 
-    /// Bytes that replicas of this store use.
+    /// Bytes used by this store's replicas.
     pub(crate) fn used(&self) -> u64 {
         self.used.load(Relaxed)
     }
@@ -302,12 +308,12 @@ impl Shared {
         self.space.free_bytes(bytes);
     }
 
-    /// Number of replicas in the maps of all shards.
+    /// Total number of replicas across the maps of all shards.
     pub(crate) fn listed(&self) -> usize {
         self.listed.load(Relaxed)
     }
 
-    /// A replica entered the map of a shard, or left it.
+    /// Records that a replica was added to or removed from a shard's map.
     pub(crate) fn count_replica(&self, listed: bool) {
         if listed {
             self.listed.fetch_add(1, Relaxed);

@@ -13,7 +13,8 @@ use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::rc::Rc;
 
-/// The writes that a running flush covers. If the flush is dropped half-way, they count as unflushed again.
+/// The writes covered by a flush in progress. If the flush is canceled, they are marked as
+/// unflushed again.
 struct Covered<'a> {
     sequences: Vec<u64>,
     written: &'a RefCell<Vec<u64>>,
@@ -26,7 +27,8 @@ impl Drop for Covered<'_> {
 }
 
 impl<D: Disk> Extent<D> {
-    /// Opens an extent file; creates or extends it when needed. The caller makes its name durable.
+    /// Opens an extent file, creating or extending it if necessary. The caller must make its name
+    /// durable.
     pub(crate) async fn open(
         volume: &Volume<D>,
         class: SlotClass,
@@ -46,7 +48,8 @@ impl<D: Disk> Extent<D> {
         let bytes = u64::from(slots) * class.slot();
         if length < bytes {
             if let Err(error) = file.allocate(length, bytes - length).await {
-                // A new extent without space is removed: its slots would look like free room.
+                // Remove a new extent that could not be allocated, or its slots would look like
+                // free space.
                 if error.is_full() && length == 0 {
                     volume.check(volume.disk.remove_file(&path).await)?;
                 }
@@ -64,7 +67,7 @@ impl<D: Disk> Extent<D> {
         })
     }
 
-    /// The place that the header of one of its slots must name.
+    /// Returns the location that the header of `slot` must record.
     pub(crate) fn place(&self, volume: &Volume<D>, slot: u32) -> SlotPlace {
         SlotPlace {
             storage: volume.storage,
@@ -74,7 +77,7 @@ impl<D: Disk> Extent<D> {
         }
     }
 
-    /// Makes every completed write durable, in one flush for all who ask meanwhile.
+    /// Makes every completed write durable. Concurrent callers share a single flush.
     pub(crate) async fn sync(&self, volume: &Volume<D>) -> Result<(), StoreError> {
         self.sync
             .run(|| async {
@@ -101,14 +104,16 @@ pub(crate) fn extent_path<D: Disk>(volume: &Volume<D>, class: SlotClass, number:
         .join(format!("x{}_{number}", class.0))
 }
 
-/// A slot in use by a replica and its readers. It goes back to the free list when the last of them is gone **and** it was
-/// detached. A cancelled write may still reach its slot later, so such a slot is not given out again before the next start.
+/// A slot that is in use by a replica and its readers. The slot returns to the free list once the
+/// last of them is gone **and** it has been detached. A canceled write may still land in its slot
+/// later, so such a slot is not reused until the next startup.
 pub(crate) struct SlotLease<D: Disk> {
     pub(crate) volume: Rc<Volume<D>>,
     pub(crate) extent: Rc<Extent<D>>,
     pub(crate) slot: u32,
     detached: Cell<bool>,
-    /// Set for a slot found torn at start, whose header names more bytes than verify: the sequence of that header.
+    /// Set if the slot was found torn at startup, meaning that its header claims more bytes than
+    /// pass verification. Holds that header's sequence number.
     pub(crate) overstated: Option<u64>,
 }
 
@@ -123,13 +128,13 @@ impl<D: Disk> Drop for SlotLease<D> {
 }
 
 impl<D: Disk> SlotLease<D> {
-    /// A slot found in use at start, or just taken.
+    /// Creates a lease for a slot that was just allocated or was found in use at startup.
     pub(crate) fn found(volume: &Rc<Volume<D>>, extent: &Rc<Extent<D>>, slot: u32) -> Self {
         volume.shared.use_bytes(extent.class.slot());
         Self::counted(volume, extent, slot, None)
     }
 
-    /// A slot that the volume's account of space knows already.
+    /// Creates a lease for a slot that is already counted in the volume's space usage.
     pub(crate) fn counted(
         volume: &Rc<Volume<D>>,
         extent: &Rc<Extent<D>>,
@@ -145,7 +150,8 @@ impl<D: Disk> SlotLease<D> {
         }
     }
 
-    /// Marks a slot that was found torn. It stays as it is until it is detached, so every start until then must verify it.
+    /// Marks a slot that was found torn. The slot is not modified until it is detached, so every
+    /// startup until then must verify it.
     pub(crate) fn overstated(mut self, sequence: Option<u64>) -> Self {
         if let Some(sequence) = sequence {
             self.volume.shared.mark_unsynced(sequence);
@@ -166,7 +172,8 @@ impl<D: Disk> SlotLease<D> {
         self.extent.sync(&self.volume).await
     }
 
-    /// Writes into the header for which upgrade the slot is set aside; `None`: it holds a replica. [`Self::sync`] makes it durable.
+    /// Records in the slot's header which upgrade the slot is set aside for, or `None` if it holds
+    /// a live replica. Call [`Self::sync`] to make the change durable.
     pub(crate) async fn mark(&self, id: BlockId, upgrade: Option<TxId>) -> Result<(), StoreError> {
         self.volume.alive()?;
         let page = self.volume.disk.buf(PAGE).await;
@@ -184,8 +191,8 @@ impl<D: Disk> SlotLease<D> {
         self.volume.check(result)
     }
 
-    /// Frees the slot durably, so that no later start finds its replica. Only the header is overwritten. The data stay
-    /// readable as long as a reader holds the lease.
+    /// Frees the slot durably, so that its replica does not reappear after a restart. Only the
+    /// header is overwritten, so the data stays readable for as long as a reader holds the lease.
     pub(crate) async fn detach(&self) -> Result<(), StoreError> {
         self.volume.alive()?;
         let mut page = self.volume.disk.buf(PAGE).await;
@@ -205,7 +212,7 @@ impl<D: Disk> SlotLease<D> {
     }
 }
 
-/// Takes a free slot. Makes a new extent when this shard has no free slot to give out.
+/// Allocates a free slot, creating a new extent if this shard has none available.
 pub(crate) async fn take_slot<D: Disk>(
     volume: &Rc<Volume<D>>,
     class: SlotClass,
@@ -216,7 +223,7 @@ pub(crate) async fn take_slot<D: Disk>(
             Some(number) => number,
             None => match grow(volume, class).await {
                 Ok(()) => continue,
-                // Full, but an extent of another shard may have a free slot.
+                // The disk is full, but another shard's extent may have a free slot.
                 Err(full @ StoreError::OutOfSpace { .. }) => {
                     volume.shared.any_extent_with_room(class).ok_or(full)?
                 }
@@ -230,7 +237,7 @@ pub(crate) async fn take_slot<D: Disk>(
     }
 }
 
-/// Adds an extent, unless another task has done it meanwhile.
+/// Adds an extent, unless another task has already done so.
 async fn grow<D: Disk>(volume: &Rc<Volume<D>>, class: SlotClass) -> Result<(), StoreError> {
     let _growing = volume.growing.lock().await;
     let (shared, shard) = (&volume.shared, volume.shard);
@@ -253,7 +260,7 @@ async fn grow<D: Disk>(volume: &Rc<Volume<D>>, class: SlotClass) -> Result<(), S
 }
 
 impl<D: Disk> Volume<D> {
-    /// An extent of this volume, opened if it is not open here yet.
+    /// Returns an extent of this volume, opening it if this shard has not done so yet.
     pub(crate) async fn extent(
         &self,
         class: SlotClass,

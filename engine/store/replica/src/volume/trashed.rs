@@ -5,13 +5,13 @@ use crate::layout::geometry::SlotClass;
 use hadal_env::Disk;
 use hadal_types::{BlockId, TxId};
 
-/// One replica that was set aside.
+/// A replica in the trash.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Trashed {
-    /// For which upgrade.
+    /// The upgrade that the replica is kept for.
     pub(crate) upgrade: TxId,
     pub(crate) id: BlockId,
-    /// Bytes it takes on the disk.
+    /// Size on disk, in bytes.
     pub(crate) bytes: u64,
     pub(crate) place: TrashPlace,
 }
@@ -23,7 +23,7 @@ pub(crate) enum TrashPlace {
         data_length: u64,
     },
     Slot {
-        /// Class and number of the extent, by which [`Volume::extent`] finds it.
+        /// The extent's class and number, as passed to [`Volume::extent`].
         extent: (SlotClass, u32),
         slot: u32,
     },
@@ -42,7 +42,7 @@ impl Trashed {
         }
     }
 
-    /// What a data file of this name is, if it was set aside.
+    /// Builds an entry from a data file's name, if the file is in the trash.
     pub(crate) fn in_file(name: &str, data_length: u64, meta_length: u64) -> Option<Self> {
         let mut numbers = name
             .strip_prefix("trash_")?
