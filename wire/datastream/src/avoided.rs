@@ -1,24 +1,24 @@
-//! DataNodes that a writer avoids for a while because they failed it.
+//! Tracks the DataNodes that a writer temporarily avoids because they have failed.
 
 use alloc::vec::Vec;
 use hadal_types::{DatanodeUuid, Tick};
 
-/// How long a failed node is left out of the next blocks of the file (HDFS
-/// `dfs.client.write.exclude.nodes.cache.expiry.interval.millis`). The NameNode may take this long to declare it
-/// dead.
+/// How long a failed node is excluded from a file's subsequent blocks
+/// (`dfs.client.write.exclude.nodes.cache.expiry.interval.millis` in HDFS). The NameNode can take
+/// this long to declare the node dead.
 pub const AVOIDED_FOR_MS: u64 = 600_000;
-/// Nodes remembered; the oldest are forgotten first.
+/// The maximum number of nodes to remember. The oldest are forgotten first.
 const AVOIDED_MAX: usize = 64;
 
-/// The nodes that recently failed in blocks of one file. Without this list, each new block could start with the same
-/// dead node and wait for it again.
+/// The nodes that recently failed while writing a file's blocks. Without this list, every new block
+/// could be assigned the same dead node and have to wait for it again.
 #[derive(Clone, Debug, Default)]
 pub struct AvoidedNodes {
     nodes: Vec<(DatanodeUuid, Tick)>,
 }
 
 impl AvoidedNodes {
-    /// Adds nodes that failed.
+    /// Records that the given nodes have failed.
     pub fn handle_failed(&mut self, now: Tick, failed: &[DatanodeUuid]) {
         self.nodes.retain(|(node, _)| !failed.contains(node));
         self.nodes.extend(failed.iter().map(|node| (*node, now)));
@@ -26,14 +26,14 @@ impl AvoidedNodes {
         self.nodes.drain(..over);
     }
 
-    /// There are too few other nodes. From now on only the one that failed last is avoided; the rest may have come
-    /// back.
+    /// Forgets all nodes except the one that failed most recently, since the rest may have
+    /// recovered. Call this when too few other nodes are available.
     pub fn keep_newest(&mut self) {
         let older = self.nodes.len().saturating_sub(1);
         self.nodes.drain(..older);
     }
 
-    /// The nodes to avoid now. The one that failed last comes last.
+    /// Returns the nodes to avoid at time `now`, ordered from oldest to newest failure.
     #[must_use]
     pub fn list(&self, now: Tick) -> Vec<DatanodeUuid> {
         let fresh = |at: Tick| now.ms_since(at) < AVOIDED_FOR_MS;

@@ -1,5 +1,5 @@
-//! One block on its way through a pipeline of DataNodes: what is in flight, what is acknowledged, and how to recover
-//! when a node fails.
+//! The state machine for writing one block through a pipeline of DataNodes. It tracks which data is
+//! in flight and which is acknowledged, and decides how to recover when a node fails.
 
 mod phase;
 #[cfg(test)]
@@ -17,108 +17,113 @@ use hadal_types::{Block, DatanodeUuid, GenerationStamp, Tick};
 use phase::{End, Phase, Restart};
 use thiserror::Error;
 
-/// More recoveries than this without a newly acknowledged byte fail the write (HDFS
-/// `dfs.client.pipeline.recovery.max-retries`).
+/// The maximum number of recoveries without any newly acknowledged data before the write fails
+/// (`dfs.client.pipeline.recovery.max-retries` in HDFS).
 pub const RECOVERIES_MAX: u32 = 5;
-/// Without a newly acknowledged byte, so many failures are put down to nodes that moved. After that the nodes are blamed.
+/// The maximum number of failures, without any newly acknowledged data, that are attributed to
+/// nodes changing their address. After that, the nodes are treated as failed.
 const MOVES_MAX: u32 = 10;
 
-/// Why a block stream is given up.
+/// An unrecoverable failure of a block's write pipeline.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum PipelineError {
-    /// No node is left.
+    /// Every node in the pipeline has failed.
     #[error("All datanodes of {block} are bad. Aborting...")]
     AllBad {
-        /// Which block.
+        /// The block that was being written.
         block: Block,
     },
-    /// The same packet failed too often.
+    /// The same packet failed too many times.
     #[error(
         "failing write: tried pipeline recovery of {block} {RECOVERIES_MAX} times without success at offset {offset}"
     )]
     TooManyRecoveries {
-        /// Which block.
+        /// The block that was being written.
         block: Block,
-        /// First byte not acknowledged.
+        /// The offset of the first unacknowledged byte.
         offset: u64,
     },
-    /// A failed node could not be replaced, and the policy demands it.
+    /// The policy requires a failed node to be replaced, but no replacement was found.
     #[error(
         "failed to replace a bad datanode of {block}: {reason}; {left} of {replication} are left. Add DataNodes, or set client.replace_datanode_policy or client.replace_datanode_best_effort"
     )]
     NoReplacement {
-        /// Which block.
+        /// The block that was being written.
         block: Block,
-        /// Nodes left.
+        /// The number of nodes left in the pipeline.
         left: usize,
-        /// Copies wanted.
+        /// The file's replication factor.
         replication: u16,
-        /// Why there is no other.
+        /// Why no replacement was found.
         reason: String,
     },
 }
 
-/// An acknowledgement that does not fit what the writer sent. The stream has failed.
+/// An acknowledgment that is inconsistent with what the writer sent. The stream must be treated as
+/// failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ImpossibleAck {
-    /// It goes beyond what was pushed.
+    /// The acknowledgment covers bytes that were never pushed.
     #[error("the pipeline acknowledged {offset} bytes of the block, more than it was sent")]
     NeverSent {
-        /// Bytes acknowledged.
+        /// The number of bytes that the pipeline acknowledged.
         offset: u64,
     },
-    /// The block ends elsewhere, or nobody asked for its end yet.
+    /// The pipeline acknowledged the end of the block at the wrong offset, or before the writer
+    /// requested it.
     #[error("the pipeline ended the block after {offset} bytes, where the writer did not")]
     NotTheEnd {
-        /// Bytes acknowledged.
+        /// The number of bytes that the pipeline acknowledged.
         offset: u64,
     },
 }
 
-/// What the driver does after a failure.
+/// The action that the driver must take after a failure.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Recovery {
-    /// Nothing was acknowledged, and the pipeline was never set up. Abandon the block, ask for another one without
-    /// the failed nodes, and send everything again.
+    /// The pipeline was never set up, and nothing was acknowledged. Abandon the block, allocate a
+    /// new one that excludes the failed nodes, and resend everything.
     Abandon,
-    /// Ask for a new generation stamp, set up the remaining nodes at the acknowledged length, report the pipeline to
-    /// the NameNode, and resend what was not acknowledged.
+    /// Obtain a new generation stamp, set up the remaining nodes at the acknowledged length, report
+    /// the pipeline to the NameNode, and resend the unacknowledged data.
     Continue,
 }
 
-/// One block, as its writer sees it: the packets, the nodes, and how far it has come.
+/// The writer's view of one block: its packets, its nodes and its progress.
 #[derive(Debug)]
 pub struct BlockStream {
-    /// Its length is the acknowledged one.
+    /// The block, with its acknowledged length.
     block: Block,
-    /// Generation stamp of the last pipeline that the NameNode has on record. Every replica has at least this one.
+    /// The generation stamp of the last pipeline that the NameNode has on record. Every replica has
+    /// this generation stamp or a newer one.
     recorded_stamp: GenerationStamp,
     phase: Phase,
     unacked: Unacked,
     nodes: Vec<ReplicaTarget>,
     failures: Failures,
-    /// Readers may rely on its bytes: it was reopened for append, or flushed.
+    /// Whether readers may rely on the block's data, because the block was flushed or reopened for
+    /// append.
     relied_on: bool,
     slow: SlowNodes,
     options: ReplaceOptions,
 }
 
-/// What went wrong with the block so far.
+/// The failures that have occurred while writing the block.
 #[derive(Debug, Default)]
 struct Failures {
     nodes: Vec<DatanodeUuid>,
-    /// So many of `nodes`, from the first, failed before the last progress.
+    /// The number of leading entries in `nodes` that failed before the stream last made progress.
     before_progress: usize,
-    /// Recoveries since the last progress.
+    /// The number of recoveries since the stream last made progress.
     recoveries: u32,
-    /// Failures since the last progress that were put down to a node that moved.
+    /// The number of failures attributed to address changes since the stream last made progress.
     moves: u32,
-    /// Acknowledged bytes at the last recovery. More than that is progress.
+    /// The acknowledged length at the last recovery. Anything beyond it counts as progress.
     acked: u64,
 }
 
 impl BlockStream {
-    /// A new block and its pipeline.
+    /// Creates the stream for a new block and its pipeline.
     #[must_use]
     pub fn new(block: Block, nodes: Vec<ReplicaTarget>) -> Self {
         Self {
@@ -140,8 +145,8 @@ impl BlockStream {
         Self { options, ..self }
     }
 
-    /// A finalised block, reopened for append on the nodes that have it. The first thing to do with it is
-    /// [`Recovery::Continue`].
+    /// Creates the stream for a finalized block that is reopened for append on the nodes that hold
+    /// it. The driver must start by performing [`Recovery::Continue`].
     #[must_use]
     pub fn reopen(block: Block, nodes: Vec<ReplicaTarget>) -> Self {
         Self {
@@ -156,13 +161,13 @@ impl BlockStream {
         }
     }
 
-    /// The block with its present generation stamp. Its length is the acknowledged one.
+    /// Returns the block with its current generation stamp and acknowledged length.
     #[must_use]
     pub fn block(&self) -> Block {
         self.block
     }
 
-    /// The block as of the last pipeline that the NameNode has on record.
+    /// Returns the block with the generation stamp that the NameNode has on record.
     #[must_use]
     pub fn recorded_block(&self) -> Block {
         Block {
@@ -171,42 +176,43 @@ impl BlockStream {
         }
     }
 
-    /// The nodes still in the pipeline, in order.
+    /// Returns the nodes that are still in the pipeline, in order.
     #[must_use]
     pub fn nodes(&self) -> &[ReplicaTarget] {
         &self.nodes
     }
 
-    /// Nodes that failed on this block.
+    /// Returns the nodes that have failed while writing this block.
     #[must_use]
     pub fn bad_nodes(&self) -> &[DatanodeUuid] {
         &self.failures.nodes
     }
 
-    /// Bytes acknowledged by every node of the pipeline.
+    /// Returns the number of bytes that every node in the pipeline has acknowledged.
     #[must_use]
     pub fn acked(&self) -> u64 {
         self.block.length
     }
 
-    /// Bytes queued or sent and not acknowledged.
+    /// Returns the number of bytes that are queued or sent but not yet acknowledged.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.unacked.bytes()
     }
 
-    /// Takes a packet for sending.
+    /// Queues a packet for sending.
     pub fn push(&mut self, packet: Packet) {
         assert!(!self.is_ending(), "no packet follows the end of a block");
         self.unacked.push(packet);
     }
 
-    /// The next packet to put on the stream; it counts as sent.
+    /// Returns the next packet to send, and marks it as sent.
     pub fn poll_send(&mut self) -> Option<&Packet> {
         self.unacked.poll_send()
     }
 
-    /// The block ends at `length` bytes, all of which were pushed. Asking again changes nothing.
+    /// Ends the block at `length` bytes, all of which must have been pushed. Repeated calls have no
+    /// effect.
     pub fn finish(&mut self, length: u64) {
         let asked = End {
             length,
@@ -221,7 +227,8 @@ impl BlockStream {
         }
     }
 
-    /// The length of the block, when its end-of-block frame is due. The frame then counts as sent.
+    /// Returns the block's length if the end-of-block frame should be sent now, and marks the frame
+    /// as sent.
     pub fn poll_finish(&mut self) -> Option<u64> {
         let all_sent = self.unacked.all_sent();
         let end = self.phase.end_mut().filter(|end| all_sent && !end.sent)?;
@@ -229,20 +236,22 @@ impl BlockStream {
         Some(end.length)
     }
 
-    /// Whether the end of the block was requested: no packet may follow.
+    /// Returns whether the end of the block has been requested, after which no more packets may be
+    /// pushed.
     #[must_use]
     pub fn is_ending(&self) -> bool {
         self.phase.end().is_some() || self.is_finished()
     }
 
-    /// Every node has finalised its replica.
+    /// Returns whether every node has finalized its replica.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         matches!(self.phase, Phase::Finished)
     }
 
-    /// Everything but the end of the block is acknowledged, so a failure now is a failed close. No replacement joins
-    /// for it: the NameNode re-replicates finished blocks itself.
+    /// Returns whether everything except the end of the block has been acknowledged. A failure at
+    /// this point is a failed close. It needs no replacement node, because the NameNode
+    /// re-replicates finished blocks itself.
     fn is_closing(&self) -> bool {
         self.is_finished()
             || self
@@ -251,17 +260,17 @@ impl BlockStream {
                 .is_some_and(|end| end.length == self.acked())
     }
 
-    /// The pipeline reported that it is set up.
+    /// Records that the pipeline has been set up.
     pub fn handle_established(&mut self) {
         if let Phase::SettingUp { end } = self.phase {
             self.phase = Phase::Streaming { end, restart: None };
         }
     }
 
-    /// All nodes acknowledged the first `offset` bytes.
+    /// Records that all nodes have acknowledged the first `offset` bytes.
     ///
     /// # Errors
-    /// [`ImpossibleAck::NeverSent`].
+    /// Returns [`ImpossibleAck::NeverSent`] if fewer than `offset` bytes were pushed.
     pub fn handle_ack(&mut self, offset: u64) -> Result<(), ImpossibleAck> {
         if offset > self.acked() && self.unacked.end().is_none_or(|end| offset > end) {
             return Err(ImpossibleAck::NeverSent { offset });
@@ -276,10 +285,11 @@ impl BlockStream {
         Ok(())
     }
 
-    /// All nodes acknowledged the end-of-block frame: they have finalised the block with `length` bytes.
+    /// Records that all nodes have acknowledged the end-of-block frame, and so have finalized the
+    /// block at `length` bytes.
     ///
     /// # Errors
-    /// [`ImpossibleAck`].
+    /// Returns an [`ImpossibleAck`] if the writer did not end the block at `length`.
     pub fn handle_end_ack(&mut self, length: u64) -> Result<(), ImpossibleAck> {
         self.handle_ack(length)?;
         if !self.is_closing() {
@@ -289,24 +299,26 @@ impl BlockStream {
         Ok(())
     }
 
-    /// The bytes acknowledged so far were flushed: readers may see them.
+    /// Records that the bytes acknowledged so far were flushed, so readers may see them.
     pub fn handle_flushed(&mut self) {
         self.relied_on |= self.acked() > 0;
     }
 
-    /// Takes the nodes (a bit each) that reported themselves as slow in an acknowledgement. Returns the index of one
-    /// that did so too often: the caller treats it as failed.
+    /// Processes an acknowledgment's bitmask of nodes that reported themselves as slow. If a node
+    /// has done so too often, returns its index, and the caller must treat it as failed.
     pub fn handle_slow(&mut self, slow_nodes: u64) -> Option<usize> {
         let threshold = self.options.slow_acks_max?;
         let pipeline = self.nodes.iter().map(|node| node.datanode);
         self.slow.handle_ack(pipeline, slow_nodes, threshold)
     }
 
-    /// The stream failed. `bad_node` is the pipeline index of the node at fault, if known. If not, the first node is
-    /// blamed: it is the only one that this client talks to.
+    /// Handles a stream failure and returns the recovery action.
+    ///
+    /// `bad_node` is the pipeline index of the faulty node, if known. Otherwise the first node is
+    /// blamed, because it is the only one that the client talks to directly.
     ///
     /// # Errors
-    /// [`PipelineError`] when the write cannot go on.
+    /// Returns a [`PipelineError`] if the write cannot continue.
     pub fn handle_failure(&mut self, bad_node: Option<usize>) -> Result<Recovery, PipelineError> {
         let index = bad_node
             .filter(|index| *index < self.nodes.len())
@@ -334,11 +346,11 @@ impl BlockStream {
         }
     }
 
-    /// The pipeline could not be set up again: one more node has failed. The NameNode has this block on record with a
-    /// pipeline, so it is never abandoned.
+    /// Handles the failure of another node while the pipeline was being set up again. The block is
+    /// never abandoned at this point, because the NameNode has a pipeline on record for it.
     ///
     /// # Errors
-    /// As [`BlockStream::handle_failure`].
+    /// Returns the same errors as [`BlockStream::handle_failure`].
     pub fn handle_recovery_failure(
         &mut self,
         bad_node: Option<usize>,
@@ -347,8 +359,11 @@ impl BlockStream {
         self.handle_failure(bad_node)
     }
 
-    /// Takes the NameNode's word on where the nodes are now. Returns whether one has the block at another address than before.
-    /// That explains a failure whoever was blamed for it: a node that waits for a silent one looks silent itself.
+    /// Updates the nodes with their current addresses from the NameNode. Returns whether any node
+    /// now serves the block at a different address.
+    ///
+    /// An address change explains a failure regardless of which node was blamed, because a node
+    /// that is waiting for a silent peer appears silent itself.
     pub fn handle_locations(&mut self, current: &[ReplicaTarget]) -> bool {
         let (id, mut has_moved) = (self.block.id, false);
         for node in &mut self.nodes {
@@ -360,8 +375,11 @@ impl BlockStream {
         has_moved
     }
 
-    /// The stream failed because a node was asked at an outdated address. All nodes stay, and this does not count as a
-    /// recovery. `None`: that happened too often, and the node is to be treated as failed.
+    /// Handles a failure caused by a stale node address. All nodes stay in the pipeline, and this
+    /// does not count as a recovery.
+    ///
+    /// Returns `None` if this has happened too often, in which case the node must be treated as
+    /// failed.
     pub fn handle_moved(&mut self) -> Option<Recovery> {
         if self.failures.moves == MOVES_MAX {
             return None;
@@ -375,9 +393,9 @@ impl BlockStream {
         self.failures.nodes.push(node.datanode);
     }
 
-    /// The stream is gone, and no node is to blame: the caller's future may have been dropped in the middle of an
-    /// operation. The same nodes are set up again, and everything without an acknowledgement is sent again. This does
-    /// not count as a recovery.
+    /// Handles the loss of the stream when no node is at fault, for example because the caller
+    /// canceled an operation. The same nodes are set up again, and all unacknowledged data is
+    /// resent. This does not count as a recovery.
     pub fn handle_interrupted(&mut self) -> Recovery {
         self.unacked.handle_lost();
         if let Phase::Reopening { tried } = &mut self.phase {
@@ -402,10 +420,14 @@ impl BlockStream {
         }
     }
 
-    /// A node of the pipeline announced its restart. If it is the only one left, or runs on the writer's own `host`,
-    /// it stays in the pipeline and the stream waits for it (HDFS's `shouldWaitForRestart`). Otherwise the others
-    /// continue without it. Neither counts as a recovery. `None`: the node has nothing worth waiting for, and is to
-    /// be treated as failed.
+    /// Handles a node's announcement that it is restarting.
+    ///
+    /// If the node is the only one left or runs on the writer's own `host`, it stays in the
+    /// pipeline and the stream waits for it (`shouldWaitForRestart` in HDFS). Otherwise the
+    /// remaining nodes continue without it. Neither case counts as a recovery.
+    ///
+    /// Returns `None` if the node has nothing worth waiting for, in which case it must be treated
+    /// as failed.
     pub fn handle_restarting(
         &mut self,
         bad_node: Option<usize>,
@@ -427,13 +449,14 @@ impl BlockStream {
         Some(self.handle_interrupted())
     }
 
-    /// Whether the stream waits for a restarting node.
+    /// Returns whether the stream is waiting for a restarting node.
     #[must_use]
     pub fn awaits_restart(&self) -> bool {
         self.phase.restart().is_some()
     }
 
-    /// Waits for the restarting node, if there is one, until `deadline`. A deadline that was set before stays.
+    /// Sets the deadline for the restarting node, if there is one. An existing deadline is not
+    /// changed.
     pub fn limit_restart(&mut self, deadline: Tick) {
         if let Phase::Streaming {
             restart: Some(restart),
@@ -444,14 +467,15 @@ impl BlockStream {
         }
     }
 
-    /// Whether the restarting node still has time to come back.
+    /// Returns whether the restarting node still has time to come back.
     #[must_use]
     pub fn may_still_restart(&self, now: Tick) -> bool {
         let deadline = self.phase.restart().and_then(|restart| restart.deadline);
         deadline.is_some_and(|deadline| now < deadline)
     }
 
-    /// The restarting node did not come back in time. Returns its index, to be treated as failed.
+    /// Stops waiting for a node that did not restart in time. Returns its index so that the caller
+    /// can treat it as failed.
     pub fn handle_restart_overdue(&mut self) -> Option<usize> {
         let Phase::Streaming { restart, .. } = &mut self.phase else {
             return None;
@@ -460,7 +484,7 @@ impl BlockStream {
         self.nodes.iter().position(|node| node.datanode == awaited)
     }
 
-    /// Another block takes over everything queued (after [`Recovery::Abandon`]).
+    /// Moves all queued data to a new block after [`Recovery::Abandon`].
     pub fn handle_replaced(&mut self, block: Block, nodes: Vec<ReplicaTarget>) {
         assert_eq!(
             self.acked(),
@@ -475,7 +499,8 @@ impl BlockStream {
         };
     }
 
-    /// Whether another node should join before the stream continues after a failure.
+    /// Returns whether a replacement node should be added before the stream resumes after a
+    /// failure.
     #[must_use]
     pub fn wants_replacement(&self, replication: u16) -> bool {
         let begun = self.acked() > 0 || !self.failures.nodes.is_empty();
@@ -488,15 +513,17 @@ impl BlockStream {
                 .wants(replication, self.nodes.len(), self.relied_on)
     }
 
-    /// No other node is available. Nodes that failed before the last progress may have come back, and may be chosen
-    /// again. Returns whether there were any.
+    /// Makes the nodes that failed before the stream last made progress eligible again, since they
+    /// may have recovered. Call this when no other node is available. Returns whether there were
+    /// any such nodes.
     pub fn readmit_failed(&mut self) -> bool {
         let readmitted = core::mem::take(&mut self.failures.before_progress);
         self.failures.nodes.drain(..readmitted);
         readmitted > 0
     }
 
-    /// A node that now holds the acknowledged bytes joins the end of the pipeline.
+    /// Appends a replacement node to the pipeline. The node must already hold the acknowledged
+    /// bytes.
     pub fn handle_replacement(&mut self, node: ReplicaTarget) {
         self.nodes.push(node);
         if let Phase::Reopening { tried } = &mut self.phase {
@@ -504,14 +531,16 @@ impl BlockStream {
         }
     }
 
-    /// The block continues under a new generation stamp.
+    /// Switches the block to a new generation stamp.
     pub fn handle_new_stamp(&mut self, stamp: GenerationStamp) {
         assert!(stamp > self.block.generation_stamp, "stamps only grow");
         self.block.generation_stamp = stamp;
     }
 
-    /// The stage with which to set up a recovered pipeline. A recovery that failed half-way has already raised the
-    /// generation stamp of some replicas: those lie between the recorded stamp and the new one.
+    /// Returns the write stage to use when setting up a recovered pipeline.
+    ///
+    /// A recovery that failed halfway may already have bumped the generation stamp of some
+    /// replicas, to a value between the recorded stamp and the new one.
     #[must_use]
     pub fn recovery_stage(&self) -> WriteStage {
         let (old, acked) = (self.recorded_stamp, self.acked());
@@ -523,8 +552,8 @@ impl BlockStream {
         }
     }
 
-    /// The recovered pipeline is set up, and the NameNode has it on record. A block that was closing is finished with
-    /// that.
+    /// Records that the recovered pipeline is set up and that the NameNode has it on record. If the
+    /// block was closing, it is now finished.
     pub fn handle_recovered(&mut self) {
         self.recorded_stamp = self.block.generation_stamp;
         self.phase = if self.is_closing() {

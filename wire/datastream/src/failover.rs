@@ -1,30 +1,39 @@
-//! Retries of one call: which NameNode to ask, how long to wait between attempts, when to probe the others, and when
-//! to give up.
+//! The retry logic for a single call: which NameNode to try, how long to wait between attempts,
+//! when to probe the other NameNodes, and when to give up.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::Tick;
 
-/// How a client retries. Times in ms.
+/// Controls how a client retries calls and fails over between NameNodes. All times are in
+/// milliseconds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FailoverOptions {
-    /// After trying this long, the caller gets the last error.
+    /// How long to keep retrying a call before returning the last error. Defaults to 15 seconds.
     pub window_ms: u64,
-    /// A call that changes something is not repeated after this long, whatever `window_ms` says: the retry cache of
-    /// the NameNodes must still know its outcome (`namenode.retry_cache`, 600 s as in HDFS).
+    /// An upper limit on `window_ms` for calls that modify the namespace. Defaults to 300 seconds.
+    ///
+    /// Such a call can be retried safely only while the NameNodes' retry cache still holds its
+    /// outcome (`namenode.retry_cache`, 600 s as in HDFS).
     pub mutation_window_ms: u64,
-    /// First wait between rounds over all NameNodes.
+    /// The initial backoff after every NameNode has been tried without success. Defaults to 50 ms.
     pub base_ms: u64,
-    /// Longest wait between rounds.
+    /// The maximum backoff between rounds of attempts. Defaults to 500 ms.
     pub max_ms: u64,
-    /// When a NameNode is not connected after this long, the others are probed. Dialling continues meanwhile.
+    /// How long to wait for a connection to a NameNode before probing the others. The connection
+    /// attempt continues in the meantime. Defaults to 250 ms.
     pub head_start_ms: u64,
-    /// When a connected NameNode has not answered after this long, the others are probed while the call continues. A
-    /// stopped or killed process closes no connection: silence is the only sign.
+    /// How long to wait for a response from a connected NameNode before probing the others. The
+    /// call continues in the meantime. Defaults to 150 ms.
+    ///
+    /// A paused or killed process does not close its connections, so silence is the only sign of
+    /// failure.
     pub silence_ms: u64,
-    /// When a standby or observer has not answered a read after this long, the next one is asked. It may have to wait for edits
-    /// that this client has seen.
+    /// How long to wait for a standby or observer to respond to a read before trying the next one.
+    /// Defaults to 1 second.
+    ///
+    /// The NameNode may first have to catch up with edits that this client has already seen.
     pub standby_read_ms: u64,
 }
 
@@ -45,36 +54,38 @@ impl Default for FailoverOptions {
 /// What to do after a failed attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Ask this NameNode, not before `at`.
+    /// Retry on the given NameNode, no earlier than `at`.
     Retry {
-        /// Index into the configured list.
+        /// The NameNode's index in the configured list.
         namenode: usize,
-        /// The earliest time.
+        /// The earliest time at which to retry.
         at: Tick,
     },
-    /// The error goes to the caller.
+    /// Stop retrying, and return the error to the caller.
     GiveUp,
 }
 
-/// How the last attempt with one NameNode ended.
+/// The result of the most recent attempt on a NameNode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Outcome {
     Fault(Fault),
     Unreachable(String),
 }
 
-/// The error for the caller when a call is given up.
+/// The error to return to the caller after giving up on a call.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FinalError {
-    /// The answer of a NameNode. That of one which cannot serve is preferred to that of a standby, and both to a
-    /// time-out.
+    /// A fault returned by a NameNode. A fault from a NameNode that cannot serve takes precedence
+    /// over one from a standby, and both take precedence over a timeout.
     Fault(Fault),
-    /// For each NameNode that was asked (by index): why it gave no useful answer.
+    /// The index of each NameNode that was tried, with the reason it gave no useful response.
     Unreachable(Vec<(usize, String)>),
 }
 
-/// The retry state of one call. All attempts carry the same call id: the retry cache of the NameNodes answers a
-/// repeated id with the first outcome, so the call is executed at most once.
+/// The retry state of a single call.
+///
+/// All attempts use the same call ID. The NameNodes' retry cache responds to a repeated ID with the
+/// original outcome, so the call is executed at most once.
 #[derive(Clone, Debug)]
 pub struct Failover {
     options: FailoverOptions,
@@ -82,16 +93,17 @@ pub struct Failover {
     started: Tick,
     deadline: Tick,
     attempts: u32,
-    /// Probes of the other NameNodes during this attempt, and the earliest time of the next one.
+    /// The number of times the other NameNodes were probed during this attempt, and the earliest
+    /// time for the next probe.
     probes: u32,
     next_probe: Tick,
     outcomes: Vec<Option<Outcome>>,
-    /// The NameNode that was asked last.
+    /// The NameNode that was tried most recently.
     newest: usize,
 }
 
 impl Failover {
-    /// Starts a call with the NameNode `current`, one of `namenodes`.
+    /// Starts a call on the NameNode at index `current`, out of `namenodes` in total.
     #[must_use]
     pub fn new(
         options: FailoverOptions,
@@ -119,26 +131,28 @@ impl Failover {
         }
     }
 
-    /// The NameNode to ask now.
+    /// Returns the index of the NameNode to try now.
     #[must_use]
     pub fn current(&self) -> usize {
         self.current
     }
 
-    /// When the call is given up.
+    /// Returns the time at which the client gives up on the call.
     #[must_use]
     pub fn deadline(&self) -> Tick {
         self.deadline
     }
 
-    /// When the call started.
+    /// Returns the time at which the call started.
     #[must_use]
     pub fn started(&self) -> Tick {
         self.started
     }
 
-    /// When to probe whether another NameNode is active. The present attempt began at `began`, and has a connection
-    /// since `connected`. `None` when there is no other NameNode.
+    /// Returns when to probe whether another NameNode is active, or `None` if there are no others.
+    ///
+    /// `began` is when the current attempt started, and `connected` is when it obtained a
+    /// connection.
     #[must_use]
     pub fn probe_at(&self, began: Tick, connected: Option<Tick>) -> Option<Tick> {
         let patience = match connected {
@@ -148,7 +162,8 @@ impl Failover {
         (self.outcomes.len() > 1).then(|| patience.max(self.next_probe))
     }
 
-    /// No other NameNode is active: the attempt continues, and the others are probed again later.
+    /// Records that a probe found no other active NameNode. The attempt continues, and another
+    /// probe is scheduled.
     pub fn handle_probed(&mut self, now: Tick, jitter: u64) {
         let wait = (self.options.base_ms << self.probes.min(10))
             .min(self.options.max_ms)
@@ -157,14 +172,16 @@ impl Failover {
         self.next_probe = now.after_ms(wait / 2 + jitter % (wait / 2 + 1));
     }
 
-    /// Another NameNode says that it is active, so it is asked at once. The attempt in progress is dropped. It may
-    /// have been executed: the call keeps its id, so that does no harm.
+    /// Switches immediately to a NameNode that reported being active, abandoning the current
+    /// attempt. That attempt may already have been executed, which is safe because the call keeps
+    /// its ID.
     pub fn handle_active(&mut self, namenode: usize) {
         self.record(Outcome::Unreachable("no answer".into()));
         self.switch_to(namenode % self.outcomes.len());
     }
 
-    /// The NameNode answered with an error. `hinted` is the NameNode that the error names as the active one.
+    /// Handles a fault returned by the current NameNode. `hinted` is the NameNode that the fault
+    /// names as active.
     pub fn handle_fault(
         &mut self,
         now: Tick,
@@ -178,7 +195,8 @@ impl Failover {
         }
         match (fault.class, hinted) {
             (FaultClass::Standby, Some(active)) if active != self.current => {
-                // A hint is followed at once, but only for one round: two standbys may name each other.
+                // Follow hints without delay only during the first round, because two standbys may
+                // point to each other.
                 let at = if (self.attempts as usize) < self.outcomes.len() {
                     now
                 } else {
@@ -200,7 +218,8 @@ impl Failover {
         }
     }
 
-    /// The NameNode could not be reached, or the connection was lost before the answer.
+    /// Handles a NameNode that was unreachable, or a connection that was lost before the response
+    /// arrived.
     pub fn handle_unreachable(
         &mut self,
         now: Tick,
@@ -211,8 +230,8 @@ impl Failover {
         self.try_next(now, jitter)
     }
 
-    /// The error for the caller when the call is given up. An answer of a NameNode counts until the same NameNode is
-    /// found unreachable.
+    /// Returns the error to report after giving up. A NameNode's fault is considered only if that
+    /// NameNode has not since been found unreachable.
     #[must_use]
     pub fn final_error(&self) -> FinalError {
         let order = core::iter::once(self.newest).chain(0..self.outcomes.len());
@@ -265,7 +284,8 @@ impl Failover {
         self.attempts += 1;
         let namenodes = self.outcomes.len();
         self.switch_to((self.current + 1) % namenodes);
-        // The other NameNodes are asked at once. Only a whole round without success is followed by a wait.
+        // Try the other NameNodes immediately, and back off only after a full round without
+        // success.
         let at = if (self.attempts as usize).is_multiple_of(namenodes) {
             self.backoff(now, jitter)
         } else {
@@ -385,7 +405,8 @@ mod tests {
         call.handle_active(1);
         let standby = Fault::new(FaultClass::Standby, "nn2 is standby");
         call.handle_fault(Tick(0), &standby, None, 0);
-        // A single useful fault would be reported, but the silence of the first NameNode replaced it.
+        // The first NameNode's fault would normally be reported, but its later silence has replaced
+        // that fault.
         assert_eq!(
             call.final_error(),
             FinalError::Unreachable(alloc::vec![
@@ -413,8 +434,8 @@ mod tests {
         );
     }
 
-    /// A call waits for the end of start-up safe mode within its window. Safe mode that an operator entered is
-    /// reported at once.
+    /// Within its retry window, a call waits for startup safe mode to end. Safe mode that an
+    /// operator turned on is reported immediately.
     #[test]
     fn start_up_safe_mode_is_waited_for() {
         let mut call = Failover::new(FailoverOptions::default(), 1, 0, true, Tick(0));

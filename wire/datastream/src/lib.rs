@@ -1,8 +1,8 @@
-//! The decisions of a client, without any I/O: how a block stream survives failed DataNodes, which replica to read
-//! next, which NameNode to ask next, and how long to keep trying.
+//! The client's decision logic, free of I/O: how a block stream recovers from failed DataNodes,
+//! which replica to read next, which NameNode to try next, and how long to keep retrying.
 //!
-//! There is no clock, socket or checksum here. The driver (`wire/client`) passes in the time and the bytes, and owns
-//! the connections.
+//! This crate has no clock, sockets or checksums. The driver (`wire/client`) supplies the time and
+//! the data, and owns the connections.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

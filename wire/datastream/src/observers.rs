@@ -1,29 +1,30 @@
-//! Reads that need not go to the active NameNode: whom to ask, and when an msync must come first (HDFS's
-//! `ObserverReadProxyProvider`).
+//! Routes reads that do not have to go to the active NameNode. Decides which NameNode to try, and
+//! when an msync must come first (`ObserverReadProxyProvider` in HDFS).
 
 use alloc::vec::Vec;
 use hadal_types::{HaState, Tick};
 
-/// How long the known state of a NameNode is used before it is asked again.
+/// How long a NameNode's state is cached before it is queried again.
 const STATE_MS: u64 = 10_000;
-/// How long a NameNode that failed is not asked.
+/// How long to skip a NameNode after it fails.
 const SHUN_MS: u64 = 5_000;
 
-/// Which NameNodes answer reads of the namespace.
+/// Selects which NameNodes serve namespace reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ReadFrom {
-    /// The active NameNode: every read is linearizable.
+    /// Read from the active NameNode. Every read is linearizable.
     #[default]
     Active,
-    /// Observers; the active when there is none.
+    /// Read from an observer, falling back to the active NameNode if there is none.
     Observer,
-    /// Observers, else standbys; the active when there is neither.
+    /// Read from an observer if possible, then from a standby, and finally from the active
+    /// NameNode.
     Standby,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Known {
-    /// When it was last asked for its state, and its answer.
+    /// When the NameNode's state was last queried, and what it reported.
     state: Option<(Tick, Option<HaState>)>,
     shunned_until: Tick,
 }
@@ -35,12 +36,12 @@ pub struct Observers {
     auto_msync_ms: Option<u64>,
     synced: Option<Tick>,
     known: Vec<Known>,
-    /// The NameNode that answered last.
+    /// The NameNode that most recently served a read.
     current: usize,
 }
 
 impl Observers {
-    /// For this many NameNodes. Nothing is known about them yet.
+    /// Creates the state for the given number of NameNodes, whose roles are initially unknown.
     #[must_use]
     pub fn new(from: ReadFrom, auto_msync_ms: Option<u64>, namenodes: usize) -> Self {
         Self {
@@ -52,7 +53,7 @@ impl Observers {
         }
     }
 
-    /// Whether an msync must precede a read that begins now.
+    /// Returns whether a read that starts at `now` must be preceded by an msync.
     #[must_use]
     pub fn wants_msync(&self, now: Tick) -> bool {
         match (self.synced, self.auto_msync_ms) {
@@ -62,12 +63,12 @@ impl Observers {
         }
     }
 
-    /// An msync that began at `began` succeeded.
+    /// Records a successful msync that started at `began`.
     pub fn handle_synced(&mut self, began: Tick) {
         self.synced = self.synced.max(Some(began));
     }
 
-    /// The NameNodes to be asked for their state. They count as asked from now on.
+    /// Returns the NameNodes whose state must be queried, and marks them as queried.
     pub fn take_unknown(&mut self, now: Tick) -> Vec<usize> {
         let mut unknown = Vec::new();
         for (index, known) in self.known.iter_mut().enumerate() {
@@ -83,12 +84,13 @@ impl Observers {
         unknown
     }
 
-    /// A NameNode reported its state.
+    /// Records the state that a NameNode reported.
     pub fn handle_state(&mut self, now: Tick, namenode: usize, state: HaState) {
         self.known[namenode].state = Some((now, Some(state)));
     }
 
-    /// The NameNodes to ask, best first: observers before standbys, the one that answered last before its peers.
+    /// Returns the NameNodes to try, in order of preference. Observers come before standbys, and
+    /// within each group, the one that served the last read comes first.
     #[must_use]
     pub fn candidates(&self, now: Tick) -> Vec<usize> {
         let count = self.known.len();
@@ -107,18 +109,18 @@ impl Observers {
         }
     }
 
-    /// This NameNode answered.
+    /// Records that a NameNode served a read.
     pub fn handle_answered(&mut self, namenode: usize) {
         self.current = namenode;
     }
 
-    /// This NameNode could not answer the read: it lags behind, or does not know enough. It is asked for its state
-    /// before the next read.
+    /// Records that a NameNode could not serve a read, because it is lagging or lacks the necessary
+    /// information. Its state is queried again before the next read.
     pub fn handle_refused(&mut self, namenode: usize) {
         self.known[namenode].state = None;
     }
 
-    /// This NameNode is unreachable or silent.
+    /// Records that a NameNode is unreachable or unresponsive.
     pub fn handle_failed(&mut self, now: Tick, namenode: usize) {
         self.known[namenode] = Known {
             state: None,

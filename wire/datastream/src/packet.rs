@@ -1,31 +1,33 @@
-//! Cutting a writer's bytes into packets that start on a chunk boundary.
+//! Splits a writer's data into packets that start on chunk boundaries.
 
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// A part of a block in transit: whole chunks, except at the end of the block or before a flush.
+/// A piece of a block in transit. It consists of whole chunks, except at the end of the block or at
+/// a flush.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Packet {
-    /// Offset of its first byte in the block; a multiple of the chunk size.
+    /// The block offset of the packet's first byte. Always a multiple of the chunk size.
     pub offset: u64,
-    /// The data in order; slices of what the writer handed in.
+    /// The packet's data, in order, as slices of the buffers that the writer supplied.
     pub pieces: Vec<Bytes>,
-    /// Bytes in `pieces`.
+    /// The total number of bytes in `pieces`.
     pub length: usize,
 }
 
 impl Packet {
-    /// Offset in the block right after its last byte.
+    /// Returns the block offset just past the packet's last byte.
     #[must_use]
     pub fn end(&self) -> u64 {
         self.offset + self.length as u64
     }
 }
 
-/// Collects bytes of one block and hands out packets.
+/// Collects the data for one block and splits it into packets.
 ///
-/// A flush inside a chunk sends the partial chunk; its bytes are kept and sent again at the head of the next
-/// packet, so that every packet starts on a chunk boundary and every stored chunk has one checksum (as in HDFS).
+/// A flush in the middle of a chunk sends the partial chunk. Those bytes are kept and resent at the
+/// start of the next packet. As in HDFS, this ensures that every packet starts on a chunk boundary
+/// and that every stored chunk has a single checksum.
 #[derive(Debug)]
 pub struct Packetizer {
     chunk: usize,
@@ -33,12 +35,13 @@ pub struct Packetizer {
     offset: u64,
     pieces: Vec<Bytes>,
     length: usize,
-    /// How many of the collected bytes were sent before by a flush inside a chunk.
+    /// The number of collected bytes that were already sent by a flush in the middle of a chunk.
     resent: usize,
 }
 
 impl Packetizer {
-    /// Packets of at most `packet_bytes`, rounded down to whole chunks of `chunk_bytes` but at least one.
+    /// Creates a packetizer for a new block. The packet size is `packet_bytes` rounded down to a
+    /// multiple of `chunk_bytes`, but at least one chunk.
     #[must_use]
     pub fn new(chunk_bytes: u32, packet_bytes: u32) -> Self {
         assert!(chunk_bytes > 0, "a chunk has at least one byte");
@@ -54,11 +57,13 @@ impl Packetizer {
         }
     }
 
-    /// Continues a block of `length` bytes. `tail` holds the bytes after its last chunk boundary. They are sent again
-    /// with the new bytes, because a chunk has one checksum.
+    /// Creates a packetizer that continues a block of `length` bytes.
+    ///
+    /// `tail` holds the bytes after the block's last chunk boundary. They are resent along with the
+    /// new bytes, because each chunk has a single checksum.
     ///
     /// # Panics
-    /// When `tail` has another length than the partial chunk.
+    /// Panics if the length of `tail` differs from that of the block's partial chunk.
     #[must_use]
     pub fn resume(chunk_bytes: u32, packet_bytes: u32, length: u64, tail: Bytes) -> Self {
         let mut packetizer = Self::new(chunk_bytes, packet_bytes);
@@ -76,19 +81,19 @@ impl Packetizer {
         packetizer
     }
 
-    /// Bytes of the block handed in so far.
+    /// Returns the length of the block so far, including buffered bytes.
     #[must_use]
     pub fn position(&self) -> u64 {
         self.offset + self.length as u64
     }
 
-    /// Bytes handed in that are in no packet yet.
+    /// Returns the number of buffered bytes that have not been included in any packet yet.
     #[must_use]
     pub fn unsent(&self) -> usize {
         self.length - self.resent
     }
 
-    /// Takes bytes from the front of `data`, as many as fit into the current packet.
+    /// Moves as many bytes as fit from the front of `data` into the current packet.
     pub fn fill(&mut self, data: &mut Bytes) {
         let take = (self.packet - self.length).min(data.len());
         if take > 0 {
@@ -97,19 +102,19 @@ impl Packetizer {
         }
     }
 
-    /// Whether the current packet is full.
+    /// Returns whether the current packet is full.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.length == self.packet
     }
 
-    /// The current packet, once it is full.
+    /// Takes the current packet if it is full.
     pub fn take_full(&mut self) -> Option<Packet> {
         self.is_full().then(|| self.take())
     }
 
-    /// Everything collected so far: for the end of the block, or when the writer flushes. `None` when nothing new was
-    /// collected.
+    /// Takes all buffered bytes as a packet, for a flush or the end of the block. Returns `None` if
+    /// there are no new bytes.
     pub fn flush(&mut self) -> Option<Packet> {
         (self.unsent() > 0).then(|| self.take())
     }

@@ -1,32 +1,34 @@
-//! How a reader of a local file reads ahead, and when its reads go through the page cache.
+//! Decides how far to read ahead in a local file, and when to use the page cache.
 
 use alloc::vec::Vec;
 
-/// Parts read ahead after a seek. Also the limit for reads through the page cache, where the kernel reads ahead, too.
+/// The number of parts to read ahead after a seek. This is also the limit for reads through the
+/// page cache, where the kernel does its own read-ahead.
 const PARTS_FIRST: usize = 2;
-/// Byte ranges remembered as read; the oldest is forgotten first.
+/// The maximum number of previously read byte ranges to remember. The oldest is forgotten first.
 const RANGES_MAX: usize = 16;
-/// Bytes read ahead with direct I/O. The kernel does not read ahead there, and a fast device needs this much in
-/// flight to stay busy.
+/// The number of bytes to read ahead with direct I/O. The kernel does no read-ahead in that mode,
+/// and a fast device needs this much in flight to stay busy.
 const AHEAD_BYTES: u64 = 8 << 20;
 
-/// Read-ahead of one reader in one replica's file.
+/// The read-ahead state for one reader of a replica file.
 ///
-/// Reads bypass the page cache until some bytes are read a second time. A reader that comes back, as one that seeks
-/// to and fro does, would otherwise fetch the same bytes from the device each time.
+/// Reads bypass the page cache until some bytes are read for a second time. Without that switch, a
+/// reader that seeks back and forth would fetch the same bytes from the device repeatedly.
 #[derive(Debug)]
 pub struct ReadAhead {
     cached: bool,
-    /// Parts that may be in flight now. Doubles with each part that is consumed in order.
+    /// The number of parts that may currently be in flight. Doubles with each part consumed in
+    /// sequence.
     parts: usize,
     parts_max: usize,
-    /// Ranges of the block that were read, each from its first byte to behind its last.
+    /// The ranges of the block that have been read, each with an exclusive end.
     read: Vec<(u64, u64)>,
 }
 
 impl ReadAhead {
-    /// Starts with nothing in flight. `cached`: through the page cache from the start. A part has up to `part_bytes`
-    /// bytes.
+    /// Creates the state for a reader with nothing in flight. If `cached` is set, reads use the
+    /// page cache from the start. `part_bytes` is the maximum size of a part.
     #[must_use]
     pub fn new(cached: bool, part_bytes: u64) -> Self {
         let most = AHEAD_BYTES / part_bytes.max(1);
@@ -40,20 +42,20 @@ impl ReadAhead {
         }
     }
 
-    /// Whether parts are read through the page cache.
+    /// Returns whether parts should be read through the page cache.
     #[must_use]
     pub fn cached(&self) -> bool {
         self.cached
     }
 
-    /// How many parts may be in flight.
+    /// Returns the number of parts that may be in flight.
     #[must_use]
     pub fn parts(&self) -> usize {
         if self.cached { PARTS_FIRST } else { self.parts }
     }
 
-    /// The reader wants byte `at` of the block, which no part in flight covers. It may soon seek again, so read-ahead
-    /// starts small.
+    /// Records a seek to block offset `at`, which no in-flight part covers. The reader may seek
+    /// again soon, so read-ahead restarts small.
     pub fn handle_seek(&mut self, at: u64) {
         self.cached |= self
             .read
@@ -62,7 +64,7 @@ impl ReadAhead {
         self.parts = PARTS_FIRST;
     }
 
-    /// A read of the bytes `from..to` of the block has begun.
+    /// Records that a read of the block range `from..to` has started.
     pub fn handle_begun(&mut self, from: u64, to: u64) {
         if let Some(last) = self.read.last_mut()
             && (last.0..=last.1).contains(&from)
@@ -76,7 +78,7 @@ impl ReadAhead {
         self.read.push((from, to));
     }
 
-    /// The reader consumed a part.
+    /// Records that the reader consumed a part.
     pub fn handle_consumed(&mut self) {
         self.parts = (self.parts * 2).min(self.parts_max);
     }
@@ -131,10 +133,11 @@ mod tests {
         read_ahead.handle_begun(5_000_000, 6_000_000);
         read_ahead.handle_begun(6_000_000, 7_000_000);
         read_ahead.handle_consumed();
-        // Forward, to bytes that were not read before.
+        // Seek forward to bytes that have not been read yet.
         read_ahead.handle_seek(7_000_000);
         read_ahead.handle_seek(9_000_000);
-        // Back, again to new bytes: a footer is often read first.
+        // Seek backward, again to unread bytes. This is common, because a footer is often read
+        // first.
         read_ahead.handle_seek(0);
         read_ahead.handle_begun(0, 1_000_000);
         read_ahead.handle_seek(4_999_999);

@@ -1,33 +1,38 @@
-//! When a failed node of a pipeline is replaced by another, and when a slow node counts as failed.
+//! Decides when to replace a failed pipeline node, and when to treat a slow node as failed.
 
 use alloc::vec::Vec;
 use hadal_types::DatanodeUuid;
 
-/// How many other nodes are tried in place of one that failed.
+/// The maximum number of candidates to try when replacing a failed node.
 pub const REPLACEMENT_TRIES_MAX: u32 = 3;
 
-/// HDFS's `dfs.client.block.write.replace-datanode-on-failure.policy`.
+/// Determines when a failed DataNode in a write pipeline is replaced. Corresponds to
+/// `dfs.client.block.write.replace-datanode-on-failure.policy` in HDFS.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ReplacePolicy {
-    /// Never: the pipeline continues with the remaining nodes.
+    /// Never replace a failed node. The pipeline continues with the remaining nodes.
     Never,
-    /// With three replicas or more: when half of them or fewer are left, and always for bytes that readers may rely
-    /// on (an appended block, or one that was flushed).
+    /// Replace a failed node if the replication factor is at least three, and either half or fewer
+    /// of the nodes remain or readers may rely on the block's data (because it was flushed or
+    /// appended to).
     #[default]
     Default,
-    /// Always.
+    /// Always replace a failed node.
     Always,
 }
 
-/// How failed nodes of a pipeline are replaced.
+/// Controls how failed DataNodes in a write pipeline are replaced.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReplaceOptions {
-    /// When to replace one.
+    /// When to replace a failed node.
     pub policy: ReplacePolicy,
-    /// If no replacement is available, continue with the remaining nodes. Otherwise the write fails.
+    /// Whether to continue with the remaining nodes if no replacement is available. If `false`, the
+    /// default, the write fails instead.
     pub best_effort: bool,
-    /// A node that reports itself as slow in this many acknowledgements in a row is treated as failed; `None`: never (HDFS
-    /// `dfs.client.mark.slownode.as.badnode.threshold`).
+    /// The number of consecutive acknowledgments in which a node must report itself as slow before
+    /// it is treated as failed. `None` disables this. Defaults to 10.
+    ///
+    /// Corresponds to `dfs.client.mark.slownode.as.badnode.threshold` in HDFS.
     pub slow_acks_max: Option<u32>,
 }
 
@@ -42,8 +47,9 @@ impl Default for ReplaceOptions {
 }
 
 impl ReplacePolicy {
-    /// Whether a pipeline with `live` remaining nodes gets another one, for a file with `replication` replicas.
-    /// `relied_on`: the block was reopened for append, or was flushed.
+    /// Returns whether a pipeline with `live` remaining nodes needs a replacement, given the file's
+    /// `replication` factor. `relied_on` indicates that the block was flushed or reopened for
+    /// append.
     #[must_use]
     pub fn wants(self, replication: u16, live: usize, relied_on: bool) -> bool {
         let replication = usize::from(replication);
@@ -58,20 +64,21 @@ impl ReplacePolicy {
     }
 }
 
-/// How often each node of a pipeline recently reported itself as slow.
+/// Tracks how often each node in a pipeline has recently reported itself as slow.
 #[derive(Clone, Debug, Default)]
 pub struct SlowNodes {
-    /// Per node: two points for each slow acknowledgement, minus one for each quick one. Nodes without points are
-    /// left out.
+    /// Each node's score, which rises by two for a slow acknowledgment and falls by one for a fast
+    /// one. Nodes with a score of zero are omitted.
     scores: Vec<(DatanodeUuid, u32)>,
 }
 
 impl SlowNodes {
-    /// Takes one acknowledgement: bit k of `slow` is set if node k of the pipeline reported itself as slow. Returns
-    /// the index of the first node that did so `threshold` times in a row, but never the only node left.
+    /// Processes one acknowledgment, in which bit k of `slow` is set if node k of the pipeline
+    /// reported itself as slow. Returns the index of the first node that has done so `threshold`
+    /// times in a row, unless it is the only node left.
     ///
-    /// A synced record is acknowledged twice: quickly, when its bytes are in memory, and again after the disk sync.
-    /// That is why a quick acknowledgement makes up for only half a slow one.
+    /// A synced record is acknowledged twice: quickly once its bytes are in memory, and again after
+    /// the disk sync. A fast acknowledgment therefore cancels out only half of a slow one.
     pub fn handle_ack(
         &mut self,
         pipeline: impl ExactSizeIterator<Item = DatanodeUuid>,
@@ -127,7 +134,7 @@ mod tests {
                 }
             }
         }
-        // The usual case, spelled out.
+        // Spell out the most common cases.
         assert!(!ReplacePolicy::Default.wants(3, 2, false));
         assert!(ReplacePolicy::Default.wants(3, 2, true));
         assert!(ReplacePolicy::Default.wants(3, 1, false));
@@ -146,7 +153,8 @@ mod tests {
         assert_eq!(slow.handle_ack(alone.into_iter(), 1, 3), None);
     }
 
-    /// The bytes are acknowledged from memory, the sync after them from the disk.
+    /// Acknowledgments alternate between fast and slow, because data is acknowledged from memory
+    /// and the following sync from disk.
     #[test]
     fn slow_syncs_count_and_a_single_slow_moment_does_not() {
         let nodes = [DatanodeUuid(1), DatanodeUuid(2)];

@@ -1,24 +1,24 @@
-//! Which replica of a block a reader asks next.
+//! Chooses which replica of a block a reader tries next.
 
 use alloc::vec::Vec;
 use hadal_types::DatanodeUuid;
 
-/// Rounds over all replicas, with fresh locations in between, before a read fails
-/// (HDFS `dfs.client.max.block.acquire.failures`).
+/// The number of rounds over all replicas before a read fails
+/// (`dfs.client.max.block.acquire.failures` in HDFS). Locations are refreshed between rounds.
 pub const ACQUIRE_ROUNDS_MAX: u32 = 4;
 
-/// What a reader knows about DataNodes that failed it. Nodes are given another chance when every location of a
-/// block has failed.
+/// Tracks the DataNodes that have failed for a reader. They get another chance once every location
+/// of a block has failed.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaChoice {
     dead: Vec<DatanodeUuid>,
     rounds: u32,
-    /// The block token was renewed, and no byte has arrived since.
+    /// Whether the block token was renewed and no data has arrived since.
     has_new_token: bool,
 }
 
 impl ReplicaChoice {
-    /// The first location that has not failed.
+    /// Returns the index of the first location that has not failed.
     #[must_use]
     pub fn choose(&self, locations: impl IntoIterator<Item = DatanodeUuid>) -> Option<usize> {
         locations
@@ -26,35 +26,41 @@ impl ReplicaChoice {
             .position(|node| !self.dead.contains(&node))
     }
 
-    /// The node failed (no connection, no replica, or wrong bytes).
+    /// Records that a node failed, because it was unreachable, had no replica or returned corrupt
+    /// data.
     pub fn handle_failure(&mut self, node: DatanodeUuid) {
         if !self.dead.contains(&node) {
             self.dead.push(node);
         }
     }
 
-    /// A node refused the block token. `true`: it may have expired. Ask for fresh locations, which come with a new one, and try
-    /// the same nodes again. `false`: that was done, so the node has failed.
+    /// Handles a node's rejection of the block token.
+    ///
+    /// Returns `true` if the token may have expired. The caller should then fetch fresh locations,
+    /// which include a new token, and retry the same nodes. Returns `false` if the token was
+    /// already renewed, in which case the node has failed.
     #[must_use]
     pub fn handle_refused_token(&mut self) -> bool {
         !core::mem::replace(&mut self.has_new_token, true)
     }
 
-    /// Every location failed. `true`: ask for fresh locations and try all nodes once more. `false`: the read fails.
+    /// Starts a new round after every location has failed. Returns `true` if the caller should
+    /// fetch fresh locations and try all nodes again, or `false` if the read has failed.
     pub fn next_round(&mut self) -> bool {
         self.rounds += 1;
         self.dead.clear();
         self.rounds < ACQUIRE_ROUNDS_MAX
     }
 
-    /// How long to wait before this round, in ms. Doubles with each round: locations come back when DataNodes do.
+    /// Returns the backoff before the current round, in milliseconds. It doubles with each round,
+    /// to give DataNodes time to come back.
     #[must_use]
     pub fn wait_ms(&self, random: u64) -> u64 {
         let base = 250u64 << self.rounds.min(6);
         base + random % base
     }
 
-    /// Bytes arrived: earlier failed rounds no longer count.
+    /// Records that data has arrived, which resets the count of failed rounds.
     pub fn handle_progress(&mut self) {
         self.rounds = 0;
         self.has_new_token = false;

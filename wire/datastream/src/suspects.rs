@@ -1,8 +1,9 @@
-//! Replicas whose bytes did not match their checksums at a reader, and when they are reported as corrupt.
+//! Tracks replicas that failed checksum verification on a reader, and decides when to report them
+//! as corrupt.
 //!
-//! A reader with bad memory finds every replica wrong. So a mismatch counts only once the same reader got the same
-//! bytes right from another replica (HDFS's `reportCheckSumFailure`: a client to which all replicas look corrupt
-//! "might be handicapped").
+//! To a reader with faulty memory, every replica looks corrupt. A mismatch is therefore reported
+//! only after the same reader has verified the same bytes from another replica (HDFS's
+//! `reportCheckSumFailure`: a client to which all replicas look corrupt "might be handicapped").
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -10,20 +11,21 @@ use core::ops::Range;
 use hadal_proto::client::BadReplica;
 use hadal_types::{BlockId, DatanodeUuid};
 
-/// Mismatches remembered; the oldest is forgotten first. A reader sees few, and DataNodes verify their replicas
-/// themselves.
+/// The maximum number of mismatches to remember. The oldest is dropped first. A reader sees few
+/// mismatches, and DataNodes verify their own replicas anyway.
 const SUSPECTS_MAX: usize = 64;
 
-/// Mismatches that one reader found and could not yet compare with another replica.
+/// Mismatches that a reader has found but not yet checked against another replica.
 #[derive(Clone, Debug, Default)]
 pub struct SuspectReplicas {
-    /// Each replica with the offset of the wrong chunk in its block.
+    /// Each suspect replica, with the block offset of the chunk that failed verification.
     open: VecDeque<(BadReplica, u64)>,
 }
 
 impl SuspectReplicas {
-    /// The chunk of `replica` at byte `at` of its block does not match its checksum. Returns whether to report that
-    /// now: if the block has a single location, there is no other replica to compare it with.
+    /// Records a checksum mismatch in the chunk of `replica` at block offset `at`. Returns whether
+    /// to report it immediately, which is the case if the block has no other location to compare
+    /// with.
     #[must_use]
     pub fn handle_mismatch(&mut self, replica: &BadReplica, at: u64, locations: usize) -> bool {
         if locations <= 1 {
@@ -41,8 +43,9 @@ impl SuspectReplicas {
         false
     }
 
-    /// These bytes of the block came from `node` and are right. Returns the replicas to report: those that were wrong
-    /// at the same place. If `node` itself was wrong there before, it is cleared.
+    /// Records that `bytes` were read from `node` and passed verification. Returns the replicas
+    /// that failed in the same range and should now be reported. An earlier mismatch on `node`
+    /// itself in that range is cleared.
     #[must_use]
     pub fn handle_verified(
         &mut self,

@@ -1,9 +1,9 @@
-//! The packets of a block that not all nodes of its pipeline have acknowledged.
+//! The queue of packets that have not yet been acknowledged by the whole pipeline.
 
 use crate::packet::Packet;
 use alloc::collections::VecDeque;
 
-/// Packets in the order of the block: first those on the stream, then those that still wait for it.
+/// Unacknowledged packets in block order: first those already sent, then those waiting to be sent.
 #[derive(Debug, Default)]
 pub(crate) struct Unacked {
     sent: VecDeque<Packet>,
@@ -12,43 +12,43 @@ pub(crate) struct Unacked {
 }
 
 impl Unacked {
-    /// Adds a packet at the end.
+    /// Appends a packet to the queue.
     pub(crate) fn push(&mut self, packet: Packet) {
         self.bytes += packet.length;
         self.waiting.push_back(packet);
     }
 
-    /// The next packet to put on the stream; it counts as sent.
+    /// Returns the next packet to send, and marks it as sent.
     pub(crate) fn poll_send(&mut self) -> Option<&Packet> {
         let packet = self.waiting.pop_front()?;
         self.sent.push_back(packet);
         self.sent.back()
     }
 
-    /// Removes what ends at offset `acked` of the block or before.
+    /// Removes the packets that end at or before block offset `acked`.
     pub(crate) fn handle_acked(&mut self, acked: u64) {
         while let Some(packet) = self.sent.pop_front_if(|packet| packet.end() <= acked) {
             self.bytes -= packet.length;
         }
     }
 
-    /// The stream is gone: all packets wait again, in order.
+    /// Requeues all packets, in order, after the stream is lost.
     pub(crate) fn handle_lost(&mut self) {
         self.sent.append(&mut self.waiting);
         core::mem::swap(&mut self.sent, &mut self.waiting);
     }
 
-    /// Bytes in all packets.
+    /// The total size of all packets, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether no packet waits for the stream.
+    /// Whether every packet has been sent.
     pub(crate) fn all_sent(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Where the last packet ends in the block.
+    /// The block offset at which the last packet ends.
     pub(crate) fn end(&self) -> Option<u64> {
         let last = self.waiting.back().or(self.sent.back());
         last.map(Packet::end)

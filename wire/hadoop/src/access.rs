@@ -1,4 +1,4 @@
-//! Access control. Without Kerberos, Hadoop's protocols rely on the user name that a client states.
+//! Access control. Without Kerberos, Hadoop's protocols trust the user name that a client sends.
 
 pub use hadal_proto::client::HadoopProtocol;
 use hadal_proto::client::{ProxiedClient, ProxiedUser};
@@ -8,33 +8,34 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use thiserror::Error;
 
-/// The longest user name in bytes.
+/// The maximum length of a user name, in bytes.
 const USER_LEN_MAX: usize = 255;
 
-/// Whether clients may connect from this address: it is in one of the networks, or there is no limit (`networks` is empty).
+/// Returns whether clients may connect from `address`. An empty `networks` list allows every
+/// address.
 #[must_use]
 pub fn may_connect(networks: &[IpNet], address: IpAddr) -> bool {
     let address = address.to_canonical();
     networks.is_empty() || networks.iter().any(|network| network.contains(&address))
 }
 
-/// The user in a Kerberos principal such as `ann/host@REALM`.
+/// Extracts the user name from a Kerberos principal such as `ann/host@REALM`.
 #[must_use]
 pub fn short_name(name: &str) -> &str {
     name.split(['/', '@']).next().unwrap_or_default()
 }
 
-/// Where a client runs.
+/// Where a client connects from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Origin {
     /// The client's address.
     pub address: IpAddr,
-    /// Whether it runs on the server's own host.
+    /// Whether the client runs on the same host as the server.
     pub is_here: bool,
 }
 
 impl Origin {
-    /// The origin of a connection from `peer` to this host's address `own`.
+    /// Returns the origin of a connection from `peer` to the local address `own`.
     #[must_use]
     pub fn of(peer: IpAddr, own: IpAddr) -> Self {
         let address = peer.to_canonical();
@@ -44,7 +45,7 @@ impl Origin {
         }
     }
 
-    /// For a client whose address is not known.
+    /// Returns the origin of a client whose address is unknown.
     #[must_use]
     pub fn unknown() -> Self {
         Self {
@@ -54,40 +55,40 @@ impl Origin {
     }
 }
 
-/// Why a client is refused.
+/// The reason a client was rejected.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Refusal {
-    /// Its address is in none of the permitted networks.
+    /// The client's address is outside the allowed networks.
     #[error("clients from {0} are not let in")]
     Address(IpAddr),
-    /// The user is not permitted.
+    /// The user is not on the allowlist.
     #[error("user {0} is not let in")]
     User(String),
-    /// It states no user name, or an invalid one.
+    /// The user name is missing or invalid.
     #[error(
         "a client must state the name of its user: up to {USER_LEN_MAX} bytes, none of them a control character"
     )]
     NoName,
 }
 
-/// Which clients are accepted, and as which users. By default that is everybody who can connect, but the superuser only
-/// from the server's own host.
+/// Controls which clients are accepted, and as which users. By default, any client that can connect
+/// is accepted, but only clients on the server's own host may act as the superuser.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Access {
-    /// The networks from which clients may come; empty: any.
+    /// The networks that clients may connect from. An empty list allows any address.
     pub networks: Vec<IpNet>,
-    /// The permitted users; `None`: all.
+    /// The allowed users. `None` allows all users.
     pub users: Option<BTreeSet<String>>,
-    /// Whether clients on other hosts may be the superuser.
+    /// Whether clients on other hosts may act as the superuser.
     pub remote_superuser: bool,
 }
 
 impl Access {
-    /// Checks a client, and returns the user for whom Hadal is called. `real_user` is the service
-    /// that acts for `user`, if any. The NameNode decides whether the service may do that.
+    /// Checks a client and returns the user that its calls run as. `real_user` is the service
+    /// impersonating `user`, if any. The NameNode decides whether to allow the impersonation.
     ///
     /// # Errors
-    /// [`Refusal`].
+    /// Returns a [`Refusal`] if the client is rejected.
     pub fn admit(
         &self,
         client: Origin,
@@ -123,7 +124,7 @@ impl Access {
     }
 }
 
-/// For the log when the server starts.
+/// Summarizes the policy for the startup log.
 impl fmt::Display for Access {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("clients are believed who they are")?;

@@ -1,6 +1,6 @@
-//! ClientProtocol, with which clients call NameNodes, and the small protocols beside it. The messages have the field
-//! numbers of `ClientNamenodeProtocol.proto`, `acl.proto`, `HAServiceProtocol.proto` and
-//! `GetUserMappingsProtocol.proto`. Calls with messages of the same form share one type here.
+//! ClientProtocol, which clients use to call NameNodes, and a few small related protocols. Field
+//! numbers match `ClientNamenodeProtocol.proto`, `acl.proto`, `HAServiceProtocol.proto` and
+//! `GetUserMappingsProtocol.proto`. Calls whose messages have the same layout share one type.
 
 mod cluster;
 mod default_state;
@@ -16,46 +16,46 @@ pub use writing::*;
 
 use crate::hdfs::HdfsFileStatusProto;
 
-/// A request or response with a single text, such as a path or a user name.
+/// A request or response that holds a single string.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct TextProto {
-    /// The text.
+    /// A path, user name or other string, depending on the call.
     #[prost(string, required, tag = "1")]
     pub value: String,
 }
 
-/// A response with a single Boolean.
+/// A response that holds a single Boolean.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct FlagProto {
-    /// The value.
+    /// The return value of the call.
     #[prost(bool, required, tag = "1")]
     pub result: bool,
 }
 
-/// A response with a single number.
+/// A response that holds a single number.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct NumberProto {
-    /// The number.
+    /// The return value of the call.
     #[prost(uint64, required, tag = "1")]
     pub value: u64,
 }
 
-/// A request or response without content, or whose optional content is missing.
+/// A request or response with no fields, or with its optional fields omitted.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct EmptyProto {}
 
-/// From getFileInfo, getFileLinkInfo, getLocatedFileInfo and create.
+/// The response to `getFileInfo`, `getFileLinkInfo`, `getLocatedFileInfo` and `create`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct FileResponseProto {
-    /// The file; absent when there is nothing.
+    /// The file status. Absent if the path does not exist.
     #[prost(message, optional, tag = "1")]
     pub fs: Option<HdfsFileStatusProto>,
 }
 
-/// From getGroupsForUser.
+/// The response to `getGroupsForUser`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetGroupsForUserResponseProto {
-    /// Their names.
+    /// The names of the user's groups.
     #[prost(string, repeated, tag = "1")]
     pub groups: Vec<String>,
 }

@@ -1,11 +1,12 @@
-//! The messages of ClientDatanodeProtocol (`ClientDatanodeProtocol.proto`), which is Hadoop RPC.
+//! Messages for ClientDatanodeProtocol (`ClientDatanodeProtocol.proto`), which runs over Hadoop
+//! RPC.
 
 use crate::hdfs::{ExtendedBlockProto, StorageTypeProto};
 
-/// The name of the protocol in requests.
+/// The protocol name that requests carry.
 pub const PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientDatanodeProtocol";
 
-/// Asks how much of a replica can be read.
+/// Requests the readable length of a replica.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetReplicaVisibleLengthRequestProto {
     /// The block, with the lowest acceptable generation stamp.
@@ -13,7 +14,7 @@ pub struct GetReplicaVisibleLengthRequestProto {
     pub block: ExtendedBlockProto,
 }
 
-/// The answer to `getReplicaVisibleLength`.
+/// The response to `getReplicaVisibleLength`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetReplicaVisibleLengthResponseProto {
     /// The number of readable bytes.
@@ -21,34 +22,34 @@ pub struct GetReplicaVisibleLengthResponseProto {
     pub length: u64,
 }
 
-/// `dfsadmin -deleteBlockPool`.
+/// The request sent by `dfsadmin -deleteBlockPool`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeleteBlockPoolRequestProto {
-    /// The id of the pool.
+    /// The block pool ID.
     #[prost(string, required, tag = "1")]
     pub block_pool: String,
 }
 
-/// `dfsadmin -shutdownDatanode`.
+/// The request sent by `dfsadmin -shutdownDatanode`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ShutdownDatanodeRequestProto {
-    /// Tells writers to wait for the DataNode to restart.
+    /// Whether writers should wait for the DataNode to restart.
     #[prost(bool, required, tag = "1")]
     pub for_upgrade: bool,
 }
 
-/// `dfsadmin -triggerBlockReport`.
+/// The request sent by `dfsadmin -triggerBlockReport`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct TriggerBlockReportRequestProto {
-    /// Reports only what has changed.
+    /// Whether to report only what has changed.
     #[prost(bool, required, tag = "1")]
     pub incremental: bool,
-    /// `host:port` of the one NameNode to report to. `None`: all of them.
+    /// The `host:port` of the NameNode to report to, or `None` for all NameNodes.
     #[prost(string, optional, tag = "2")]
     pub nn_address: Option<String>,
 }
 
-/// The answer to `dfsadmin -getDatanodeInfo`.
+/// The response to `dfsadmin -getDatanodeInfo`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetDatanodeInfoResponseProto {
     /// Versions and uptime.
@@ -56,10 +57,10 @@ pub struct GetDatanodeInfoResponseProto {
     pub local_info: DatanodeLocalInfoProto,
 }
 
-/// What a DataNode knows about its own process.
+/// Information about a DataNode process.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DatanodeLocalInfoProto {
-    /// The version of the program.
+    /// The version of the running binary.
     #[prost(string, required, tag = "1")]
     pub software_version: String,
     /// The version that the configuration files declare.
@@ -70,7 +71,7 @@ pub struct DatanodeLocalInfoProto {
     pub uptime: u64,
 }
 
-/// The answer to `dfsadmin -getVolumeReport`.
+/// The response to `dfsadmin -getVolumeReport`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetVolumeReportResponseProto {
     /// The volumes that have not failed.
@@ -78,25 +79,25 @@ pub struct GetVolumeReportResponseProto {
     pub volume_info: Vec<DatanodeVolumeInfoProto>,
 }
 
-/// The usage of one volume.
+/// Space usage for one volume.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DatanodeVolumeInfoProto {
     /// The data directory.
     #[prost(string, required, tag = "1")]
     pub path: String,
-    /// The kind of device.
+    /// The storage type of the device.
     #[prost(enumeration = "StorageTypeProto", required, tag = "2")]
     pub storage_type: i32,
-    /// Bytes that replicas take.
+    /// Bytes used by replicas.
     #[prost(uint64, required, tag = "3")]
     pub used_space: u64,
     /// Bytes available for new replicas.
     #[prost(uint64, required, tag = "4")]
     pub free_space: u64,
-    /// Bytes left to other programs.
+    /// Bytes reserved for other programs.
     #[prost(uint64, required, tag = "5")]
     pub reserved_space: u64,
-    /// Bytes set aside for open replicas to grow.
+    /// Bytes reserved for replicas that are being written.
     #[prost(uint64, required, tag = "6")]
     pub reserved_space_for_replicas: u64,
     /// The number of replicas.
@@ -104,10 +105,10 @@ pub struct DatanodeVolumeInfoProto {
     pub num_blocks: u64,
 }
 
-/// The answer to `dfsadmin -getBalancerBandwidth`.
+/// The response to `dfsadmin -getBalancerBandwidth`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetBalancerBandwidthResponseProto {
-    /// Bytes per second.
+    /// The bandwidth limit, in bytes per second.
     #[prost(uint64, required, tag = "1")]
     pub bandwidth: u64,
 }

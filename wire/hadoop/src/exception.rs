@@ -1,10 +1,10 @@
-//! The Java exceptions that stand for Hadal's faults. Clients decide by their names what to do.
+//! Maps Hadal's faults to Java exceptions. Clients use the class name to decide how to react.
 
 use hadal_proto::{Fault, FaultClass, JavaException};
 
-/// The role of the NameNode does not allow the call. The client should try another one.
+/// The NameNode cannot serve the call in its current role. The client should try another NameNode.
 pub const STANDBY: &str = "org.apache.hadoop.ipc.StandbyException";
-/// The client should repeat the call.
+/// The client should retry the call.
 pub const RETRIABLE: &str = "org.apache.hadoop.ipc.RetriableException";
 /// The request violates the protocol.
 pub const RPC_SERVER: &str = "org.apache.hadoop.ipc.RpcServerException";
@@ -20,7 +20,7 @@ pub const ILLEGAL_ARGUMENT: &str = "java.lang.IllegalArgumentException";
 pub const FILE_NOT_FOUND: &str = "java.io.FileNotFoundException";
 /// Any error without a more specific class.
 pub const IO: &str = "java.io.IOException";
-/// The user lacks the permission.
+/// The user does not have permission.
 pub const ACCESS_CONTROL: &str = "org.apache.hadoop.security.AccessControlException";
 /// An argument is invalid. A subclass of [`ILLEGAL_ARGUMENT`].
 pub const HADOOP_ILLEGAL_ARGUMENT: &str = "org.apache.hadoop.HadoopIllegalArgumentException";
@@ -28,16 +28,17 @@ pub const HADOOP_ILLEGAL_ARGUMENT: &str = "org.apache.hadoop.HadoopIllegalArgume
 pub const INVALID_PATH: &str = "org.apache.hadoop.fs.InvalidPathException";
 /// The NameNode is in safe mode, and a retry will not help.
 pub const SAFE_MODE: &str = "org.apache.hadoop.hdfs.server.namenode.SafeModeException";
-/// The client may not connect.
+/// The client is not allowed to connect.
 pub const AUTHORIZATION: &str = "org.apache.hadoop.security.authorize.AuthorizationException";
 
-/// The class that HDFS throws in this case.
+/// Returns the exception class that HDFS throws for this fault.
 #[must_use]
 pub fn class_of(fault: &Fault) -> &'static str {
     fault.exception.map_or_else(|| usual_class(fault), name)
 }
 
-/// The class and message with which HDFS refuses to read a link at a path that is none.
+/// Returns the class and message that HDFS uses when a client reads the link target of a path that
+/// is not a symbolic link.
 #[must_use]
 pub fn not_a_link(path: &str, exists: bool) -> (&'static str, String) {
     match exists {
@@ -72,14 +73,14 @@ fn name(exception: JavaException) -> &'static str {
 
 fn usual_class(fault: &Fault) -> &'static str {
     match fault.class {
-        // HDFS also throws this when a directory is where a file is expected.
+        // HDFS also throws this when it expects a file but finds a directory.
         FaultClass::NotFound | FaultClass::IsDirectory => FILE_NOT_FOUND,
         FaultClass::AlreadyExists => "org.apache.hadoop.fs.FileAlreadyExistsException",
         FaultClass::AccessDenied => ACCESS_CONTROL,
         FaultClass::ParentNotDirectory => "org.apache.hadoop.fs.ParentNotDirectoryException",
         FaultClass::NotEmpty => "org.apache.hadoop.fs.PathIsNotEmptyDirectoryException",
         FaultClass::InvalidArgument | FaultClass::BadRequest => ILLEGAL_ARGUMENT,
-        // Safe mode after a start ends by itself.
+        // Startup safe mode ends automatically.
         FaultClass::SafeMode if fault.is_retriable() => RETRIABLE,
         FaultClass::SafeMode => SAFE_MODE,
         FaultClass::Standby => STANDBY,

@@ -1,5 +1,5 @@
-//! Messages that Hadoop's protocols share (HDFS's `hdfs.proto`, `acl.proto` and `Security.proto`), and their conversion
-//! from and to Hadal's own types.
+//! Messages shared by Hadoop's protocols (HDFS's `hdfs.proto`, `acl.proto` and `Security.proto`),
+//! and conversions to and from Hadal's own types.
 
 mod conversions;
 
@@ -13,16 +13,16 @@ use bytes::Bytes;
 /// A block and its pool.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct ExtendedBlockProto {
-    /// The id of the pool.
+    /// The block pool ID.
     #[prost(string, required, tag = "1")]
     pub pool_id: String,
-    /// Its id.
+    /// The block ID, which is unique within the pool.
     #[prost(uint64, required, tag = "2")]
     pub block_id: u64,
-    /// Its stamp.
+    /// The generation stamp, which identifies the version of the block.
     #[prost(uint64, required, tag = "3")]
     pub generation_stamp: u64,
-    /// Bytes in it.
+    /// The block length, in bytes.
     #[prost(uint64, optional, tag = "4")]
     pub num_bytes: Option<u64>,
 }
@@ -30,93 +30,94 @@ pub struct ExtendedBlockProto {
 /// A token that a client receives and sends back.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct TokenProto {
-    /// Always empty: Java's clients decode it for their logs, and hdfs-native begins a SASL handshake if there is one.
+    /// Always empty, because Java clients decode it for their logs, and hdfs-native starts a SASL
+    /// handshake if it is set.
     #[prost(bytes = "bytes", required, tag = "1")]
     pub identifier: Bytes,
-    /// Hadal's own token. Its content means nothing to clients.
+    /// Hadal's own token, which is opaque to clients.
     #[prost(bytes = "bytes", required, tag = "2")]
     pub password: Bytes,
     /// The kind of token.
     #[prost(string, required, tag = "3")]
     pub kind: String,
-    /// The service for which it is valid.
+    /// The service that the token is valid for.
     #[prost(string, required, tag = "4")]
     pub service: String,
 }
 
-/// The identity and the addresses of a DataNode.
+/// A DataNode's identity and addresses.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct DatanodeIdProto {
-    /// IP address.
+    /// The IP address.
     #[prost(string, required, tag = "1")]
     pub ip_addr: String,
-    /// A host name for it, or the address again.
+    /// The host name, or the IP address if there is no name.
     #[prost(string, required, tag = "2")]
     pub host_name: String,
     /// See [`DatanodeIdProto::from_target`].
     #[prost(string, required, tag = "3")]
     pub datanode_uuid: String,
-    /// TCP port of DataTransferProtocol.
+    /// The TCP port for DataTransferProtocol.
     #[prost(uint32, required, tag = "4")]
     pub xfer_port: u32,
-    /// HTTP port; 0 when there is none.
+    /// The HTTP port, or 0 if there is none.
     #[prost(uint32, required, tag = "5")]
     pub info_port: u32,
-    /// TCP port of ClientDatanodeProtocol.
+    /// The TCP port for ClientDatanodeProtocol.
     #[prost(uint32, required, tag = "6")]
     pub ipc_port: u32,
 }
 
-/// Whether a DataNode is being taken out of service.
+/// The administrative state of a DataNode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum AdminStateProto {
     /// In service.
     Normal = 0,
-    /// Its blocks are being copied elsewhere.
+    /// The DataNode's blocks are being replicated to other nodes.
     DecommissionInprogress = 1,
-    /// Nothing needs it any more.
+    /// The cluster no longer depends on the DataNode.
     Decommissioned = 2,
-    /// About to be away for a while.
+    /// About to go out of service temporarily.
     EnteringMaintenance = 3,
-    /// Away for a while.
+    /// Temporarily out of service.
     InMaintenance = 4,
 }
 
-/// A DataNode with its statistics, in bytes unless said otherwise.
+/// A DataNode and its statistics. Sizes are in bytes.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct DatanodeInfoProto {
-    /// Its identity and addresses.
+    /// The DataNode's identity and addresses.
     #[prost(message, required, tag = "1")]
     pub id: DatanodeIdProto,
-    /// Capacity.
+    /// Total capacity.
     #[prost(uint64, optional, tag = "2")]
     pub capacity: Option<u64>,
-    /// In use by HDFS.
+    /// Space used by HDFS.
     #[prost(uint64, optional, tag = "3")]
     pub dfs_used: Option<u64>,
-    /// Free for HDFS.
+    /// Space available to HDFS.
     #[prost(uint64, optional, tag = "4")]
     pub remaining: Option<u64>,
-    /// In use by this block pool.
+    /// Space used by this block pool.
     #[prost(uint64, optional, tag = "5")]
     pub block_pool_used: Option<u64>,
-    /// Last heartbeat, ms since 1970.
+    /// The time of the last heartbeat, in milliseconds since the Unix epoch.
     #[prost(uint64, optional, tag = "6")]
     pub last_update: Option<u64>,
     /// The number of active streams.
     #[prost(uint32, optional, tag = "7")]
     pub xceiver_count: Option<u32>,
-    /// Its rack.
+    /// The DataNode's rack.
     #[prost(string, optional, tag = "8")]
     pub location: Option<String>,
-    /// In use by other programs on the same disks.
+    /// Space used by other programs on the same disks.
     #[prost(uint64, optional, tag = "9")]
     pub non_dfs_used: Option<u64>,
-    /// Whether it is being taken out of service.
+    /// The decommissioning or maintenance state.
     #[prost(enumeration = "AdminStateProto", optional, tag = "10")]
     pub admin_state: Option<i32>,
-    /// Blocks on it.
+    /// The number of blocks stored on the DataNode.
     #[prost(uint32, optional, tag = "17")]
     pub num_blocks: Option<u32>,
 }
@@ -125,24 +126,24 @@ pub struct DatanodeInfoProto {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum StorageTypeProto {
-    /// Spinning or unknown.
+    /// A hard disk or an unknown device.
     Disk = 1,
-    /// Flash.
+    /// Flash storage.
     Ssd = 2,
-    /// Slow and dense.
+    /// Slow, high-density storage.
     Archive = 3,
-    /// Memory.
+    /// Volatile memory.
     RamDisk = 4,
-    /// Outside HDFS.
+    /// Storage outside HDFS.
     Provided = 5,
     /// Persistent memory.
     Nvdimm = 6,
 }
 
-/// Kinds of media, in order.
+/// An ordered list of storage types.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct StorageTypesProto {
-    /// The kinds.
+    /// The storage types, in order.
     #[prost(
         enumeration = "StorageTypeProto",
         repeated,
@@ -152,73 +153,73 @@ pub struct StorageTypesProto {
     pub storage_types: Vec<i32>,
 }
 
-/// On which media replicas go.
+/// A policy that selects the storage types for a block's replicas.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct BlockStoragePolicyProto {
-    /// Its number.
+    /// The numeric ID, such as 7 for `HOT`.
     #[prost(uint32, required, tag = "1")]
     pub policy_id: u32,
-    /// Its name.
+    /// The policy name, such as `HOT`.
     #[prost(string, required, tag = "2")]
     pub name: String,
-    /// For new blocks; the last kind counts for all further replicas.
+    /// The storage types for a new block. The last type applies to all remaining replicas.
     #[prost(message, required, tag = "3")]
     pub creation_policy: StorageTypesProto,
-    /// When there is no room for a new block.
+    /// The storage types to fall back on if there is no space for a new block.
     #[prost(message, optional, tag = "4")]
     pub creation_fallback_policy: Option<StorageTypesProto>,
-    /// When there is no room for a copy.
+    /// The storage types to fall back on if there is no space to replicate a block.
     #[prost(message, optional, tag = "5")]
     pub replication_fallback_policy: Option<StorageTypesProto>,
 }
 
-/// One storage of a DataNode.
+/// A storage on a DataNode.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct DatanodeStorageProto {
-    /// Its id.
+    /// The storage ID, which starts with `DS-`.
     #[prost(string, required, tag = "1")]
     pub storage_uuid: String,
-    /// Its storage medium.
+    /// The type of the underlying device.
     #[prost(enumeration = "StorageTypeProto", optional, tag = "3")]
     pub storage_type: Option<i32>,
 }
 
-/// One storage with its figures in bytes.
+/// Usage statistics for one storage, in bytes.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct StorageReportProto {
-    /// Its name.
+    /// The storage ID, which starts with `DS-`.
     #[prost(string, required, tag = "1")]
     pub storage_uuid: String,
-    /// Whether it has failed.
+    /// Whether the storage has failed.
     #[prost(bool, optional, tag = "2")]
     pub failed: Option<bool>,
-    /// Room in all.
+    /// Total capacity.
     #[prost(uint64, optional, tag = "3")]
     pub capacity: Option<u64>,
-    /// Taken by HDFS.
+    /// Space used by HDFS.
     #[prost(uint64, optional, tag = "4")]
     pub dfs_used: Option<u64>,
-    /// Free for HDFS.
+    /// Space available to HDFS.
     #[prost(uint64, optional, tag = "5")]
     pub remaining: Option<u64>,
-    /// Taken by this block pool.
+    /// Space used by this block pool.
     #[prost(uint64, optional, tag = "6")]
     pub block_pool_used: Option<u64>,
-    /// The storage again.
+    /// The same storage ID, along with the storage type.
     #[prost(message, optional, tag = "7")]
     pub storage: Option<DatanodeStorageProto>,
 }
 
-/// A block of a file, with its replicas.
+/// A block and the locations of its replicas.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct LocatedBlockProto {
-    /// The block.
+    /// The block's identity and length.
     #[prost(message, required, tag = "1")]
     pub b: ExtendedBlockProto,
-    /// Its position in the file.
+    /// The offset of the block in the file.
     #[prost(uint64, required, tag = "2")]
     pub offset: u64,
-    /// Its DataNodes, best first.
+    /// The DataNodes that store the block, in order of preference.
     #[prost(message, repeated, tag = "3")]
     pub locs: Vec<DatanodeInfoProto>,
     /// Whether all replicas are corrupt.
@@ -230,7 +231,7 @@ pub struct LocatedBlockProto {
     /// Which replicas are cached in memory.
     #[prost(bool, repeated, tag = "6")]
     pub is_cached: Vec<bool>,
-    /// Media, in the order of `locs`.
+    /// Storage types, in the same order as `locs`.
     #[prost(
         enumeration = "StorageTypeProto",
         repeated,
@@ -238,40 +239,41 @@ pub struct LocatedBlockProto {
         tag = "7"
     )]
     pub storage_types: Vec<i32>,
-    /// Storages, in the order of `locs`.
+    /// Storage IDs, in the same order as `locs`.
     #[prost(string, repeated, tag = "8")]
     pub storage_ids: Vec<String>,
 }
 
-/// Blocks of a file.
+/// A file's blocks and their locations.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct LocatedBlocksProto {
-    /// The length of the file, without a last block that is still open.
+    /// The file length, excluding the last block if it is still under construction.
     #[prost(uint64, required, tag = "1")]
     pub file_length: u64,
     /// The blocks in the requested range.
     #[prost(message, repeated, tag = "2")]
     pub blocks: Vec<LocatedBlockProto>,
-    /// The file is open for write.
+    /// Whether the file is open for writing.
     #[prost(bool, required, tag = "3")]
     pub under_construction: bool,
-    /// The last block of the file, whether in the range or not.
+    /// The last block of the file, even if it is outside the range.
     #[prost(message, optional, tag = "4")]
     pub last_block: Option<LocatedBlockProto>,
-    /// Whether the last block has its final length. If not, readers must ask a DataNode for the length.
+    /// Whether the last block has its final length. If not, readers must ask a DataNode for the
+    /// length.
     #[prost(bool, required, tag = "5")]
     pub is_last_block_complete: bool,
 }
 
-/// Permission bits 07777.
+/// POSIX permissions.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct FsPermissionProto {
-    /// The bits.
+    /// The permission bits, within the mask 07777.
     #[prost(uint32, required, tag = "1")]
     pub perm: u32,
 }
 
-/// File or directory.
+/// The type of an inode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum FileTypeProto {
@@ -279,73 +281,73 @@ pub enum FileTypeProto {
     IsDir = 1,
     /// A file.
     IsFile = 2,
-    /// A symbolic link; Hadal has none.
+    /// A symbolic link. Hadal does not support these.
     IsSymlink = 3,
 }
 
-/// What `stat` shows.
+/// The metadata of a file or directory, as shown by `stat`.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct HdfsFileStatusProto {
-    /// File or directory.
+    /// Whether this is a file or a directory.
     #[prost(enumeration = "FileTypeProto", required, tag = "1")]
     pub file_type: i32,
-    /// Last component of the path; empty when the status is that of the path asked for.
+    /// The last component of the path. Empty if this is the status of the requested path itself.
     #[prost(bytes = "bytes", required, tag = "2")]
     pub path: Bytes,
-    /// Bytes.
+    /// The file length, in bytes.
     #[prost(uint64, required, tag = "3")]
     pub length: u64,
-    /// Permission bits.
+    /// The permission bits.
     #[prost(message, required, tag = "4")]
     pub permission: FsPermissionProto,
-    /// Owner's name.
+    /// The owner's user name.
     #[prost(string, required, tag = "5")]
     pub owner: String,
-    /// Group's name.
+    /// The name of the owning group.
     #[prost(string, required, tag = "6")]
     pub group: String,
-    /// Last change, ms since 1970.
+    /// The modification time, in milliseconds since the Unix epoch.
     #[prost(uint64, required, tag = "7")]
     pub modification_time: u64,
-    /// Last access, ms since 1970.
+    /// The access time, in milliseconds since the Unix epoch.
     #[prost(uint64, required, tag = "8")]
     pub access_time: u64,
-    /// Copies wanted.
+    /// The replication factor.
     #[prost(uint32, optional, tag = "10")]
     pub block_replication: Option<u32>,
-    /// Bytes per block.
+    /// The block size, in bytes.
     #[prost(uint64, optional, tag = "11")]
     pub blocksize: Option<u64>,
-    /// Its blocks, when they were asked for. Boxed, because a listing moves each status several times.
+    /// The block locations, if requested. Boxed because a listing moves each status several times.
     #[prost(message, optional, boxed, tag = "12")]
     pub locations: Option<Box<LocatedBlocksProto>>,
-    /// Number of its inode.
+    /// The inode ID.
     #[prost(uint64, optional, tag = "13")]
     pub file_id: Option<u64>,
-    /// Entries in a directory.
+    /// The number of entries, if this is a directory.
     #[prost(int32, optional, tag = "14")]
     pub children_num: Option<i32>,
-    /// Storage policy; 0: none of its own.
+    /// The storage policy ID, or 0 if none is set on this path.
     #[prost(uint32, optional, tag = "16")]
     pub storage_policy: Option<u32>,
 }
 
-/// Functions for checksums.
+/// Checksum algorithms.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum ChecksumTypeProto {
-    /// None.
+    /// No checksum.
     ChecksumNull = 0,
-    /// As in zip files.
+    /// CRC-32, as used in ZIP files.
     ChecksumCrc32 = 1,
-    /// Castagnoli's.
+    /// CRC-32C (Castagnoli).
     ChecksumCrc32c = 2,
 }
 
 /// Defaults for new files.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct FsServerDefaultsProto {
-    /// Bytes per block.
+    /// The block size, in bytes.
     #[prost(uint64, required, tag = "1")]
     pub block_size: u64,
     /// Data bytes per checksum.
@@ -354,79 +356,80 @@ pub struct FsServerDefaultsProto {
     /// Data bytes per packet.
     #[prost(uint32, required, tag = "3")]
     pub write_packet_size: u32,
-    /// Copies.
+    /// The replication factor.
     #[prost(uint32, required, tag = "4")]
     pub replication: u32,
-    /// Bytes that clients buffer.
+    /// The size of client buffers, in bytes.
     #[prost(uint32, required, tag = "5")]
     pub file_buffer_size: u32,
-    /// Whether data must travel encrypted.
+    /// Whether data must be encrypted in transit.
     #[prost(bool, optional, tag = "6")]
     pub encrypt_data_transfer: Option<bool>,
-    /// Minutes that deleted files stay in the trash; 0: there is none.
+    /// How long deleted files stay in the trash, in minutes. Zero disables the trash.
     #[prost(uint64, optional, tag = "7")]
     pub trash_interval: Option<u64>,
-    /// Which checksum.
+    /// The checksum algorithm.
     #[prost(enumeration = "ChecksumTypeProto", optional, tag = "8")]
     pub checksum_type: Option<i32>,
-    /// Where keys for encrypted files are; empty: nowhere.
+    /// The key provider for encrypted files. Empty if there is none.
     #[prost(string, optional, tag = "9")]
     pub key_provider_uri: Option<String>,
-    /// Id of the default storage policy.
+    /// The ID of the default storage policy.
     #[prost(uint32, optional, tag = "10")]
     pub policy_id: Option<u32>,
 }
 
-/// Counts and sizes below a path.
+/// Counts and sizes for a subtree.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct ContentSummaryProto {
-    /// Bytes in files.
+    /// The total length of all files, in bytes.
     #[prost(uint64, required, tag = "1")]
     pub length: u64,
-    /// Files.
+    /// The number of files.
     #[prost(uint64, required, tag = "2")]
     pub file_count: u64,
-    /// Directories, the path itself included.
+    /// The number of directories, including the path itself.
     #[prost(uint64, required, tag = "3")]
     pub directory_count: u64,
-    /// Namespace quota, `u64::MAX` (-1) without.
+    /// The namespace quota, or `u64::MAX` (-1) if none is set.
     #[prost(uint64, required, tag = "4")]
     pub quota: u64,
-    /// Bytes times replication.
+    /// Bytes stored, counting every replica.
     #[prost(uint64, required, tag = "5")]
     pub space_consumed: u64,
-    /// Space quota in bytes, `u64::MAX` (-1) without.
+    /// The space quota in bytes, or `u64::MAX` (-1) if none is set.
     #[prost(uint64, required, tag = "6")]
     pub space_quota: u64,
-    /// The path's erasure coding policy: `Replicated` for a file, empty for a directory without one.
+    /// The path's erasure coding policy: `Replicated` for a file, empty for a directory without
+    /// one.
     #[prost(string, optional, tag = "12")]
     pub erasure_coding_policy: Option<String>,
 }
 
-/// Quotas and what counts against them.
+/// A subtree's quotas and current usage.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct QuotaUsageProto {
-    /// Files and directories.
+    /// The number of files and directories.
     #[prost(uint64, required, tag = "1")]
     pub file_and_directory_count: u64,
-    /// Namespace quota, `u64::MAX` (-1) without.
+    /// The namespace quota, or `u64::MAX` (-1) if none is set.
     #[prost(uint64, required, tag = "2")]
     pub quota: u64,
-    /// Bytes times replication.
+    /// Bytes stored, counting every replica.
     #[prost(uint64, required, tag = "3")]
     pub space_consumed: u64,
-    /// Space quota in bytes, `u64::MAX` (-1) without.
+    /// The space quota in bytes, or `u64::MAX` (-1) if none is set.
     #[prost(uint64, required, tag = "4")]
     pub space_quota: u64,
 }
 
-/// One page of a directory.
+/// One page of a directory listing.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct DirectoryListingProto {
-    /// In the order of their names' bytes.
+    /// The entries, sorted bytewise by name.
     #[prost(message, repeated, tag = "1")]
     pub partial_listing: Vec<HdfsFileStatusProto>,
-    /// Entries behind this page.
+    /// The number of entries after this page.
     #[prost(uint32, required, tag = "2")]
     pub remaining_entries: u32,
 }

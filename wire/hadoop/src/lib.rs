@@ -1,17 +1,19 @@
-//! The formats of Hadoop's protocols, as unmodified clients use them. This crate uses no socket and no clock.
+//! Wire formats for Hadoop's protocols, as spoken by unmodified clients. This crate uses no sockets
+//! or clocks.
 //!
-//! * [`hdfs`]: types that the protocols share, such as blocks, DataNodes and file statuses, and conversions from
-//!   Hadal's own.
-//! * [`rpc`]: Hadoop RPC, version 9: preamble, frames, headers.
+//! * [`hdfs`]: types shared by the protocols, such as blocks, DataNodes and file statuses, and
+//!   conversions from Hadal's own types.
+//! * [`rpc`]: the preamble, frames and headers of Hadoop RPC version 9.
 //! * [`exception`]: the Java exception for each fault.
-//! * [`access`]: which clients are accepted, without authentication.
-//! * [`client`]: ClientProtocol, with which clients call NameNodes.
-//! * [`client_datanode`]: ClientDatanodeProtocol, with which readers and operators call DataNodes.
-//! * [`transfer`]: DataTransferProtocol, with which they call DataNodes.
+//! * [`access`]: rules for accepting unauthenticated clients.
+//! * [`client`]: ClientProtocol, which clients use to call NameNodes.
+//! * [`client_datanode`]: ClientDatanodeProtocol, which readers and operators use to call
+//!   DataNodes.
+//! * [`transfer`]: DataTransferProtocol, which clients use to read and write blocks on DataNodes.
 //!
-//! The message types are written by hand, with the field numbers of Hadoop's `.proto` files and only the fields that
-//! Hadal reads or writes. protobuf skips all others. Fields that Hadoop calls `required` are always sent, as its
-//! decoders need them.
+//! The message types are written by hand. They use the field numbers from Hadoop's `.proto` files
+//! but include only the fields that Hadal reads or writes; protobuf skips the rest. Fields that
+//! Hadoop marks as `required` are always sent, because its decoders need them.
 #![forbid(unsafe_code)]
 
 pub mod access;

@@ -1,18 +1,19 @@
-//! ProtocolMetaInfo, with which a client asks a server which methods it has (`ProtocolInfo.proto`).
+//! ProtocolMetaInfo (`ProtocolInfo.proto`), which clients use to discover the methods that a server
+//! supports.
 //!
-//! Hadoop identifies a method by a hash over its Java signature, so the server has to know the names
+//! Hadoop identifies a method by a hash of its Java signature, so the server has to know the names
 //! of the Java classes that `protoc` generates.
 
 use crate::rpc::{Call, RpcError};
 use prost::Message;
 
-/// The name under which clients call this protocol.
+/// The protocol name that requests carry.
 pub const NAME: &str = "org.apache.hadoop.ipc.ProtocolMetaInfoPB";
 
 const RPC_KIND: &str = "RPC_PROTOCOL_BUFFER";
-/// Every protocol of HDFS has this version.
+/// The version shared by all HDFS protocols.
 const VERSION: u64 = 1;
-/// The type of each method's first parameter, before and since Hadoop 3.3.
+/// The type of each method's first parameter: one name before Hadoop 3.3, and another from 3.3 on.
 const CONTROLLERS: [&str; 2] = [
     "com.google.protobuf.RpcController",
     "org.apache.hadoop.thirdparty.protobuf.RpcController",
@@ -22,13 +23,14 @@ const CONTROLLERS: [&str; 2] = [
 pub struct Protocol {
     /// The name in the header of each call.
     pub name: &'static str,
-    /// The Java interface by which clients ask about the protocol.
+    /// The Java interface name that clients use to query the protocol.
     pub interface: &'static str,
     /// The supported methods, grouped by the Java class that contains their messages.
     pub methods: &'static [(&'static str, &'static [&'static str])],
 }
 
-/// To getProtocolVersions, and with `rpc_kind` to getProtocolSignature.
+/// The request for `getProtocolVersions` and `getProtocolSignature`. Only the latter sets
+/// `rpc_kind`.
 #[derive(Clone, PartialEq, Message)]
 struct Question {
     #[prost(string, required, tag = "1")]
@@ -65,11 +67,11 @@ struct Signature {
     methods: Vec<u32>,
 }
 
-/// Answers a call of this protocol for a server that speaks `protocols`. The response is preceded by
-/// its length. `None` if there is no such method.
+/// Handles a ProtocolMetaInfo call for a server that speaks `protocols`. Returns the
+/// length-prefixed response, or `None` if the method is unknown.
 ///
 /// # Errors
-/// The request is malformed.
+/// Fails if the request is malformed.
 pub fn answer(call: &Call, protocols: &[&Protocol]) -> Result<Option<Vec<u8>>, RpcError> {
     let find = || {
         let question: Question = call.request()?;
@@ -110,7 +112,7 @@ impl Protocol {
     }
 }
 
-/// Hadoop's `ProtocolSignature.getFingerprint`.
+/// Reimplements Hadoop's `ProtocolSignature.getFingerprint`.
 fn fingerprint(class: &str, method: &str, controller: &str) -> u32 {
     let capitalized = method[..1].to_ascii_uppercase() + &method[1..];
     let (request, response) = match method {
@@ -126,7 +128,7 @@ fn fingerprint(class: &str, method: &str, controller: &str) -> u32 {
     })
 }
 
-/// Java's `String.hashCode`.
+/// Reimplements Java's `String.hashCode`.
 fn java_hash(text: &str) -> u32 {
     text.encode_utf16().fold(0, |hash: u32, unit| {
         hash.wrapping_mul(31).wrapping_add(unit.into())

@@ -1,11 +1,13 @@
-//! Hadoop RPC, version 9, as `org.apache.hadoop.ipc.Server` speaks it.
+//! Hadoop RPC version 9, as implemented by `org.apache.hadoop.ipc.Server`.
 //!
-//! * **A connection** begins with a [`Preamble`]: [`take_preamble`].
-//! * **Then frames** go both ways, each behind its length: [`take_frame`]. A client's frame is a [`Frame`].
-//! * **An answer** names the call it belongs to: [`put_success`], [`put_failure`]. Answers may leave in any order.
+//! * **A connection** starts with a preamble. See [`take_preamble`].
+//! * **Length-prefixed frames** then flow in both directions. [`take_frame`] decodes a client's
+//!   frame into a [`Frame`].
+//! * **A response** carries the ID of its call, so responses may be sent in any order. See
+//!   [`put_success`] and [`put_failure`].
 //!
-//! The functions that read from a buffer return `None` until the whole item has arrived, and an error as soon as the
-//! bytes cannot become valid. [`RpcError::last_words`] is the answer for the client in that case.
+//! The decoding functions return `None` until the whole item has arrived, and fail as soon as the
+//! input can no longer be valid. In that case, send [`RpcError::last_words`] to the client.
 
 mod messages;
 
@@ -19,22 +21,22 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 use thiserror::Error;
 
-/// The version of all clients since Hadoop 2.
+/// The version used by all clients since Hadoop 2.
 pub const VERSION: u8 = 9;
 
-/// The largest accepted frame. Calls that Hadal supports are smaller.
+/// The maximum frame length, in bytes. Every call that Hadal supports is smaller.
 pub const FRAME_LEN_MAX: usize = 8 << 20;
 
-/// Bytes of a preamble.
+/// The length of the preamble, in bytes.
 const PREAMBLE_LEN: usize = 7;
-/// The first bytes of Hadoop's clients.
+/// The first bytes that a Hadoop client sends.
 const MAGIC: &[u8] = b"hrpc";
 /// The byte that announces a SASL handshake.
 const SASL: u8 = 0xdf;
-/// The number for calls in protobuf. Other encodings disappeared with Hadoop 1.
+/// The RPC kind for protobuf calls. Other encodings have not been used since Hadoop 1.
 const PROTOCOL_BUFFER: i32 = 2;
 
-/// Negative call ids are for messages about the connection.
+/// Negative call IDs are reserved for connection-level messages.
 const CONNECTION_CONTEXT: i32 = -3;
 const PING: i32 = -4;
 const SASL_CALL: i32 = -33;
@@ -43,52 +45,52 @@ const INVALID_CALL: i32 = -1;
 /// How a client wants to authenticate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Authentication {
-    /// Not at all: it only states a user name.
+    /// No authentication. The client only sends a user name.
     Simple,
-    /// By SASL. When the server answers that it has none, the client continues with a user name or gives up, as
-    /// configured.
+    /// SASL. If the server replies that it does not support SASL, the client either falls back to a
+    /// user name or gives up, depending on its configuration.
     Sasl,
 }
 
-/// Bytes that no client of Hadoop sends.
+/// A protocol violation: input that no Hadoop client would send.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum RpcError {
-    /// A browser, or a program that expects the web interface on this port.
+    /// An HTTP request from a browser or another program that expects the web UI on this port.
     #[error("an HTTP request came to the port of Hadoop RPC")]
     Http,
-    /// Another protocol, or another version of this one.
+    /// A different protocol, or an unsupported version of this one.
     #[error("Server IPC version {VERSION} cannot communicate with client version {found}")]
     Version {
-        /// The version named.
+        /// The version that the client sent.
         found: u8,
     },
     /// An unknown authentication method.
     #[error("Unknown auth protocol:{found}")]
     Authentication {
-        /// Its number.
+        /// The method number that the client sent.
         found: u8,
     },
     /// A frame that is too long.
     #[error("a call of {length} bytes is over the limit of {FRAME_LEN_MAX}")]
     TooLong {
-        /// Its length.
+        /// The declared frame length, in bytes.
         length: u32,
     },
-    /// The header of a frame is invalid.
+    /// The frame header is invalid.
     #[error("{0}")]
     Header(String),
-    /// Protobuf does not accept the bytes.
+    /// A protobuf message failed to decode.
     #[error("Error decoding {what}: {detail}")]
     Malformed {
-        /// Which message.
+        /// The name of the message.
         what: &'static str,
-        /// What protobuf said.
+        /// The decoder's error message.
         detail: String,
     },
 }
 
 impl RpcError {
-    /// The last answer to the client before the connection is closed.
+    /// Returns the final response to send before closing the connection.
     #[must_use]
     pub fn last_words(&self) -> Bytes {
         let code = match self {
@@ -109,7 +111,8 @@ impl RpcError {
         out.freeze()
     }
 
-    /// Clients of Hadoop 1 (versions 3 to 8) expect another format. Older and foreign clients get no answer.
+    /// Encodes the error in the format that Hadoop 1 clients (versions 3 to 8) expect. Older
+    /// clients and other protocols get no response.
     fn to_old_client(&self, version: u8) -> Bytes {
         let mut out = BytesMut::new();
         if (3..VERSION).contains(&version) {
@@ -129,11 +132,11 @@ const VERSION_MISMATCH: &str = "org.apache.hadoop.ipc.RPC$VersionMismatch";
 const HTTP_ANSWER: &[u8] = b"HTTP/1.1 404 Not Found\r\nContent-type: text/plain\r\n\r\n\
     This port speaks Hadoop RPC, not HTTP. The web interface has a port of its own.\r\n";
 
-/// Reads the preamble from the buffer: `hrpc`, the version, a service class that nobody uses, and the authentication
-/// method.
+/// Reads the preamble from the buffer: `hrpc`, the version, an unused service class, and the
+/// authentication method.
 ///
 /// # Errors
-/// [`RpcError`]: the connection cannot be used any more.
+/// After an [`RpcError`], the connection is unusable.
 pub fn take_preamble(buffer: &mut BytesMut) -> Result<Option<Authentication>, RpcError> {
     if buffer.starts_with(b"GET ") {
         return Err(RpcError::Http);
@@ -153,10 +156,11 @@ pub fn take_preamble(buffer: &mut BytesMut) -> Result<Option<Authentication>, Rp
     }
 }
 
-/// The length of the frame at the start of the buffer, including the length field, once that has arrived.
+/// Returns the length of the first frame in the buffer, including its length prefix, or `None` if
+/// the prefix has not arrived yet.
 ///
 /// # Errors
-/// [`RpcError::TooLong`].
+/// Returns [`RpcError::TooLong`] if the frame exceeds the limit.
 pub fn frame_length(buffer: &[u8]) -> Result<Option<usize>, RpcError> {
     let Some(length) = buffer.first_chunk::<4>() else {
         return Ok(None);
@@ -173,22 +177,22 @@ pub fn frame_length(buffer: &[u8]) -> Result<Option<usize>, RpcError> {
 pub enum Frame {
     /// The user, and the protocol that the client will use. Sent once, before the first call.
     Context(IpcConnectionContextProto),
-    /// Checks the connection. It gets no answer.
+    /// A keepalive. The server does not respond to it.
     Ping,
     /// A step of a SASL handshake.
     Sasl(RpcSaslProto),
-    /// A call.
+    /// A method call.
     Call(Call),
 }
 
-/// One call.
+/// A method call from a client.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Call {
-    /// The call's id and that of its client, which the answer repeats.
+    /// The call ID and client ID, which the response echoes.
     pub header: RpcRequestHeaderProto,
-    /// Its method.
+    /// The protocol and method being called.
     pub method: RequestHeaderProto,
-    /// The request, preceded by its length; see [`Call::request`].
+    /// The length-prefixed request. See [`Call::request`].
     pub body: Bytes,
 }
 
@@ -196,7 +200,7 @@ impl Call {
     /// Decodes the request.
     ///
     /// # Errors
-    /// [`RpcError::Malformed`]: the connection can still be used.
+    /// Returns [`RpcError::Malformed`] if decoding fails. The connection remains usable.
     pub fn request<M: Message + Default>(&self) -> Result<M, RpcError> {
         M::decode_length_delimited(self.body.clone()).map_err(malformed("request"))
     }
@@ -205,7 +209,7 @@ impl Call {
 /// Reads the next frame from the buffer.
 ///
 /// # Errors
-/// [`RpcError`]: the connection cannot be used any more.
+/// After an [`RpcError`], the connection is unusable.
 pub fn take_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, RpcError> {
     let Some(length) = frame_length(buffer)?.filter(|length| *length <= buffer.len()) else {
         return Ok(None);
@@ -255,8 +259,8 @@ fn malformed(what: &'static str) -> impl Fn(prost::DecodeError) -> RpcError {
     }
 }
 
-/// Appends the answer to a successful call. `body` is the response, preceded by its length. `state` is a number that
-/// clients send to standbys, so that they read nothing older.
+/// Appends the response to a successful call. `body` is the length-prefixed response message.
+/// `state` is a state ID that clients pass to standbys to avoid reading older data.
 pub fn put_success(
     out: &mut BytesMut,
     to: &RpcRequestHeaderProto,
@@ -270,7 +274,7 @@ pub fn put_success(
     put_answer(out, &header, body);
 }
 
-/// Appends the answer to a failed call, with the name of a Java exception.
+/// Appends the response to a failed call. `class` is the name of a Java exception.
 pub fn put_failure(
     out: &mut BytesMut,
     to: &RpcRequestHeaderProto,
@@ -287,7 +291,7 @@ pub fn put_failure(
     put_answer(out, &header, &[]);
 }
 
-/// Appends an error that belongs to no call. The connection ends after it.
+/// Appends a connection-level error. The connection must be closed afterward.
 pub fn put_fatal(out: &mut BytesMut, code: RpcErrorCode, class: &str, message: &str) {
     let header = RpcResponseHeaderProto {
         call_id: INVALID_CALL as u32,
@@ -301,8 +305,8 @@ pub fn put_fatal(out: &mut BytesMut, code: RpcErrorCode, class: &str, message: &
     put_answer(out, &header, &[]);
 }
 
-/// Appends the answer to a client that asks for SASL: only a user name is needed. Clients that insist on Kerberos give
-/// up then ("Server asks us to fall back to SIMPLE auth").
+/// Appends the response that tells a SASL client to send only a user name. Clients that require
+/// Kerberos then give up ("Server asks us to fall back to SIMPLE auth").
 pub fn put_switch_to_simple(out: &mut BytesMut) {
     let header = RpcResponseHeaderProto {
         call_id: SASL_CALL as u32,

@@ -1,13 +1,15 @@
-//! DataTransferProtocol, with which Hadoop's clients call DataNodes over TCP (HDFS: `datatransfer.proto`, `Sender`,
-//! `Receiver` and `PacketReceiver`).
+//! DataTransferProtocol, which Hadoop clients use to talk to DataNodes over TCP (HDFS:
+//! `datatransfer.proto`, `Sender`, `Receiver` and `PacketReceiver`).
 //!
-//! * **An operation** is `{version u16, opcode u8}` and a message preceded by its length: [`take_operation`].
-//! * **An answer** is a message preceded by its length: [`put_message`]. The Go client reads 5 bytes before it looks at
-//!   the length, so no answer may be shorter. [`BlockOpResponseProto::new`] and [`PipelineAckProto::new`] ensure that.
-//! * **Data** is sent in packets in both directions: [`take_packet`], [`put_packet_head`].
+//! * **An operation** is `{version u16, opcode u8}` followed by a length-prefixed message. See
+//!   [`take_operation`].
+//! * **A response** is a length-prefixed message. See [`put_message`]. The Go client reads 5 bytes
+//!   before it parses the length, so every response must be at least that long.
+//!   [`BlockOpResponseProto::new`] and [`PipelineAckProto::new`] guarantee this.
+//! * **Data** is sent in packets in both directions. See [`take_packet`] and [`put_packet_head`].
 //!
-//! Integers and checksums are big-endian. The functions that read from a buffer return `None` until the whole item has
-//! arrived, and an error as soon as the bytes cannot become valid.
+//! Integers and checksums are big-endian. The decoding functions return `None` until the whole item
+//! has arrived, and fail as soon as the input can no longer be valid.
 
 mod checksum;
 mod error;

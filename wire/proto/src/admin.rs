@@ -1,4 +1,4 @@
-//! AdminProtocol: what operators, and tests of whole clusters, ask of any node.
+//! AdminProtocol: the requests that operators and cluster tests can send to any node.
 
 use crate::client::{Audit, FsStats, ReplicaTarget};
 use crate::codec::{DecodeError, Input, Output, Wire, get_string, put_str};
@@ -25,83 +25,89 @@ impl Protocol for AdminProtocol {
     type Response = Response;
 }
 
-/// What the message about safe mode says if the metadata are from a backup. `fsck` looks for it.
+/// Appears in the safe mode message when the metadata has been restored from an old backup. `fsck`
+/// searches for this text.
 pub const SET_BACK: &str = "The metadata were set back";
 
 wire_enum! {
-    /// What an operator may ask. Which node answers which is said per variant; others answer `Unsupported`.
+    /// An operator's request. Each variant names the kind of node that handles it. Other nodes
+    /// respond with `Unsupported`.
     pub enum Request {
-        /// Any node: is it up, and in which role and state.
+        /// Any node: report whether it is up, along with its role and state.
         0 => GetStatus,
-        /// NameNode: safe mode.
+        /// NameNode: query, enter or leave safe mode.
         1 => SafeMode { action: SafeModeAction },
-        /// NameNode: write an image now (in safe mode only).
+        /// NameNode: write an image now. Only allowed in safe mode.
         2 => SaveNamespace,
-        /// NameNode: finish the segment and start another.
+        /// NameNode: finalize the current segment and start a new one.
         3 => RollEdits,
-        /// NameNode: DataNodes in detail.
+        /// NameNode: describe each DataNode in detail.
         4 => DatanodeReport,
-        /// NameNode: read include and exclude files again.
+        /// NameNode: reload the include and exclude files.
         5 => RefreshNodes,
-        /// NameNode: numbers for tests.
+        /// NameNode: report statistics for tests.
         6 => NamenodeStats,
-        /// NameNode: digest of the tree and the txid it is at.
+        /// NameNode: report the digest of the tree and the txid that it reflects.
         7 => NamespaceDigest,
-        /// JournalNode: segments and epochs.
+        /// JournalNode: report segments and epochs.
         8 => JournalStats,
-        /// DataNode: its replicas of a block pool, a page after a key (`hadal_types::mix` of a block id). Without a pool: those of the
-        /// first nameservice.
+        /// DataNode: list one page of the replicas in a block pool, starting after the key `after`
+        /// (the `hadal_types::mix` of a block ID). The pool defaults to that of the first
+        /// nameservice.
         9 => Replicas { pool: Option<BlockPoolId>, after: u64, limit: u32 },
-        /// DataNode: full report to all NameNodes now.
+        /// DataNode: send a full block report to all NameNodes now.
         10 => TriggerBlockReport,
-        /// DataNode: heartbeat now.
+        /// DataNode: send a heartbeat now.
         11 => TriggerHeartbeat,
         /// NameNode: become active or standby (manual mode).
         12 => Transition { to: HaState, force: bool },
-        /// NameNode: hand over to a peer.
+        /// NameNode: hand over the active role to a peer.
         13 => Failover { to: String, force_fence: bool, force_active: bool },
-        /// NameNode: health, with the reason when it is bad.
+        /// NameNode: report whether it is healthy and, if not, why.
         14 => CheckHealth,
-        /// DataNode: read the list of NameNodes again, serve new ones and leave those that are gone.
+        /// DataNode: reload the list of NameNodes, start serving new ones, and disconnect from
+        /// those that were removed.
         15 => RefreshNamenodes,
-        /// NameNode: every live DataNode spends at most so many bytes per second on balancing, until it is restarted.
+        /// NameNode: limit the bandwidth that each live DataNode uses for balancing. The limit
+        /// lasts until the DataNode restarts.
         16 => SetBalancerBandwidth { bytes_per_s: u64 },
-        /// DataNode: what it may spend.
+        /// DataNode: report the balancing bandwidth limit.
         17 => GetBalancerBandwidth,
-        /// NameNode: blocks the balancer may move away from a DataNode, a page.
+        /// NameNode: list one page of the blocks that the balancer may move off a DataNode.
         18 => GetBlocks {
             datanode: DatanodeUuid,
-            /// Where the page before ended; `None` for the first.
+            /// Where the previous page ended, or `None` for the first page.
             after: Option<u64>,
-            /// No smaller ones.
+            /// Blocks smaller than this are skipped.
             min_bytes: u64,
-            /// Most blocks wanted; the NameNode caps it at 1000.
+            /// The maximum number of blocks to return. The NameNode caps this at 1000.
             limit: u32,
         },
-        /// DataNode: stop. With `for_upgrade` it tells writers that it will be back. If it returns soon, they go on with the
-        /// replicas it has of open blocks.
+        /// DataNode: shut down. With `for_upgrade`, the DataNode tells writers that it is
+        /// restarting. If it comes back quickly, they keep using its replicas of their open blocks.
         19 => ShutdownDatanode { for_upgrade: bool },
-        /// DataNode: make all writers go on without it.
+        /// DataNode: force all writers to drop this node from their pipelines.
         20 => EvictWriters,
-        /// NameNode: read again which users are in which groups.
+        /// NameNode: reload the user-to-group mappings.
         21 => RefreshUserToGroupsMappings,
-        /// Active NameNode: write what is known of blocks and DataNodes to this file in its log directory.
+        /// Active NameNode: dump the state of blocks and DataNodes to this file in the log
+        /// directory.
         22 => MetaSave { file: String },
-        /// Active NameNode: which file a block belongs to.
+        /// Active NameNode: find the file that a block belongs to.
         23 => FindBlock { block: BlockId },
-        /// Active NameNode: prepare, look after or finalize a rolling upgrade.
+        /// Active NameNode: prepare, query or finalize a rolling upgrade.
         24 => RollingUpgrade { action: UpgradeAction },
-        /// DataNode: full report now, to the NameNode at this address only.
+        /// DataNode: send a full block report now, but only to the NameNode at this address.
         25 => TriggerBlockReportTo { namenode: SocketAddr },
-        /// Active NameNode, for tests of upgrades: the call that the next version has and this one has not. Pins a note to the
-        /// namespace, which `NamenodeStats` shows.
+        /// Active NameNode: attach a note to the namespace, which `NamenodeStats` then shows. This
+        /// call exists only in the next format version, for use in upgrade tests.
         @since(FormatVersion::NEXT.0, cfg(debug_assertions))
         255 => SetNote { text: String },
     }
 }
 
 impl Request {
-    /// How a NameNode's audit log records the request.
+    /// Returns how the NameNode's audit log records this request.
     #[must_use]
     pub fn audit(&self) -> Audit {
         Audit::always(match self {
@@ -128,122 +134,124 @@ impl Request {
 }
 
 wire_enum! {
-    /// What to do about safe mode.
+    /// A safe mode command.
     #[derive(Copy)]
     pub enum SafeModeAction {
-        /// Ask.
+        /// Query whether safe mode is on.
         0 => Get,
-        /// Enter by hand; only a manual leave ends it.
+        /// Enter safe mode manually. It stays on until an operator turns it off.
         1 => Enter,
-        /// Leave. Refused while the metadata are known to have been set back.
+        /// Leave safe mode. Rejected while the metadata is known to be stale.
         2 => Leave,
-        /// Leave, and go on with metadata that were set back. Newer metadata are given up.
+        /// Leave safe mode and continue with stale metadata, abandoning the newer metadata.
         13 => ForceExit,
     }
 }
 
 wire_enum! {
-    /// Answers to operators.
+    /// The response to an operator's request.
     pub enum Response {
-        /// Done.
+        /// The request succeeded and has no result.
         0 => Done,
-        /// To GetStatus.
+        /// Response to `GetStatus`.
         1 => Status { status: NodeStatus },
-        /// To SafeMode: on or off, and why.
+        /// Response to `SafeMode`: whether safe mode is on, and why.
         2 => SafeMode { on: bool, message: String },
-        /// To SaveNamespace and RollEdits: the image's or the new segment's txid.
+        /// Response to `SaveNamespace` and `RollEdits`: the txid of the image or of the new
+        /// segment.
         3 => AtTxid { txid: TxId },
-        /// To DatanodeReport.
+        /// Response to `DatanodeReport`.
         4 => Datanodes { stats: FsStats, nodes: Vec<DatanodeStatus> },
-        /// To NamenodeStats.
+        /// Response to `NamenodeStats`.
         5 => NamenodeStats { stats: Box<NamenodeStats> },
-        /// To NamespaceDigest.
+        /// Response to `NamespaceDigest`.
         6 => Digest { txid: TxId, digest: [u8; 16] },
-        /// To JournalStats.
+        /// Response to `JournalStats`.
         7 => JournalStats { stats: JournalStats },
-        /// To Replicas.
+        /// Response to `Replicas`.
         8 => Replicas { replicas: Vec<ReplicaStatus>, more: bool },
-        /// To CheckHealth.
+        /// Response to `CheckHealth`.
         9 => Health { healthy: bool, reason: String },
-        /// To GetBalancerBandwidth.
+        /// Response to `GetBalancerBandwidth`.
         10 => BalancerBandwidth { bytes_per_s: u64 },
-        /// To GetBlocks.
+        /// Response to `GetBlocks`.
         11 => Blocks { page: BlocksPage },
-        /// To MetaSave: the path of the file, on the NameNode's host.
+        /// Response to `MetaSave`: the path of the dump on the NameNode's host.
         12 => Saved { path: String },
-        /// To FindBlock: the path of the file.
+        /// Response to `FindBlock`: the path of the file.
         13 => BlockOf { path: String },
-        /// To RollingUpgrade.
+        /// Response to `RollingUpgrade`.
         14 => RollingUpgrade { status: UpgradeStatus },
     }
 }
 
 wire_struct! {
-    /// A node in one line.
+    /// A brief summary of a node's state.
     pub struct NodeStatus {
-        /// Node id.
+        /// The node ID, such as `nn1`.
         pub name: String,
-        /// For NameNodes.
+        /// The HA state. Only meaningful for NameNodes.
         pub state: HaState,
-        /// Start-up or safe mode still on.
+        /// Whether the node is still starting up or in safe mode.
         pub safe_mode: bool,
-        /// Whose data it holds.
+        /// The namespace whose data the node stores.
         pub info: NamespaceInfo,
-        /// Software version.
+        /// The version of the running binary.
         pub software: String,
-        /// What its clock shows, in milliseconds since 1970.
+        /// The node's wall-clock time, in milliseconds since the Unix epoch.
         pub wall_ms: u64,
     }
 }
 
 wire_struct! {
-    /// Blocks with a good replica on one DataNode that may be moved: each has exactly as many replicas as wanted.
+    /// One page of movable blocks. Each has a healthy replica on the requested DataNode and is
+    /// neither under- nor over-replicated.
     #[derive(Default)]
     pub struct BlocksPage {
-        /// Everywhere the blocks below are.
+        /// Every location of the blocks in this page.
         pub holders: Vec<ReplicaTarget>,
-        /// The blocks.
+        /// The blocks, each with its locations.
         pub blocks: Vec<HeldBy>,
-        /// Where the next page goes on; `None` after the last.
+        /// Where the next page starts, or `None` if this is the last page.
         pub next: Option<u64>,
     }
 }
 
 wire_struct! {
-    /// A block and who has it.
+    /// A block and the DataNodes that store it.
     pub struct HeldBy {
-        /// Which.
+        /// The block's ID, generation stamp and length.
         pub block: Block,
-        /// Indices into the page's holders.
+        /// Indices into the page's `holders`.
         pub holders: Vec<u32>,
     }
 }
 
-/// How a DataNode stands with its NameNode.
+/// The state of a DataNode, as seen by a NameNode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DatanodeState {
-    /// It sends heartbeats.
+    /// Sending heartbeats.
     Live,
-    /// It missed a few heartbeats.
+    /// Has missed a few heartbeats.
     Stale,
-    /// It is gone.
+    /// Has stopped sending heartbeats.
     Dead,
-    /// Its replicas are being copied elsewhere.
+    /// Being taken out of service while its replicas are copied to other nodes.
     Decommissioning,
-    /// Nobody needs it any more.
+    /// Out of service and no longer needed.
     Decommissioned,
-    /// It may go into maintenance once enough replicas are elsewhere.
+    /// Waiting to enter maintenance until enough replicas exist on other nodes.
     EnteringMaintenance,
-    /// It may be stopped.
+    /// In maintenance and safe to stop.
     InMaintenance,
-    /// It was stopped for maintenance.
+    /// Stopped for maintenance.
     DeadInMaintenance,
-    /// It may not register.
+    /// Not allowed to register.
     Refused,
 }
 
 impl DatanodeState {
-    /// All of them.
+    /// Every DataNode state.
     pub const ALL: [Self; 9] = [
         Self::Live,
         Self::Stale,
@@ -256,7 +264,7 @@ impl DatanodeState {
         Self::Refused,
     ];
 
-    /// What it is called, on the wire and by people.
+    /// Returns the name used both on the wire and in human-readable output.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -272,25 +280,26 @@ impl DatanodeState {
         }
     }
 
-    /// The state with this name.
+    /// Looks up a state by name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|state| state.name() == name)
     }
 
-    /// Whether it sends no heartbeats any more.
+    /// Whether the DataNode has stopped sending heartbeats.
     #[must_use]
     pub const fn is_dead(self) -> bool {
         matches!(self, Self::Dead | Self::DeadInMaintenance)
     }
 
-    /// Whether it is registered and sends heartbeats, or was silent for a short time only.
+    /// Whether the DataNode is registered and is either sending heartbeats or has been silent only
+    /// briefly.
     #[must_use]
     pub const fn is_alive(self) -> bool {
         !self.is_dead() && !matches!(self, Self::Refused)
     }
 
-    /// Whether it is in maintenance, stopped or not.
+    /// Whether the DataNode is in maintenance, regardless of whether it is running.
     #[must_use]
     pub const fn is_in_maintenance(self) -> bool {
         matches!(self, Self::InMaintenance | Self::DeadInMaintenance)
@@ -317,58 +326,61 @@ impl Wire for DatanodeState {
 }
 
 wire_struct! {
-    /// A DataNode as its NameNode sees it.
+    /// A NameNode's view of a DataNode.
     pub struct DatanodeStatus {
-        /// Identity.
+        /// The DataNode's persistent identity.
         pub uuid: DatanodeUuid,
-        /// Node id.
+        /// The node ID, such as `dn1`.
         pub name: String,
-        /// Address of shard 0.
+        /// The address of shard 0.
         pub address: SocketAddr,
-        /// Address of its HTTP server.
+        /// The address of the HTTP server.
         pub http_address: HttpAddress,
-        /// Rack.
+        /// The rack, such as `/default-rack`.
         pub rack: String,
-        /// Whether it is there and counts.
+        /// The liveness and administrative state.
         pub state: DatanodeState,
-        /// Milliseconds since its last heartbeat.
+        /// Milliseconds since the last heartbeat.
         pub last_contact_ms: u64,
-        /// Open block streams.
+        /// The number of open block streams.
         pub streams: u32,
-        /// Lost volumes.
+        /// The number of failed volumes.
         pub failed_volumes: u32,
-        /// Storages.
+        /// Usage statistics for each storage.
         pub storages: Vec<StorageReport>,
-        /// Software version.
+        /// The version of the running binary.
         pub software: String,
-        /// If it is leaving: examples of blocks that still keep it, one line each. If it was refused: why.
+        /// For a DataNode that is leaving service, a sample of the blocks that are holding it up,
+        /// one per line. For a rejected DataNode, the reason.
         pub held_up: Vec<String>,
-        /// How many shards it has.
+        /// The number of shards.
         pub shards: u16,
-        /// Why it counts as much slower than the other DataNodes; empty if it does not.
+        /// The reasons this DataNode is considered much slower than its peers. Empty if it is not
+        /// slow.
         pub slow: Vec<String>,
-        /// Its replicas in the block map. The counts in `storages` lag behind by up to a heartbeat.
+        /// The number of its replicas in the block map. The counts in `storages` can lag by up to
+        /// one heartbeat.
         pub replicas: u64,
     }
 }
 
-/// Bytes and blocks on all storages of a DataNode.
+/// Space and block totals across all of a DataNode's storages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Space {
-    /// Bytes of the disks.
+    /// Total disk capacity, in bytes.
     pub capacity: u64,
-    /// Bytes taken by replicas of all block pools.
+    /// Bytes used by replicas in all block pools.
     pub used: u64,
-    /// Bytes taken by replicas of this block pool.
+    /// Bytes used by replicas in this block pool.
     pub pool_used: u64,
-    /// Bytes free for replicas.
+    /// Bytes available for new replicas.
     pub remaining: u64,
-    /// Blocks.
+    /// The number of blocks stored.
     pub blocks: u64,
 }
 
 impl DatanodeStatus {
-    /// The sums over its storages.
+    /// Returns the totals across all storages.
     #[must_use]
     pub fn space(&self) -> Space {
         let mut space = Space::default();
@@ -384,145 +396,153 @@ impl DatanodeStatus {
 }
 
 wire_struct! {
-    /// `debug nn-stats`.
+    /// The statistics shown by `debug nn-stats`.
     #[derive(Default)]
     pub struct NamenodeStats {
-        /// Its role.
+        /// The NameNode's current role.
         pub state: HaState,
-        /// Epoch it writes in.
+        /// The epoch in which the NameNode writes.
         pub epoch: Epoch,
-        /// In safe mode.
+        /// Whether safe mode is on.
         pub safe_mode: bool,
-        /// Blocks counted safe.
+        /// Blocks that count toward leaving safe mode.
         pub safe_blocks: u64,
         /// Complete blocks.
         pub total_blocks: u64,
-        /// Below their replication.
+        /// Blocks with fewer replicas than their replication factor.
         pub under_replicated: u64,
-        /// With a corrupt replica.
+        /// Blocks with a corrupt replica.
         pub corrupt: u64,
-        /// Without a good replica.
+        /// Blocks with no healthy replica.
         pub missing: u64,
-        /// Copies under way.
+        /// Replications in progress.
         pub pending_replication: u64,
-        /// Over-replicated but held back until reports are fresh.
+        /// Over-replicated blocks whose cleanup is postponed until block reports are fresh.
         pub postponed: u64,
-        /// Replicas to delete.
+        /// Replicas waiting to be deleted.
         pub pending_deletion: u64,
-        /// DataNode messages waiting for edits.
+        /// DataNode messages that are waiting for edits to be applied.
         pub pending_datanode_messages: u64,
-        /// Files and directories.
+        /// The number of files and directories.
         pub inodes: u64,
-        /// Open files.
+        /// Files that are open for writing.
         pub open_files: u64,
-        /// Last edit handed to the journal.
+        /// The last edit sent to the journal.
         pub last_written: TxId,
-        /// Last edit applied.
+        /// The last edit applied.
         pub last_applied: TxId,
-        /// Last edit known durable at a majority.
+        /// The last edit known to be durable on a majority of JournalNodes.
         pub committed: TxId,
-        /// Txid of the newest image.
+        /// The txid of the newest image.
         pub last_checkpoint: TxId,
-        /// Live DataNodes.
+        /// The number of live DataNodes.
         pub live_datanodes: u64,
-        /// DataNodes that asked to register in the last minutes and were refused; `dfsadmin -report` says why.
+        /// DataNodes whose registration was rejected in the last few minutes. `dfsadmin -report`
+        /// shows the reasons.
         pub refused_datanodes: u64,
-        /// Replicas newer than this namespace, or of newer metadata that were given up: neither taken nor deleted.
+        /// Replicas that are newer than this namespace, or that belong to newer metadata that was
+        /// abandoned. They are neither accepted nor deleted.
         pub newer_replicas: u64,
-        /// How far each JournalNode is behind.
+        /// How far behind each JournalNode is.
         pub journal_lag: Vec<JournalLag>,
-        /// Of a standby or observer: edits it knows to be committed and has not applied.
+        /// On a standby or observer, the number of edits known to be committed but not yet applied.
         pub behind_txids: u64,
-        /// For how long it has been behind what it knows to be committed, in milliseconds; 0 when it is not.
+        /// How long the NameNode has lagged behind the edits it knows to be committed, in
+        /// milliseconds. Zero if it is caught up.
         pub behind_ms: u64,
-        /// Images and uploads that this process gave up because it became active, since a promotion must not wait for them.
+        /// Checkpoints and uploads that this process canceled on becoming active, because a
+        /// promotion must not wait for them.
         pub checkpoints_cancelled: u64,
-        /// What is left of its lease as the active, in milliseconds; 0 when it holds none, `None` when it needs none.
+        /// The time left on the active lease, in milliseconds. Zero if the NameNode does not hold
+        /// the lease, and `None` if it does not need one.
         pub lease_left_ms: Option<u64>,
-        /// Durations of clients' calls since the process started, for each kind of call that occurred.
+        /// Client call latencies since startup, for each kind of call that has occurred.
         pub calls: Vec<CallTimes>,
-        /// Open files whose writer is gone: the NameNode recovers their leases now. They are part of `open_files`.
+        /// Open files whose writer has gone away and whose leases are being recovered. Included in
+        /// `open_files`.
         pub leases_in_recovery: u64,
-        /// Files that lease recovery closed since the process started.
+        /// Files closed by lease recovery since startup.
         pub leases_recovered: u64,
-        /// How this NameNode became active the last times, the newest last.
+        /// This NameNode's most recent promotions to active, oldest first.
         pub promotions: Vec<Promotion>,
-        /// Requests since the process started, by the shard that accepted them.
+        /// Requests since startup, broken down by the shard that accepted them.
         pub requests: Vec<ShardRequests>,
-        /// Lines that the audit log lacks since the process started.
+        /// Audit log lines lost since startup.
         pub lost_audit_lines: u64,
-        /// The version in which the namespace is stored.
+        /// The format version in which the namespace is stored.
         pub format: FormatVersion,
-        /// The rolling upgrade that is open.
+        /// The rolling upgrade in progress, if any.
         pub upgrade: Option<OpenUpgrade>,
-        /// This NameNode has the image for its rollback.
+        /// Whether this NameNode has the rollback image for that upgrade.
         pub has_rollback_image: bool,
-        /// For tests of upgrades: the note that was pinned to the namespace.
+        /// The note attached to the namespace. Used only by upgrade tests.
         @since(FormatVersion::NEXT.0, String::new(), cfg(debug_assertions))
         pub note: String,
     }
 }
 
 wire_struct! {
-    /// How a NameNode became active, and how long each phase took.
+    /// A record of a NameNode becoming active, with the duration of each phase.
     #[derive(Default)]
     pub struct Promotion {
-        /// The epoch it began.
+        /// The epoch that the NameNode started.
         pub epoch: Epoch,
-        /// When it began to serve, in milliseconds since 1970.
+        /// When the NameNode started serving, in milliseconds since the Unix epoch.
         pub at_ms: u64,
-        /// From the last renewal of another NameNode's lease until this one had the lease, in milliseconds. `None`: it knew of no
-        /// other one.
+        /// Milliseconds from another NameNode's last lease renewal until this one acquired the
+        /// lease. `None` if no previous holder was known.
         pub lease_ms: Option<u64>,
-        /// From there until a majority of JournalNodes obeyed the new epoch.
+        /// Milliseconds from acquiring the lease until a majority of JournalNodes accepted the new
+        /// epoch.
         pub claim_ms: u64,
-        /// From there until the rest of the journal was applied.
+        /// Milliseconds spent afterward applying the rest of the journal.
         pub catch_up_ms: u64,
     }
 }
 
 wire_struct! {
-    /// What a shard of a NameNode accepted.
+    /// The request count for one NameNode shard.
     #[derive(Default)]
     pub struct ShardRequests {
-        /// 0 is the shard of the namespace, the others are those of the network.
+        /// The shard index. Shard 0 owns the namespace, and the others handle the network.
         pub shard: u16,
-        /// Calls of clients and DataNodes.
+        /// The number of calls accepted from clients and DataNodes.
         pub requests: u64,
     }
 }
 
-/// Number of buckets in [`CallTimes`].
+/// The number of buckets in [`CallTimes`].
 pub const CALL_TIME_BUCKETS: usize = 22;
 
 wire_struct! {
-    /// How long a NameNode took for one kind of call, from its arrival to the answer.
+    /// A latency histogram for one kind of NameNode call, measured from arrival to response.
     pub struct CallTimes {
         /// The request's name.
         pub name: String,
-        /// All of them together, in microseconds.
+        /// The total time spent on these calls, in microseconds.
         pub total_us: u64,
-        /// How many took how long: see [`CallTimes::bound_us`]. [`CALL_TIME_BUCKETS`] of them.
+        /// The call count in each of the [`CALL_TIME_BUCKETS`] buckets. See [`CallTimes::bound_us`]
+        /// for the bounds.
         pub buckets: Vec<u64>,
     }
 }
 
 impl CallTimes {
-    /// Bucket `index` counts calls that took less than so many microseconds, and no less than the bound of the bucket
-    /// before. The last one has no bound: it counts all that took longer.
+    /// Returns the exclusive upper bound of bucket `index`, in microseconds. Each bucket starts at
+    /// the previous bucket's bound. The last bucket is unbounded and counts all slower calls.
     #[must_use]
     pub const fn bound_us(index: usize) -> u64 {
         8 << index
     }
 
-    /// The bucket for a call that took so long.
+    /// Returns the bucket for a call that took `us` microseconds.
     #[must_use]
     pub fn bucket_of(us: u64) -> usize {
         let doublings = u64::BITS - (us / 8).leading_zeros();
         (doublings as usize).min(CALL_TIME_BUCKETS - 1)
     }
 
-    /// How many calls there were.
+    /// The total number of calls.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
@@ -530,55 +550,57 @@ impl CallTimes {
 }
 
 wire_struct! {
-    /// How far a JournalNode is behind the writer.
+    /// How far a JournalNode lags behind the writer.
     pub struct JournalLag {
-        /// Node id.
+        /// The node ID, such as `jn1`.
         pub name: String,
-        /// Edits it has not acknowledged; `None` when it has never acknowledged one.
+        /// The number of unacknowledged edits, or `None` if the JournalNode has never acknowledged
+        /// an edit.
         pub behind: Option<u64>,
     }
 }
 
 wire_struct! {
-    /// `debug jn-stats`.
+    /// The statistics shown by `debug jn-stats`.
     pub struct JournalStats {
-        /// Promised epoch.
+        /// The highest epoch promised.
         pub promised: Epoch,
-        /// Epoch of the last segment started.
+        /// The epoch of the most recently started segment.
         pub writer: Epoch,
-        /// Highest committed txid known.
+        /// The highest txid known to be committed.
         pub committed: TxId,
-        /// Does it vote.
+        /// Whether the node is a learner, which does not vote.
         pub learner: bool,
-        /// Its segments.
+        /// The segments stored on the node.
         pub segments: Vec<SegmentStatus>,
     }
 }
 
 wire_struct! {
-    /// One segment on one JournalNode.
+    /// The state of a segment on one JournalNode.
     pub struct SegmentStatus {
-        /// First txid.
+        /// The first txid in the segment.
         pub first: TxId,
-        /// Last txid on disk; before `first` when empty.
+        /// The last txid on disk. Less than `first` if the segment is empty.
         pub last: TxId,
-        /// Finalised.
+        /// Whether the segment has been finalized.
         pub finalized: bool,
     }
 }
 
 wire_struct! {
-    /// `debug dn-replicas`.
+    /// A replica, as shown by `debug dn-replicas`.
     pub struct ReplicaStatus {
-        /// Id, stamp, length.
+        /// The replica's block ID, generation stamp and length.
         pub block: Block,
-        /// State.
+        /// The replica state, such as FINALIZED or RBW.
         pub state: ReplicaState,
-        /// Where.
+        /// The storage that holds the replica.
         pub storage: StorageUuid,
-        /// File that holds it, and where in it, for people and for tests that break things.
+        /// The file that holds the replica. Intended for operators and for tests that inject
+        /// corruption.
         pub file: String,
-        /// Byte offset of its data in that file.
+        /// The byte offset of the replica's data in that file.
         pub file_offset: u64,
     }
 }

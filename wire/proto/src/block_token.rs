@@ -1,15 +1,16 @@
-//! Block tokens and the keys that sign them, as they travel. The crate `hadal-token` signs and verifies.
+//! Wire types for block tokens and their signing keys. The `hadal-token` crate does the signing and
+//! verification.
 
 use crate::codec::{DecodeError, Input, Output, Wire};
 use crate::wire_struct;
 use bytes::Bytes;
 use core::fmt;
 
-/// Proof for a DataNode that a NameNode allowed an operation. Empty when block tokens are off. Whoever has the bytes has the
-/// right, so `Debug` does not show them.
+/// Proves to a DataNode that a NameNode authorized an operation. Empty when block tokens are
+/// disabled. This is a bearer token, so `Debug` hides the bytes.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct BlockToken {
-    /// Signed content with its HMAC; opaque to clients.
+    /// The signed content and its HMAC. Opaque to clients.
     pub bytes: Bytes,
 }
 
@@ -32,7 +33,7 @@ impl Wire for BlockToken {
     }
 }
 
-/// The secret part of a [`BlockKey`]. `Debug` does not show it.
+/// The secret part of a [`BlockKey`]. `Debug` hides it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct KeySecret(pub [u8; 32]);
 
@@ -55,13 +56,14 @@ impl Wire for KeySecret {
 }
 
 wire_struct! {
-    /// A key with which a NameNode signs block tokens. Only DataNodes get it.
+    /// A key that a NameNode uses to sign block tokens. It is shared only with DataNodes.
     pub struct BlockKey {
-        /// Random, so that the keys of all NameNodes differ.
+        /// A random ID, so that keys from different NameNodes do not collide.
         pub id: u64,
-        /// Shared by the NameNode and the DataNodes.
+        /// The secret shared by the NameNode and the DataNodes.
         pub secret: KeySecret,
-        /// For how many more milliseconds its tokens are valid. Not a time of day, because clocks differ.
+        /// How much longer tokens signed with this key are valid, in milliseconds. The time is
+        /// relative because clocks can differ between nodes.
         pub left_ms: u64,
     }
 }

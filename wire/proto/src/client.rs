@@ -1,4 +1,4 @@
-//! ClientProtocol: what users ask of a NameNode.
+//! ClientProtocol: the calls that clients make to a NameNode.
 
 mod request;
 mod table;
@@ -19,18 +19,20 @@ use hadal_types::{
     StorageUuid, TraceContext, TxId, shard_of,
 };
 
-/// Longest path that can be created, in UTF-16 code units (HDFS: `MAX_PATH_LENGTH`).
+/// The maximum length of a new path, in UTF-16 code units (HDFS: `MAX_PATH_LENGTH`).
 pub const PATH_LEN_MAX: usize = 8000;
-/// Longest path component in bytes (HDFS: `dfs.namenode.fs-limits.max-component-length`).
+/// The maximum length of a path component, in bytes (HDFS:
+/// `dfs.namenode.fs-limits.max-component-length`).
 pub const NAME_LEN_MAX: usize = 255;
-/// Most path components (HDFS: 1000).
+/// The maximum number of path components (HDFS: 1000).
 pub const PATH_DEPTH_MAX: usize = 1000;
-/// Most files in one RenewLease. A client with more calls several times, so that no call takes long.
+/// The maximum number of files in one `RenewLease`. A client with more open files splits them
+/// across several calls, so that each call stays short.
 pub const RENEWED_FILES_MAX: usize = 1000;
 
-/// HDFS's name for the only storage policy, which keeps every replica on a disk.
+/// HDFS's name for Hadal's only storage policy, which stores every replica on disk.
 pub const STORAGE_POLICY: &str = "HOT";
-/// HDFS's name for the erasure coding policy that stands for plain replication.
+/// HDFS's name for the erasure coding policy that means plain replication.
 pub const REPLICATION_POLICY: &str = "replication";
 
 /// The protocol between clients and NameNodes.
@@ -38,114 +40,123 @@ pub struct ClientProtocol;
 
 impl Protocol for ClientProtocol {
     const ID: ProtocolId = ProtocolId::Client;
-    /// Enough for the names of ten thousand files to be joined.
+    /// Large enough for a concat of ten thousand files.
     const REQUEST_CAP: usize = 2 << 20;
     type Request = ClientCall;
     type Response = Reply;
 }
 
 wire_struct! {
-    /// One call. Mutating calls are executed at most once per (client, call): the outcome is kept in the
-    /// journaled retry cache. The user is the name in the caller's certificate, or the one a node speaks for.
+    /// A call from a client. Mutations execute at most once per (client, call) pair, because their
+    /// outcome is kept in the journaled retry cache. The call runs as the user named in the
+    /// caller's certificate, or as the user that a node is proxying for.
     pub struct ClientCall {
-        /// Which client library instance.
+        /// Identifies the client library instance.
         pub client: ClientId,
-        /// Counts that client's calls; the same for every retry of a call.
+        /// The client's sequence number for this call. Retries reuse the same number.
         pub call: CallId,
-        /// Highest txid this client has seen. A standby answers only when it has applied that edit, so the client never reads
-        /// something older than before.
+        /// The highest txid that this client has seen. A standby responds only after applying that
+        /// edit, so the client's reads never go back in time.
         pub seen: TxId,
-        /// Whether a standby or observer may answer, if [`Request::is_standby_read`]; else only the active does.
+        /// Allows a standby or observer to serve the call if it is a [`Request::is_standby_read`].
+        /// Otherwise only the active NameNode serves it.
         pub from_standby: bool,
-        /// The user for whom a node calls. Nodes must name one; clients must not.
+        /// The user on whose behalf a node is calling. Nodes must set this, and clients must not.
         pub proxied: Option<ProxiedUser>,
-        /// The caller's span, if it is traced.
+        /// The caller's span, if the call is traced.
         pub trace: Option<TraceContext>,
-        /// What is asked.
+        /// The operation and its arguments.
         pub request: Request,
     }
 }
 
 wire_struct! {
-    /// One answer, with the txid at which the call took effect or read. Clients send it back as [`ClientCall::seen`], and the
-    /// simulator uses it to check the order of calls.
+    /// A response, along with the txid at which the call took effect or read the namespace. Clients
+    /// send the txid back as [`ClientCall::seen`], and the simulator uses it to check the order of
+    /// calls.
     pub struct Reply {
-        /// A mutation's own txid; for a read, the last txid applied when it was evaluated.
+        /// For a mutation, its own txid. For a read, the last txid applied when the read was
+        /// evaluated.
         pub txid: TxId,
-        /// The answer.
+        /// The result of the call.
         pub response: Response,
     }
 }
 
 wire_enum! {
-    /// What a NameNode answers.
+    /// A NameNode's response to a client.
     pub enum Response {
-        /// Done; nothing to say.
+        /// The call succeeded and has no result.
         0 => Done,
-        /// Yes or no, as the request's doc says.
+        /// A Boolean result, whose meaning is documented on the request.
         1 => Flag { value: bool },
-        /// To GetFileInfo and the other calls that ask about one inode.
+        /// Response to `GetFileInfo` and other calls that look up a single inode.
         2 => FileInfo { status: Option<FileStatus> },
-        /// To GetListing.
+        /// Response to `GetListing`.
         3 => Listing { listing: Option<Listing> },
-        /// To GetContentSummary and GetQuotaUsage.
+        /// Response to `GetContentSummary` and `GetQuotaUsage`.
         4 => ContentSummary { summary: ContentSummary },
-        /// To AddBlock and GetAdditionalDatanode.
+        /// Response to `AddBlock` and `GetAdditionalDatanode`.
         5 => LocatedBlock { block: Option<LocatedBlock> },
-        /// To UpdateBlockForPipeline.
+        /// Response to `UpdateBlockForPipeline`.
         6 => NewStamp {
             generation_stamp: GenerationStamp,
             token: BlockToken,
-            /// The DataNodes on which the token may still create a replica: the pipeline of a block
-            /// without recorded bytes. Java's client retries a failed setup with a new stamp.
+            /// The DataNodes on which the token may still create a replica. This is the block's
+            /// pipeline, provided that no bytes have been recorded for the block. The Java client
+            /// retries a failed pipeline setup with a new generation stamp.
             creates_on: Vec<ReplicaTarget>,
         },
-        /// To GetBlockLocations.
+        /// Response to `GetBlockLocations`.
         7 => Locations { locations: LocatedBlocks },
-        /// To GetServerDefaults.
+        /// Response to `GetServerDefaults`.
         8 => Defaults { defaults: ServerDefaults },
-        /// To GetFsStats.
+        /// Response to `GetFsStats`.
         9 => FsStats { stats: FsStats },
-        /// To GetServiceState.
+        /// Response to `GetServiceState`.
         10 => ServiceState {
             state: HaState,
-            /// Node id of the active NameNode, empty when unknown.
+            /// The node ID of the active NameNode. Empty if unknown.
             active: String,
         },
-        /// To ListOpenFiles and ListFilesBlockingDecommission.
+        /// Response to `ListOpenFiles` and `ListFilesBlockingDecommission`.
         11 => OpenFiles {
-            /// Can be empty though there are more.
+            /// May be empty even if more pages follow.
             files: Vec<OpenFile>,
-            /// The next page comes after this inode; `None`: there is none.
+            /// The inode to resume after, or `None` if this is the last page.
             next: Option<InodeId>,
         },
-        /// To ListCorruptFileBlocks.
+        /// Response to `ListCorruptFileBlocks`.
         12 => CorruptFiles { paths: Vec<String>, cookie: u64 },
-        /// To Append.
+        /// Response to `Append`.
         13 => Appended {
-            /// The partial last block, open again with its old generation stamp and length. Its FINALIZED replicas are the
-            /// pipeline. The writer asks for a new stamp (UpdateBlockForPipeline), sets the pipeline up with it, and reports that
-            /// (UpdatePipeline) before it writes. `None`: the writer begins with AddBlock.
+            /// The partial last block, reopened with its existing generation stamp and length. Its
+            /// FINALIZED replicas form the pipeline. Before writing, the client gets a new
+            /// generation stamp (`UpdateBlockForPipeline`), sets up the pipeline with it, and
+            /// reports the result (`UpdatePipeline`). If this is `None`, the client starts with
+            /// `AddBlock`.
             reopened: Option<LocatedBlock>,
-            /// The file's last block, reopened or not. Until the writer has written a block itself, this is the `previous` of
-            /// AddBlock and the `last` of Complete. `None` for an empty file.
+            /// The file's last block, whether or not it was reopened. Until the client has written
+            /// a block of its own, it passes this as `previous` to `AddBlock` and as `last` to
+            /// `Complete`. `None` for an empty file.
             last: Option<Block>,
-            /// The file as it is now, open.
+            /// The current status of the file, which is now open.
             status: Box<FileStatus>,
         },
-        /// To Create. A repeated call gets the same answer.
+        /// Response to `Create`. A retry gets the same response.
         14 => Created {
-            /// The new file, open and empty.
+            /// The status of the new file, which is open and empty.
             status: Box<FileStatus>,
-            /// The first block, if it was asked for and there are DataNodes for it. `None`: the writer begins with AddBlock,
-            /// which says why there is none. The answer to a repeated call can have a block without locations, if the new active
-            /// knows no DataNode yet; then the writer begins with AddBlock, too. A writer that has nothing to write gives the
-            /// block back (AbandonBlock).
+            /// The first block, if the client requested one and DataNodes are available. If this is
+            /// `None`, the client starts with `AddBlock`, which reports why no block could be
+            /// allocated. A retry can return a block with no locations if the new active NameNode
+            /// does not know any DataNodes yet. The client starts with `AddBlock` in that case too.
+            /// A client with nothing to write gives the block back with `AbandonBlock`.
             block: Option<LocatedBlock>,
         },
-        /// To GetBatchedListing.
+        /// Response to `GetBatchedListing`.
         15 => BatchedListing {
-            /// One for each path from the request's cursor on, as far as the page goes.
+            /// One listing per path, from the request's cursor to the end of the page.
             listings: Vec<PathListing>,
             /// Where the next page starts; `None` if this is the last one.
             next: Option<ListingCursor>,
@@ -154,7 +165,7 @@ wire_enum! {
 }
 
 impl Response {
-    /// The files whose blocks this answer locates for a reader.
+    /// Returns the files for which this response gives a reader block locations.
     pub fn located_files(&self) -> impl Iterator<Item = &LocatedBlocks> {
         let (mut file, mut statuses, mut batch) = (None, &[][..], &[][..]);
         match self {
@@ -177,19 +188,19 @@ impl Response {
 }
 
 wire_struct! {
-    /// One page of a directory.
+    /// One page of a directory listing.
     pub struct Listing {
-        /// In name order.
+        /// The entries, sorted by name.
         pub entries: Vec<FileStatus>,
         /// How many entries follow this page.
         pub remaining: u64,
-        /// The path is a file, and the only entry is that file.
+        /// Whether the path is a file, in which case that file is the only entry.
         pub is_file: bool,
     }
 }
 
 wire_enum! {
-    /// The outcome for one path of a batched listing.
+    /// The result for one path in a batched listing.
     pub enum PathListing {
         /// The path's entries on this page.
         0 => Listed { listing: Listing },
@@ -204,7 +215,7 @@ wire_struct! {
     pub struct ListingCursor {
         /// Index into the request's paths.
         pub path: u32,
-        /// The name in that path after which the listing continues; empty at its start.
+        /// The name to resume after within that path. Empty to start from the beginning.
         pub start_after: String,
     }
 }
@@ -212,26 +223,28 @@ wire_struct! {
 wire_struct! {
     /// One entry of a POSIX access control list.
     pub struct AclEntry {
-        /// Part of the default ACL that new children inherit, rather than of the access ACL.
+        /// Whether the entry belongs to the default ACL, which new children inherit, rather than
+        /// the access ACL.
         pub is_default: bool,
-        /// Whom the entry applies to.
+        /// Who the entry applies to.
         pub kind: AclKind,
-        /// A user or group; empty for the inode's own owner or group, the mask and others.
+        /// The user or group name. Empty in the entries for the owner, the owning group, the mask
+        /// and others.
         pub name: String,
-        /// A sum of 4 (read), 2 (write) and 1 (execute).
+        /// A bit mask of 4 (read), 2 (write) and 1 (execute).
         pub access: u8,
     }
 }
 
 wire_enum! {
-    /// Whom an [`AclEntry`] applies to.
+    /// Who an [`AclEntry`] applies to.
     #[derive(Copy, PartialOrd, Ord)]
     pub enum AclKind {
         /// The owner, or a named user.
         0 => User,
         /// The owning group, or a named group.
         1 => Group,
-        /// The upper limit for named users and for groups.
+        /// The maximum permissions for named users and for groups.
         2 => Mask,
         /// Users that no other entry applies to.
         3 => Other,
@@ -239,10 +252,10 @@ wire_enum! {
 }
 
 wire_enum! {
-    /// What SetQuota does to one quota.
+    /// The change that `SetQuota` makes to one quota.
     #[derive(Copy)]
     pub enum QuotaChange {
-        /// Leaves the quota as it is.
+        /// Leaves the quota unchanged.
         0 => Keep,
         /// Removes the quota.
         1 => Clear,
@@ -252,77 +265,79 @@ wire_enum! {
 }
 
 wire_struct! {
-    /// The answer to `GetFileInfo`, and one entry of a listing.
+    /// The metadata of a file or directory, as returned by `GetFileInfo` and in listings.
     pub struct FileStatus {
-        /// Last component of the path; empty for the root.
+        /// The last component of the path. Empty for the root.
         pub name: String,
-        /// Number of the inode.
+        /// The inode ID.
         pub inode: InodeId,
-        /// A directory.
+        /// Whether this is a directory.
         pub is_dir: bool,
-        /// Bytes, 0 for a directory. An open file counts its finished blocks and what was recorded of the last.
+        /// The length in bytes, or 0 for a directory. For an open file, this covers the completed
+        /// blocks plus the recorded length of the last block.
         pub length: u64,
-        /// Copies wanted, 0 for a directory.
+        /// The replication factor, or 0 for a directory.
         pub replication: u16,
-        /// Bytes per block, 0 for a directory.
+        /// The block size in bytes, or 0 for a directory.
         pub block_size: u64,
-        /// Last change, ms since 1970.
+        /// The modification time, in milliseconds since the Unix epoch.
         pub modified_ms: u64,
-        /// Last access, ms since 1970.
+        /// The access time, in milliseconds since the Unix epoch.
         pub accessed_ms: u64,
         /// Permission bits and the sticky bit (01777).
         pub permission: u16,
-        /// Owner's name.
+        /// The owner's user name.
         pub owner: String,
-        /// Group's name.
+        /// The name of the owning group.
         pub group: String,
-        /// Entries in a directory.
+        /// The number of entries, if this is a directory.
         pub children: u64,
-        /// Open for write.
+        /// Whether the file is open for writing.
         pub under_construction: bool,
-        /// A file's blocks, if the call asked for them. They are read together with the status.
+        /// The file's blocks, if the call requested them. They are read together with the status.
         pub locations: Option<Box<LocatedBlocks>>,
     }
 }
 
 wire_struct! {
-    /// What `count` and `du` show.
+    /// The subtree totals shown by `count` and `du`.
     pub struct ContentSummary {
-        /// Directories, the path itself included.
+        /// The number of directories, including the path itself.
         pub directories: u64,
-        /// Files.
+        /// The number of files.
         pub files: u64,
-        /// Bytes in files.
+        /// The total length of all files, in bytes.
         pub length: u64,
-        /// Bytes times replication.
+        /// Bytes stored, counting every replica.
         pub space_consumed: u64,
-        /// Most files and directories that may be there, if there is a limit.
+        /// The limit on the number of files and directories, if any.
         pub quota: Option<u64>,
-        /// Most bytes times replication, if there is a limit.
+        /// The limit on `space_consumed`, if any.
         pub space_quota: Option<u64>,
     }
 }
 
 wire_struct! {
-    /// One storage of one DataNode, with where to dial it.
+    /// A storage on a DataNode, along with the address needed to reach it.
     pub struct ReplicaTarget {
-        /// Which DataNode.
+        /// The DataNode's persistent identity.
         pub datanode: DatanodeUuid,
-        /// Which of its storages.
+        /// The storage on that DataNode.
         pub storage: StorageUuid,
-        /// Its node id (`dn1`), the name in its certificate.
+        /// The node ID, such as `dn1`, which matches the name in the DataNode's certificate.
         pub name: String,
-        /// Address of its first shard; shard k listens on port + k.
+        /// The address of the first shard. Shard k listens on this port plus k.
         pub address: SocketAddr,
-        /// How many shards it has.
+        /// The number of shards.
         pub shards: u16,
-        /// Its rack (`/default-rack`).
+        /// The rack, such as `/default-rack`.
         pub rack: String,
     }
 }
 
 impl ReplicaTarget {
-    /// Address of the shard that owns this block. `None` if there is no such port.
+    /// Returns the address of the shard that owns `block`, or `None` if the port would be out of
+    /// range.
     #[must_use]
     pub fn address_for(&self, block: BlockId) -> Option<SocketAddr> {
         let mut address = self.address;
@@ -332,31 +347,32 @@ impl ReplicaTarget {
 }
 
 wire_struct! {
-    /// A block of a file with its replicas.
+    /// A block and the locations of its replicas.
     pub struct LocatedBlock {
-        /// Id, stamp, length.
+        /// The block's ID, generation stamp and length.
         pub block: Block,
         /// Where the block starts in the file.
         pub offset: u64,
-        /// Good replicas (or pipeline targets), best first.
+        /// The healthy replicas (or the pipeline targets), in order of preference.
         pub locations: Vec<ReplicaTarget>,
-        /// All known replicas are corrupt.
+        /// Whether all known replicas are corrupt.
         pub corrupt: bool,
-        /// Last block of an open file: its length is a lower bound.
+        /// Whether this is the last block of an open file, in which case its length is only a lower
+        /// bound.
         pub under_construction: bool,
-        /// The block is open, and `locations` may lack a member of its pipeline. If none of the
-        /// locations has a replica, the block's length is therefore unknown, not zero.
+        /// Whether the block is open and `locations` may be missing a pipeline member. If so, and
+        /// none of the locations has a replica, the block's length is unknown rather than zero.
         pub lacks_members: bool,
-        /// Corrupt replicas known of it.
+        /// The number of replicas known to be corrupt.
         pub corrupt_replicas: u16,
-        /// Right to access it.
+        /// Grants access to the block.
         pub token: BlockToken,
     }
 }
 
 impl LocatedBlock {
-    /// Whether an open block is certainly empty if none of its locations has a replica. That is
-    /// the case between its allocation and the setup of its pipeline.
+    /// Returns whether this open block can be treated as empty when none of its locations has a
+    /// replica. That happens between allocating the block and setting up its pipeline.
     #[must_use]
     pub fn may_be_unwritten(&self) -> bool {
         self.block.length == 0 && !self.locations.is_empty() && !self.lacks_members && !self.corrupt
@@ -364,52 +380,53 @@ impl LocatedBlock {
 }
 
 wire_struct! {
-    /// A file's blocks in a range.
+    /// The blocks that cover a range of a file.
     pub struct LocatedBlocks {
-        /// Which pool they are in.
+        /// The block pool that the blocks belong to.
         pub pool: BlockPoolId,
         /// The file's inode.
         pub inode: InodeId,
-        /// Length of the file, as [`FileStatus::length`].
+        /// The file length, as in [`FileStatus::length`].
         pub file_length: u64,
-        /// Open for write.
+        /// Whether the file is open for writing.
         pub under_construction: bool,
-        /// The caller may read the file, so the blocks come with tokens.
+        /// Whether the caller may read the file, in which case the blocks include tokens.
         pub is_readable: bool,
         /// The blocks that overlap the range, in order. The last block of an open file may be
-        /// longer than recorded, so it counts as having no end.
+        /// longer than recorded, so it is treated as unbounded.
         pub blocks: Vec<LocatedBlock>,
-        /// The file's last block, if it is not among `blocks`.
+        /// The file's last block, if it is not in `blocks`.
         pub tail: Option<LocatedBlock>,
     }
 }
 
 impl LocatedBlocks {
-    /// The file's last block, whatever the range was; `None` if the file has no blocks.
+    /// Returns the file's last block regardless of the requested range, or `None` if the file has
+    /// no blocks.
     #[must_use]
     pub fn last_block(&self) -> Option<&LocatedBlock> {
         self.tail.as_ref().or(self.blocks.last())
     }
 
-    /// As [`Self::last_block`].
+    /// Mutable version of [`Self::last_block`].
     pub fn last_block_mut(&mut self) -> Option<&mut LocatedBlock> {
         self.tail.as_mut().or(self.blocks.last_mut())
     }
 
-    /// Every block in the answer, including [`Self::tail`].
+    /// Iterates over every block in the response, including [`Self::tail`].
     pub fn all_mut(&mut self) -> impl Iterator<Item = &mut LocatedBlock> {
         self.blocks.iter_mut().chain(&mut self.tail)
     }
 }
 
 wire_struct! {
-    /// A replica a reader or DataNode found corrupt.
+    /// A replica that a reader or DataNode found to be corrupt.
     pub struct BadReplica {
-        /// Which block.
+        /// The block that the replica belongs to.
         pub block: Block,
-        /// On which DataNode.
+        /// The DataNode that holds the replica.
         pub datanode: DatanodeUuid,
-        /// In which storage; zero when unknown.
+        /// The storage that holds the replica, or zero if unknown.
         pub storage: StorageUuid,
     }
 }
@@ -417,64 +434,64 @@ wire_struct! {
 wire_struct! {
     /// Defaults for new files.
     pub struct ServerDefaults {
-        /// Bytes per block.
+        /// The block size, in bytes.
         pub block_size: u64,
         /// Data bytes per checksum.
         pub bytes_per_checksum: u32,
         /// Data bytes per packet.
         pub packet_size: u32,
-        /// Copies.
+        /// The replication factor.
         pub replication: u16,
-        /// Which pool new blocks are in.
+        /// The block pool for new blocks.
         pub pool: BlockPoolId,
-        /// Lease soft limit in ms; clients renew at half of it.
+        /// The lease soft limit, in milliseconds. Clients renew their leases after half this time.
         pub lease_soft_limit_ms: u64,
     }
 }
 
 wire_struct! {
-    /// The whole cluster in numbers. Bytes unless said otherwise.
+    /// Cluster-wide statistics. Sizes are in bytes.
     #[derive(Default)]
     pub struct FsStats {
-        /// On live DataNodes.
+        /// The total capacity of live DataNodes.
         pub capacity: u64,
-        /// By the block pool.
+        /// Space used by the block pool.
         pub used: u64,
-        /// Free for the block pool.
+        /// Space available to the block pool.
         pub remaining: u64,
-        /// Blocks below their replication.
+        /// Blocks with fewer replicas than their replication factor.
         pub under_replicated: u64,
         /// Blocks with a corrupt replica.
         pub corrupt_blocks: u64,
-        /// Blocks without any good replica.
+        /// Blocks with no healthy replica.
         pub missing_blocks: u64,
         /// Under-replicated blocks that are down to one live replica.
         pub endangered_blocks: u64,
-        /// Blocks with enough replicas, all of them on one rack.
+        /// Blocks that have enough replicas, but all on the same rack.
         pub badly_distributed_blocks: u64,
-        /// Replicas that wait to be deleted.
+        /// Replicas waiting to be deleted.
         pub pending_deletion: u64,
         /// Replicas that are newer than the metadata.
         pub future_replicas: u64,
-        /// Files and directories.
+        /// The number of files and directories.
         pub inodes: u64,
-        /// Blocks.
+        /// The number of blocks.
         pub blocks: u64,
-        /// Memory of the NameNode that answers for files and directories, about.
+        /// Approximate memory that the responding NameNode uses for files and directories.
         pub tree_bytes: u64,
-        /// Memory of the NameNode that answers for blocks and their locations, about.
+        /// Approximate memory that the responding NameNode uses for blocks and their locations.
         pub map_bytes: u64,
     }
 }
 
 wire_struct! {
-    /// A file open for write.
+    /// A file that is open for writing.
     pub struct OpenFile {
-        /// Its inode.
+        /// The inode ID.
         pub inode: InodeId,
-        /// Its path.
+        /// The full path.
         pub path: String,
-        /// Who holds the lease.
+        /// The client that holds the lease.
         pub holder: ClientId,
     }
 }

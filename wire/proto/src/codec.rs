@@ -1,15 +1,19 @@
-//! The encoding of messages and edits.
+//! The binary encoding for messages and edits.
 //!
-//! A struct is its fields in order. An enum is a `u8` tag, then the variant's fields.
+//! A struct is encoded as its fields in order. An enum is encoded as a `u8` tag followed by the
+//! variant's fields.
 //!
-//! Each value is encoded at a [`FormatVersion`]: the one that both ends of a connection speak, or the one that a namespace is stored
-//! in. What a later version adds is marked in [`wire_struct`](crate::wire_struct) and [`wire_enum`](crate::wire_enum):
+//! Every value is encoded at a specific [`FormatVersion`]: either the version negotiated for a
+//! connection or the version that a namespace is stored in. Additions in later versions are
+//! annotated in [`wire_struct`](crate::wire_struct) and [`wire_enum`](crate::wire_enum):
 //!
-//! * `@since(3, DEFAULT)` before a field: older versions do not have it, and it is DEFAULT when it is read from them.
-//! * `@since(3)` before a variant: in older versions its tag is unknown, and it cannot be written (see [`Output::check`]).
+//! * `@since(3, DEFAULT)` on a field: older versions omit the field, and decoding them yields
+//!   DEFAULT.
+//! * `@since(3)` on a variant: older versions treat its tag as unknown and cannot encode it (see
+//!   [`Output::check`]).
 //!
-//! Tags are never reused, and fields are never removed or changed. A third argument `cfg(...)`, or a second one before a variant,
-//! leaves the field or variant out of some builds.
+//! Tags are never reused, and fields are never removed or changed. An optional trailing `cfg(...)`
+//! argument compiles the field or variant conditionally.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,72 +22,72 @@ use core::ops::{Deref, DerefMut};
 use hadal_types::{FormatRange, FormatVersion};
 use thiserror::Error;
 
-/// Why bytes could not be decoded.
+/// An error from decoding a value.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum DecodeError {
-    /// The input ended inside a value.
+    /// The input ended in the middle of a value.
     #[error("message ends inside {what}")]
     Truncated {
-        /// Which type was being read.
+        /// The type being decoded.
         what: &'static str,
     },
-    /// A tag that this version of the enum does not have.
+    /// An enum tag that does not exist in this version.
     #[error("unknown tag {tag} for {what}: written by a newer version, or damaged")]
     UnknownTag {
-        /// Which enum.
+        /// The enum being decoded.
         what: &'static str,
-        /// The tag found.
+        /// The unrecognized tag.
         tag: u8,
     },
-    /// A count or length beyond its cap.
+    /// A count or length exceeds its limit.
     #[error("{what} of length {length} is over its cap of {cap}")]
     TooLong {
-        /// Which type.
+        /// The type being decoded.
         what: &'static str,
-        /// The length found.
+        /// The length declared in the input.
         length: usize,
-        /// The most that is accepted.
+        /// The maximum allowed length.
         cap: usize,
     },
-    /// A value outside its range (a boolean of 7, text that is not UTF-8).
+    /// A value is out of range, such as a Boolean of 7 or a string that is not valid UTF-8.
     #[error("invalid {what}")]
     Invalid {
-        /// Which type.
+        /// The type being decoded.
         what: &'static str,
     },
-    /// A stored value of a version that this software cannot read.
+    /// A stored value uses a format version that this software cannot read.
     #[error(
         "it is stored in format version {found}, and this software reads {readable}: start the newer software"
     )]
     Version {
-        /// The version found.
+        /// The version of the stored value.
         found: FormatVersion,
-        /// What can be read.
+        /// The versions that this software can read.
         readable: FormatRange,
     },
-    /// Bytes after the end of the message.
+    /// There are extra bytes after the end of the message.
     #[error("{left} bytes left over behind the message")]
     Trailing {
-        /// How many.
+        /// The number of extra bytes.
         left: usize,
     },
 }
 
-/// A value that does not exist in the version it was to be encoded at.
+/// The error returned when a value cannot be encoded in the requested format version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error(
     "{what} needs format version {since}, and version {version} is in use: upgrade the older side, or finalize the upgrade"
 )]
 pub struct NotInVersion {
-    /// Type and variant.
+    /// The names of the type and variant.
     pub what: &'static str,
-    /// The first version that has it.
+    /// The first version that supports the value.
     pub since: FormatVersion,
-    /// The version wanted.
+    /// The requested version.
     pub version: FormatVersion,
 }
 
-/// Where values are encoded to: a buffer, and the version to write.
+/// An encoding destination: a buffer and the format version to write.
 #[derive(Debug)]
 pub struct Output<'a> {
     bytes: &'a mut Vec<u8>,
@@ -92,7 +96,7 @@ pub struct Output<'a> {
 }
 
 impl<'a> Output<'a> {
-    /// Appends to `bytes`.
+    /// Creates an output that appends to `bytes`.
     #[must_use]
     pub fn new(bytes: &'a mut Vec<u8>, version: FormatVersion) -> Self {
         Self {
@@ -108,7 +112,7 @@ impl<'a> Output<'a> {
         self.version
     }
 
-    /// Notes that the value being encoded exists only `since` a version.
+    /// Records that the value being encoded requires version `since` or later.
     pub fn needs(&mut self, since: u16, what: &'static str) {
         let since = FormatVersion(since);
         if self.version < since && self.missing.is_none() {
@@ -121,10 +125,11 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Whether everything so far exists in this version. If not, the bytes written are useless.
+    /// Checks that everything encoded so far exists in this version. If it does not, the output
+    /// must be discarded.
     ///
     /// # Errors
-    /// The first value that does not.
+    /// Returns an error for the first unsupported value.
     pub fn check(&self) -> Result<(), NotInVersion> {
         self.missing.map_or(Ok(()), Err)
     }
@@ -144,7 +149,8 @@ impl DerefMut for Output<'_> {
     }
 }
 
-/// Bytes being decoded, and the version they were written in. Byte strings are handed out as slices of it, without a copy.
+/// The bytes being decoded and the version they were written in. Byte strings are returned as
+/// zero-copy slices of the input.
 #[derive(Clone, Debug)]
 pub struct Input {
     bytes: Bytes,
@@ -164,16 +170,16 @@ impl Input {
         self.version
     }
 
-    /// Bytes not read yet.
+    /// The number of unread bytes.
     #[must_use]
     pub fn left(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The next `length` bytes.
+    /// Takes the next `length` bytes.
     ///
     /// # Errors
-    /// [`DecodeError::Truncated`] naming `what`.
+    /// Returns [`DecodeError::Truncated`], naming `what`, if the input is too short.
     pub fn take(&mut self, length: usize, what: &'static str) -> Result<Bytes, DecodeError> {
         if self.bytes.len() < length {
             return Err(DecodeError::Truncated { what });
@@ -193,10 +199,11 @@ impl Input {
         &mut self.bytes
     }
 
-    /// A list's count, capped by what the rest of the input could hold at `min_len` bytes an element.
+    /// Reads a list's element count and checks that the remaining input could hold that many
+    /// elements of `min_len` bytes each.
     ///
     /// # Errors
-    /// [`DecodeError::Truncated`] or [`DecodeError::TooLong`].
+    /// Returns [`DecodeError::Truncated`] or [`DecodeError::TooLong`].
     pub fn count(&mut self, min_len: usize, what: &'static str) -> Result<usize, DecodeError> {
         self.need(4, what)?;
         let count = self.bytes.get_u32_le() as usize;
@@ -212,25 +219,27 @@ impl Input {
     }
 }
 
-/// A value with an encoding.
+/// A value that can be encoded and decoded.
 pub trait Wire: Sized {
-    /// The fewest bytes any value takes; at least 1, so that a count is bounded by the input's length.
+    /// The minimum encoded length. Must be at least 1, so that the input length bounds the element
+    /// count of a list.
     const MIN_LEN: usize;
 
-    /// Appends the encoding.
+    /// Appends the encoded value to `out`.
     fn encode(&self, out: &mut Output<'_>);
 
     /// Reads one value.
     ///
     /// # Errors
-    /// [`DecodeError`] when the bytes are not such a value.
+    /// Returns a [`DecodeError`] if the input is not a valid encoding of this type.
     fn decode(input: &mut Input) -> Result<Self, DecodeError>;
 }
 
-/// The encoding of `value` in a version.
+/// Encodes `value` in the given version.
 ///
 /// # Panics
-/// When the value does not exist in that version. What a peer or a file may not know yet is encoded with an [`Output`], and checked.
+/// Panics if the value does not exist in that version. For values that a peer or file may not
+/// support yet, encode to an [`Output`] and check it instead.
 #[must_use]
 pub fn encode<T: Wire>(value: &T, version: FormatVersion) -> Bytes {
     let mut bytes = Vec::with_capacity(64.max(T::MIN_LEN));
@@ -238,10 +247,10 @@ pub fn encode<T: Wire>(value: &T, version: FormatVersion) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// Decodes exactly one value that fills `bytes`, written in `version`.
+/// Decodes a single value that was written in `version` and occupies all of `bytes`.
 ///
 /// # Errors
-/// [`DecodeError`], also for bytes left over.
+/// Returns a [`DecodeError`] if the input is invalid or has trailing bytes.
 pub fn decode<T: Wire>(bytes: Bytes, version: FormatVersion) -> Result<T, DecodeError> {
     let mut input = Input::new(bytes, version);
     let value = T::decode(&mut input)?;
@@ -251,11 +260,10 @@ pub fn decode<T: Wire>(bytes: Bytes, version: FormatVersion) -> Result<T, Decode
     }
 }
 
-/// The encoding of something that is kept: the version, then the value in that version. So whoever reads it needs to know nothing
-/// else.
+/// Encodes a value for storage. The version comes first, so the result is self-describing.
 ///
 /// # Panics
-/// As [`encode`].
+/// See [`encode`].
 #[must_use]
 pub fn encode_kept<T: Wire>(value: &T, version: FormatVersion) -> Bytes {
     let mut bytes = Vec::with_capacity(64.max(2 + T::MIN_LEN));
@@ -263,19 +271,20 @@ pub fn encode_kept<T: Wire>(value: &T, version: FormatVersion) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// As [`encode_kept`], behind what `bytes` holds already.
+/// Like [`encode_kept`], but appends to `bytes`.
 ///
 /// # Panics
-/// As [`encode`].
+/// See [`encode`].
 pub fn put_kept<T: Wire>(bytes: &mut Vec<u8>, value: &T, version: FormatVersion) {
     bytes.extend_from_slice(&version.0.to_le_bytes());
     put(bytes, value, version);
 }
 
-/// Decodes what [`encode_kept`] wrote.
+/// Decodes a value written by [`encode_kept`].
 ///
 /// # Errors
-/// [`DecodeError::Version`] for a version that is not `readable`; the others as [`decode`].
+/// Returns [`DecodeError::Version`] if the version is outside `readable`. Otherwise fails in the
+/// same cases as [`decode`].
 pub fn decode_kept<T: Wire>(bytes: Bytes, readable: FormatRange) -> Result<T, DecodeError> {
     let found = kept_version(&bytes)?;
     if !readable.contains(found) {
@@ -284,10 +293,10 @@ pub fn decode_kept<T: Wire>(bytes: Bytes, readable: FormatRange) -> Result<T, De
     decode(bytes.slice(2..), found)
 }
 
-/// The version of what [`encode_kept`] wrote.
+/// Reads the version of a value written by [`encode_kept`].
 ///
 /// # Errors
-/// [`DecodeError::Truncated`].
+/// Returns [`DecodeError::Truncated`] if the input is too short.
 pub fn kept_version(bytes: &[u8]) -> Result<FormatVersion, DecodeError> {
     let version = bytes.first_chunk::<2>();
     let version = version.ok_or(DecodeError::Truncated {
@@ -323,7 +332,8 @@ pub(crate) fn get_string(input: &mut Input, what: &'static str) -> Result<String
     }
 }
 
-/// Declares a struct with its encoding: the fields in order. For `@since` see [`codec`](crate::codec).
+/// Declares a struct that is encoded as its fields in order. See [`codec`](crate::codec) for
+/// `@since`.
 #[macro_export]
 macro_rules! wire_struct {
     ($(#[$meta:meta])* pub struct $name:ident {
@@ -360,7 +370,7 @@ macro_rules! wire_struct {
     };
 }
 
-/// One field of [`wire_struct`] or [`wire_enum`].
+/// Generates the code for one field of a [`wire_struct`] or [`wire_enum`].
 #[doc(hidden)]
 #[macro_export]
 macro_rules! wire_field {
@@ -390,8 +400,8 @@ macro_rules! wire_field {
     };
 }
 
-/// Declares an enum with its encoding: a `u8` tag, then the variant's fields in order. Variants are unit or
-/// have named fields. For `@since` see [`codec`](crate::codec).
+/// Declares an enum that is encoded as a `u8` tag followed by the variant's fields in order.
+/// Variants must be unit variants or have named fields. See [`codec`](crate::codec) for `@since`.
 #[macro_export]
 macro_rules! wire_enum {
     ($(#[$meta:meta])* pub enum $name:ident {
@@ -452,13 +462,13 @@ macro_rules! wire_enum {
         }
 
         impl $name {
-            /// Tag and name of every variant.
+            /// The tag and name of every variant.
             pub const VARIANTS: &'static [(u8, &'static str)] = &[$(
                 $($(#[cfg($vcfg)])?)?
                 ($tag, stringify!($variant))
             ),*];
 
-            /// The variant's number on the wire.
+            /// The variant's tag on the wire.
             #[must_use]
             pub fn tag(&self) -> u8 {
                 match self {

@@ -1,4 +1,5 @@
-//! DatanodeProtocol: registration, heartbeats, reports, and the commands that come back.
+//! DatanodeProtocol: registration, heartbeats, block reports, and the commands that NameNodes send
+//! in response.
 
 pub use crate::block_token::{BlockKey, KeySecret};
 use crate::client::{BadReplica, BlockToken, ReplicaTarget};
@@ -16,11 +17,12 @@ use hadal_types::{
     HaState, NamespaceInfo, ReplicaState, StorageUuid, TxId,
 };
 
-/// Most replicas in one block report call; a larger storage sends several parts. The NameNode compares a part with its block map in
-/// a few milliseconds, and everybody else waits for that.
+/// The maximum number of replicas in one block report call. Larger storages are reported in several
+/// parts. Comparing a part with the block map takes the NameNode a few milliseconds, during which
+/// all other calls wait.
 pub const REPORT_PART_MAX: usize = 100_000;
 
-/// Most round trips in a heartbeat.
+/// The maximum number of round-trip times in a heartbeat.
 pub const ROUND_TRIPS_MAX: usize = 32;
 
 /// The protocol between DataNodes and NameNodes.
@@ -33,65 +35,68 @@ impl Protocol for DatanodeProtocol {
 }
 
 wire_enum! {
-    /// What a DataNode says.
+    /// A request from a DataNode to a NameNode.
     pub enum Request {
-        /// First step of the handshake: asks which namespace this NameNode serves.
+        /// The first step of the handshake. Asks which namespace this NameNode serves.
         0 => VersionRequest,
-        /// Second step: the DataNode introduces itself.
+        /// The second step of the handshake. Registers the DataNode.
         1 => Register { registration: Registration },
-        /// Says that the DataNode is alive, and how full it is.
+        /// Reports that the DataNode is alive, along with its disk usage.
         2 => Heartbeat { heartbeat: Heartbeat },
-        /// A part of a full report of one storage.
+        /// One part of a full block report for a storage.
         3 => BlockReport { report: BlockReport },
-        /// What changed since the last incremental report; acknowledged by its sequence number.
+        /// The changes since the last incremental report. Acknowledged by sequence number.
         4 => IncrementalReport { report: IncrementalReport },
-        /// Corrupt replicas.
+        /// Reports corrupt replicas.
         5 => ReportBadBlocks { blocks: Vec<BadReplica> },
-        /// An error that an operator should see.
+        /// Reports an error that an operator should see.
         6 => ErrorReport { message: String },
-        /// Result of a block recovery.
+        /// Reports the result of a block recovery.
         7 => CommitBlockSynchronization {
             block: BlockId,
-            /// Recovery id, which is the new generation stamp.
+            /// The recovery ID, which becomes the new generation stamp.
             recovery_id: GenerationStamp,
             length: u64,
-            /// The replicas that took part, and are equal now.
+            /// The replicas that took part in the recovery and are now identical.
             nodes: Vec<ReplicaTarget>,
-            /// Nothing was recoverable: drop the block.
+            /// Whether to drop the block because nothing could be recovered.
             delete: bool,
         },
-        /// A copy ordered by [`Action::Transfer`] failed, and the DataNode does not repeat it. The NameNode can choose another
-        /// source or other targets at once, instead of after a time-out. If the source's own replica is corrupt, it sends
+        /// Reports that a transfer requested by [`Action::Transfer`] failed and will not be
+        /// retried. This lets the NameNode pick another source or other targets immediately instead
+        /// of waiting for a timeout. If the source's own replica is corrupt, it sends
         /// `ReportBadBlocks` first.
         8 => TransferFailed {
-            /// Who was to copy.
+            /// The source DataNode.
             uuid: DatanodeUuid,
-            /// Which replica.
+            /// The replica that was to be transferred.
             block: Block,
-            /// The first target of the pipeline that could not be reached or refused; zero when the source itself is
-            /// to blame (no such replica, unreadable, bad checksum).
+            /// The first target in the pipeline that was unreachable or rejected the transfer. Zero
+            /// if the source itself was at fault (missing replica, read error or bad checksum).
             target: DatanodeUuid,
         },
-        /// One round of a digest report of one storage.
+        /// One round of a digest report for a storage.
         9 => DigestReport { report: DigestReport },
-        /// A client appends to a reopened block without taking a new generation stamp, so the first
-        /// DataNode of its pipeline asks for one. `block` is the block as it was reopened.
+        /// Requests a new generation stamp for an append. The first DataNode in the pipeline sends
+        /// this when a client appends to a reopened block without getting a new stamp itself.
+        /// `block` is the block as it was when reopened.
         10 => BeginAppend { block: Block },
-        /// The pipeline of that append is set up under the new stamp. Once this is answered, replicas
-        /// with the old stamp are stale, and the pipeline may acknowledge bytes. Idempotent.
+        /// Confirms that the append pipeline is set up with the new generation stamp. Once the
+        /// NameNode responds, replicas with the old stamp are stale, and the pipeline may
+        /// acknowledge data. Idempotent.
         11 => ConfirmAppend {
-            /// As in BeginAppend.
+            /// The same block as in `BeginAppend`.
             block: Block,
-            /// What BeginAppend answered.
+            /// The generation stamp that `BeginAppend` returned.
             generation_stamp: GenerationStamp,
-            /// The DataNodes that have the new stamp.
+            /// The DataNodes that have the new generation stamp.
             pipeline: Vec<DatanodeUuid>,
         },
     }
 }
 
 impl Request {
-    /// Whether it changes the namespace. Only the active NameNode answers such a call.
+    /// Whether the request changes the namespace. Only the active NameNode serves such requests.
     #[must_use]
     pub fn makes_edit(&self) -> bool {
         matches!(
@@ -104,95 +109,103 @@ impl Request {
 }
 
 wire_enum! {
-    /// What a NameNode answers to a DataNode.
+    /// A NameNode's response to a DataNode.
     pub enum Response {
-        /// To VersionRequest. With the claim a DataNode knows the active before its first heartbeat.
+        /// Response to `VersionRequest`. The claim lets a DataNode identify the active NameNode
+        /// before its first heartbeat.
         0 => Version {
             info: NamespaceInfo,
             software: String,
             claim: Claim,
-            /// The upgrades that were taken back, oldest first. They stay here, as a DataNode or a disk may come back much later.
+            /// The upgrades that were rolled back, oldest first. Entries are retained because a
+            /// DataNode or disk may come back much later.
             rolled_back: Vec<RolledBack>,
         },
-        /// To Register.
+        /// Response to `Register`.
         1 => Registered {
             info: NamespaceInfo,
-            /// The keys of this NameNode for block tokens; empty when they are off.
+            /// This NameNode's block token keys. Empty if block tokens are disabled.
             keys: Vec<BlockKey>,
-            /// The version in which the namespace is stored. The DataNode writes that one, too.
+            /// The format version in which the namespace is stored. The DataNode writes the same
+            /// version.
             format: FormatVersion,
         },
-        /// To Heartbeat.
+        /// Response to `Heartbeat`.
         2 => Heartbeat {
             claim: Claim,
-            /// A command runs only if its epoch equals the acknowledged one.
+            /// A command runs only if its epoch matches the one that the DataNode has acknowledged.
             commands: Vec<Command>,
-            /// A full report of this storage may be sent now.
+            /// The storage for which the DataNode may now send a full report.
             report_slot: Option<StorageUuid>,
-            /// As in Registered. They change now and then; all are sent each time, so that none can be missed.
+            /// See `Registered`. Keys are rotated periodically, and every response includes all of
+            /// them so that the DataNode cannot miss one.
             keys: Vec<BlockKey>,
-            /// As in Registered.
+            /// See `Registered`.
             format: FormatVersion,
         },
-        /// To reports.
+        /// Response to full and incremental reports.
         3 => Reported {
-            /// Sequence of the incremental report now applied or queued.
+            /// The sequence number of the last incremental report that was applied or queued.
             sequence: u64,
             claim: Claim,
             commands: Vec<Command>,
         },
-        /// To the rest.
+        /// Response to all other requests.
         4 => Done,
-        /// To DigestReport.
+        /// Response to `DigestReport`.
         5 => Digest {
-            /// Sequence of the incremental report now applied or queued.
+            /// The sequence number of the last incremental report that was applied or queued.
             sequence: u64,
             claim: Claim,
-            /// What to send next. The slot of this report covers that, too. `None`: the report is complete.
+            /// What to send in the next round, which uses the same report slot. `None` if the
+            /// report is complete.
             ask: Option<DigestAsk>,
         },
-        /// To BeginAppend.
+        /// Response to `BeginAppend`.
         6 => NewStamp {
             block: BlockId,
             generation_stamp: GenerationStamp,
-            /// For the rest of the pipeline: the client's own token allows no newer stamp.
+            /// A token for the rest of the pipeline, since the client's own token is not valid for
+            /// a newer generation stamp.
             token: BlockToken,
         },
     }
 }
 
 wire_struct! {
-    /// What a NameNode claims to be. Of two NameNodes that claim to be active, DataNodes obey the one with the higher epoch. The
-    /// txid alone could keep them with a deposed active whose uncommitted edits ran ahead.
+    /// The role that a NameNode claims to have. If two NameNodes both claim to be active, DataNodes
+    /// follow the one with the higher epoch. Comparing only txids could leave them following a
+    /// deposed NameNode whose uncommitted edits ran ahead.
     pub struct Claim {
-        /// Its role.
+        /// The NameNode's HA state.
         pub state: HaState,
-        /// The epoch it writes in; zero for a standby.
+        /// The epoch in which the NameNode writes, or zero for a standby.
         pub epoch: Epoch,
-        /// Last committed txid it knows.
+        /// The last txid that the NameNode knows to be committed.
         pub txid: TxId,
     }
 }
 
 wire_struct! {
-    /// The newest things a DataNode knows of. A NameNode whose namespace is older than these was deposed, or its metadata were
-    /// set back, for example by a restore from a backup.
+    /// The high-water marks that a DataNode has seen. If a NameNode's namespace is older than
+    /// these, either the NameNode was deposed or its metadata is stale, for example because it was
+    /// restored from a backup.
     #[derive(Copy, Default)]
     pub struct Newest {
-        /// Highest epoch of an active NameNode.
+        /// The highest epoch seen from an active NameNode.
         pub epoch: Epoch,
-        /// Highest txid that an active NameNode said was committed.
+        /// The highest txid that an active NameNode reported as committed.
         pub txid: TxId,
-        /// In which epoch it said so.
+        /// The epoch in which `txid` was reported.
         pub txid_epoch: Epoch,
-        /// Highest block id among its replicas.
+        /// The highest block ID among the DataNode's replicas.
         pub block: BlockId,
-        /// Highest generation stamp among its replicas.
+        /// The highest generation stamp among the DataNode's replicas.
         pub generation_stamp: GenerationStamp,
     }
 }
 
-/// Where a node serves HTTP, if it does. On the wire the address or an empty text.
+/// A node's HTTP address, if it serves HTTP. Encoded as a string, which is empty for `None`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HttpAddress(pub Option<SocketAddr>);
 
@@ -221,172 +234,182 @@ impl Wire for HttpAddress {
 }
 
 wire_struct! {
-    /// A DataNode introduces itself.
+    /// The details that a DataNode sends when it registers.
     pub struct Registration {
-        /// Lasting identity.
+        /// The DataNode's persistent identity.
         pub uuid: DatanodeUuid,
-        /// Node id, as in its certificate.
+        /// The node ID, which matches the name in the DataNode's certificate.
         pub name: String,
-        /// Address of shard 0.
+        /// The address of shard 0.
         pub address: SocketAddr,
-        /// Address of its HTTP server.
+        /// The address of the HTTP server.
         pub http_address: HttpAddress,
-        /// How many shards, on consecutive ports.
+        /// The number of shards, which listen on consecutive ports.
         pub shards: u16,
-        /// Rack, `/default-rack` unless configured.
+        /// The rack. Defaults to `/default-rack`.
         pub rack: String,
-        /// The versions that its software speaks and reads.
+        /// The format versions that the DataNode's software supports.
         pub formats: FormatRange,
-        /// The namespace that VersionRequest returned.
+        /// The namespace that `VersionRequest` returned.
         pub info: NamespaceInfo,
-        /// Software version, for `-report`.
+        /// The software version, as shown by `-report`.
         pub software: String,
-        /// Its storages.
+        /// Usage statistics for each storage.
         pub storages: Vec<StorageReport>,
-        /// The newest things it knows of.
+        /// The high-water marks that the DataNode has seen.
         pub newest: Newest,
-        /// The epoch of the active NameNode with which it is registered; zero for none. If a storage was copied to another
-        /// machine, standbys see by this which copy the active serves.
+        /// The epoch of the active NameNode that this DataNode is registered with, or zero if there
+        /// is none. If a storage was cloned to another machine, standbys use this to tell which
+        /// copy the active NameNode accepted.
         pub served_in: Epoch,
     }
 }
 
 wire_struct! {
-    /// One storage in numbers; bytes.
+    /// Usage statistics for one storage. Sizes are in bytes.
     #[derive(Default)]
     pub struct StorageReport {
-        /// Which.
+        /// The storage that this report describes.
         pub storage: StorageUuid,
-        /// Its disk failed.
+        /// Whether the underlying disk has failed.
         pub failed: bool,
-        /// Of its file system.
+        /// The capacity of the file system.
         pub capacity: u64,
-        /// By Hadal.
+        /// Space used by Hadal.
         pub used: u64,
-        /// Usable.
+        /// Space available for new replicas.
         pub remaining: u64,
-        /// By this block pool.
+        /// Space used by this block pool.
         pub pool_used: u64,
-        /// Replicas in it.
+        /// The number of replicas stored.
         pub blocks: u64,
-        /// How long it lately took to close a replica durably, on average, in microseconds. 0: none was closed.
+        /// The recent average time to close a replica durably, in microseconds. Zero if no replica
+        /// has been closed.
         pub sync_us: u32,
     }
 }
 
 wire_struct! {
-    /// A heartbeat.
+    /// A DataNode's periodic status report.
     #[derive(Default)]
     pub struct Heartbeat {
-        /// Who.
+        /// The DataNode that sent the heartbeat.
         pub uuid: DatanodeUuid,
-        /// Per storage.
+        /// Usage statistics for each storage.
         pub storages: Vec<StorageReport>,
-        /// Transfers in progress.
+        /// The number of transfers in progress.
         pub transfers: u32,
-        /// Open block streams.
+        /// The number of open block streams.
         pub streams: u32,
-        /// Volumes lost since start.
+        /// The number of volumes that have failed since startup.
         pub failed_volumes: u32,
-        /// The epoch this DataNode acknowledges, zero for none.
+        /// The epoch that this DataNode has acknowledged, or zero if there is none.
         pub acknowledged: Epoch,
-        /// Storages of which the DataNode wants to send a full report.
+        /// The storages for which the DataNode wants to send a full report.
         pub wants_report: Vec<StorageUuid>,
-        /// Highest command sequence executed of that epoch.
+        /// The sequence number of the last command executed in the acknowledged epoch.
         pub executed: u64,
-        /// The newest things it knows of.
+        /// The high-water marks that the DataNode has seen.
         pub newest: Newest,
-        /// As in [`Registration::served_in`].
+        /// See [`Registration::served_in`].
         pub served_in: Epoch,
-        /// How far away other DataNodes are, at most [`ROUND_TRIPS_MAX`] of those with a connection.
+        /// Round-trip times to at most [`ROUND_TRIPS_MAX`] connected DataNodes.
         pub round_trips: Vec<RoundTrip>,
-        /// The upgrades for which it keeps deleted replicas.
+        /// The upgrades for which the DataNode is retaining deleted replicas.
         pub set_aside: Vec<TxId>,
     }
 }
 
 wire_struct! {
-    /// The time for a datagram to another DataNode and its acknowledgement.
+    /// The round-trip time to another DataNode.
     pub struct RoundTrip {
-        /// The other DataNode's node id.
+        /// The other DataNode's node ID.
         pub to: String,
-        /// The estimate of the transport, in microseconds.
+        /// The transport's estimate, in microseconds.
         pub us: u32,
     }
 }
 
 wire_struct! {
-    /// A part of a full report of one storage, sorted by `mix(block id)`; FINALIZED replicas as packed entries,
-    /// open ones listed.
+    /// One part of a full block report for a storage, sorted by `mix(block id)`. FINALIZED replicas
+    /// are packed, and open replicas are listed separately.
     pub struct BlockReport {
-        /// Who.
+        /// The DataNode that sent the report.
         pub uuid: DatanodeUuid,
-        /// Which storage.
+        /// The storage being reported.
         pub storage: StorageUuid,
-        /// Counts this DataNode's full reports; all parts of one share it.
+        /// A counter that identifies this DataNode's full reports. All parts of a report have the
+        /// same ID.
         pub report_id: u64,
-        /// This part, from 0.
+        /// The zero-based index of this part.
         pub part: u32,
-        /// Parts in all.
+        /// The total number of parts.
         pub parts: u32,
-        /// Incremental report sequence this report includes.
+        /// The sequence number of the last incremental report that this report reflects.
         pub includes: u64,
-        /// The epoch that the DataNode acknowledged when it made the report. A new active trusts the report for deletions only if
-        /// this is its own epoch: before, the DataNode may have obeyed the former active.
+        /// The epoch that the DataNode had acknowledged when it built the report. A new active
+        /// NameNode trusts the report for deletions only if this is its own epoch, because until
+        /// then the DataNode may have been executing commands from the previous one.
         pub acknowledged: Epoch,
-        /// FINALIZED replicas: 24 bytes each, little-endian `{id u64, generation stamp u64, length u64}`, read in
-        /// place ([`ReportEntries`]).
+        /// FINALIZED replicas: 24 bytes each, little-endian
+        /// `{id u64, generation stamp u64, length u64}`, read in place ([`ReportEntries`]).
         pub finalized: Bytes,
-        /// RBW and RWR replicas; only in the last part.
+        /// RBW and RWR replicas. Sent only in the last part.
         pub open: Vec<OpenReplica>,
     }
 }
 
 wire_struct! {
-    /// One round of a digest report: what the NameNode asked for. The DataNode makes it when all earlier changes are sent, and sends
-    /// it after them on the same stream. The digests are those of [`hadal_types::DigestTree`].
+    /// One round of a digest report, containing what the NameNode requested. The DataNode builds it
+    /// once all earlier changes have been sent, and sends it after them on the same stream. The
+    /// digests come from [`hadal_types::DigestTree`].
     pub struct DigestReport {
-        /// Who.
+        /// The DataNode that sent the report.
         pub uuid: DatanodeUuid,
-        /// Which storage.
+        /// The storage being reported.
         pub storage: StorageUuid,
-        /// Counts this DataNode's reports, full and digest ones; all rounds of one share it.
+        /// A counter shared by this DataNode's full and digest reports. All rounds of a report have
+        /// the same ID.
         pub report_id: u64,
-        /// Incremental report sequence this round includes.
+        /// The sequence number of the last incremental report that this round reflects.
         pub includes: u64,
-        /// Epoch acknowledged when this round was made.
+        /// The epoch that the DataNode had acknowledged when it built this round.
         pub acknowledged: Epoch,
-        /// The content.
+        /// The digests or replicas sent in this round.
         pub round: DigestRound,
-        /// Every replica of the storage that is RBW, RWR or RUR. Only in the first round, and with the last replicas.
+        /// All RBW, RWR and RUR replicas in the storage. Sent only in the first round and with the
+        /// last batch of replicas.
         pub open: Vec<OpenReplica>,
     }
 }
 
 wire_enum! {
-    /// The content of a round: a part of the digest tree over a storage's FINALIZED replicas.
+    /// The contents of a round: part of the digest tree over a storage's FINALIZED replicas.
     pub enum DigestRound {
-        /// How many there are, and the root: the first round.
+        /// The replica count and the root digest, sent in the first round.
         0 => Root { replicas: u64, digest: Digest },
         /// The [`hadal_types::DIGEST_FAN_OUT`] children of the root.
         1 => Nodes { digests: Vec<Digest> },
-        /// The leaves below the children asked for: [`hadal_types::DIGEST_FAN_OUT`] each, in order.
+        /// The leaves under the requested children, in order. Each child has
+        /// [`hadal_types::DIGEST_FAN_OUT`] leaves.
         2 => Leaves { of: Vec<u16>, digests: Vec<Digest> },
-        /// The replicas in some of the leaves asked for, packed and sorted as in a full report. `leaves` is in ascending order.
+        /// The replicas in some of the requested leaves, packed and sorted as in a full report.
+        /// `leaves` is in ascending order.
         3 => Replicas { leaves: Vec<u16>, finalized: Bytes },
     }
 }
 
 wire_enum! {
-    /// What a NameNode asks for when its own digest of a storage differs.
+    /// What a NameNode requests next when its own digest for a storage does not match.
     pub enum DigestAsk {
         /// The children of the root.
         0 => Nodes,
-        /// The leaves below these children of the root, in ascending order.
+        /// The leaves under these children of the root, which are listed in ascending order.
         1 => Leaves { of: Vec<u16> },
-        /// The replicas in these leaves, in ascending order.
+        /// The replicas in these leaves, which are listed in ascending order.
         2 => Replicas { leaves: Vec<u16> },
-        /// A full report, in the same slot: too much differs, or nothing is known.
+        /// A full report, using the same report slot. Requested when too much differs or the
+        /// NameNode knows nothing about the storage.
         3 => Full,
     }
 }
@@ -394,7 +417,7 @@ wire_enum! {
 wire_struct! {
     /// A replica that is not FINALIZED.
     pub struct OpenReplica {
-        /// Id, stamp and length on disk.
+        /// The block ID, generation stamp and on-disk length.
         pub block: Block,
         /// RBW, RWR or RUR.
         pub state: ReplicaState,
@@ -402,28 +425,28 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// What changed on this DataNode, in one batch per turn of its event loop.
+    /// The replica changes on a DataNode, batched once per iteration of its event loop.
     pub struct IncrementalReport {
-        /// Who.
+        /// The DataNode that sent the report.
         pub uuid: DatanodeUuid,
-        /// Counts from 1 per registration; acknowledged cumulatively.
+        /// Starts at 1 after each registration. Acknowledgments are cumulative.
         pub sequence: u64,
-        /// In order.
+        /// The changes, in the order they happened.
         pub changes: Vec<ReplicaChange>,
     }
 }
 
 wire_struct! {
-    /// One change of one replica.
+    /// A change to one replica.
     pub struct ReplicaChange {
-        /// Where.
+        /// The storage that holds the replica.
         pub storage: StorageUuid,
-        /// Id, stamp, length.
+        /// The replica's block ID, generation stamp and length.
         pub block: Block,
-        /// What happened.
+        /// What happened to the replica.
         pub kind: ChangeKind,
-        /// If the block has too many replicas now, the one on this DataNode should be deleted first: the balancer moved it. Zero
-        /// for none.
+        /// The DataNode that the balancer moved the replica from, or zero if there is none. If the
+        /// block is now over-replicated, the replica on that DataNode should be deleted first.
         pub delete_hint: DatanodeUuid,
     }
 }
@@ -432,87 +455,93 @@ wire_enum! {
     /// The kinds of incremental change.
     #[derive(Copy)]
     pub enum ChangeKind {
-        /// RBW opened.
+        /// The replica was opened for writing (RBW).
         0 => Receiving,
-        /// FINALIZED.
+        /// The replica was finalized.
         1 => Received,
-        /// Gone.
+        /// The replica was deleted.
         2 => Deleted,
     }
 }
 
 wire_struct! {
-    /// A command to a DataNode. It runs only if `epoch` is the one that the DataNode acknowledges, at most once, and in order of
-    /// `sequence`. Commands are numbered per epoch and DataNode.
+    /// A command to a DataNode. Commands run at most once, in `sequence` order, and only if `epoch`
+    /// is the one that the DataNode has acknowledged. They are numbered separately for each epoch
+    /// and DataNode.
     pub struct Command {
-        /// Epoch of the NameNode that sends it.
+        /// The epoch of the sending NameNode.
         pub epoch: Epoch,
-        /// Counts from 1.
+        /// The sequence number, starting at 1.
         pub sequence: u64,
-        /// What to do.
+        /// The action to perform.
         pub action: Action,
     }
 }
 
 wire_enum! {
-    /// What a DataNode can be told to do.
+    /// An action that a NameNode can command a DataNode to perform.
     pub enum Action {
         /// Copy these replicas to other DataNodes.
         0 => Transfer { work: Vec<TransferWork> },
         /// Delete these replicas.
         1 => Invalidate { blocks: Vec<Block> },
-        /// Recover these blocks as primary.
+        /// Recover these blocks, acting as the primary.
         2 => RecoverBlock { work: Vec<RecoveryWork> },
-        /// Register again. DataNodes obey this from any NameNode.
+        /// Register again. DataNodes accept this command from any NameNode.
         3 => Register,
         /// Send a full report.
         4 => ReportNow,
-        /// Bytes per second for balancing.
+        /// Set the bandwidth limit for balancing, in bytes per second.
         6 => BalancerBandwidth { bytes_per_s: u64 },
         /// Unsupported, as in HDFS.
         7 => Shutdown,
-        /// Read these replicas at once, because somebody calls them corrupt, and report those that are.
+        /// Verify these replicas immediately because they were reported as corrupt, and report the
+        /// ones that really are.
         8 => Verify { blocks: Vec<Block> },
-        /// As Invalidate, but keep the bytes until this upgrade is finalized (HDFS: the DataNode's trash).
+        /// Like `Invalidate`, but keep the data until this upgrade is finalized (HDFS: the
+        /// DataNode's trash).
         9 => SetAside { blocks: Vec<Block>, upgrade: TxId },
-        /// Remove what was set aside for this upgrade.
+        /// Delete the replicas that were set aside for this upgrade.
         10 => EmptyTrash { upgrade: TxId },
     }
 }
 
 wire_struct! {
-    /// One replica to copy.
+    /// A replica to transfer.
     pub struct TransferWork {
-        /// Which.
+        /// The block whose replica is transferred.
         pub block: Block,
-        /// To whom, as a pipeline.
+        /// The targets, in pipeline order.
         pub targets: Vec<ReplicaTarget>,
     }
 }
 
 wire_struct! {
-    /// One block to recover. The primary asks every location for its replica, decides the length, gives all participants that
-    /// length and `recovery_id` as generation stamp, and reports the result by CommitBlockSynchronization.
+    /// A block to recover. The primary queries every location for its replica and decides on a
+    /// length. It then updates all participants to that length, with `recovery_id` as the
+    /// generation stamp, and reports the result with `CommitBlockSynchronization`.
     pub struct RecoveryWork {
-        /// The block as the NameNode knows it: replicas of an older stamp do not take part; its length is a lower
-        /// bound (for truncate: the length wanted).
+        /// The block as the NameNode knows it. Replicas with an older generation stamp do not take
+        /// part. The length is a lower bound or, for a truncate, the target length.
         pub block: Block,
-        /// Its new generation stamp. A replica that is under recovery with a lower id joins this one; with a higher id it refuses.
+        /// The new generation stamp. A replica that is already under recovery joins this recovery
+        /// if its current ID is lower, and rejects it if that ID is higher.
         pub recovery_id: GenerationStamp,
-        /// DataNodes that may have a replica, the primary itself among them.
+        /// The DataNodes that may have a replica, including the primary.
         pub locations: Vec<ReplicaTarget>,
-        /// `locations` lacks a member of the pipeline that may still register. The primary treats
-        /// it like a location that does not answer.
+        /// Whether `locations` is missing a pipeline member that may still register. The primary
+        /// treats that member as an unresponsive location.
         pub awaits_others: bool,
-        /// For truncate: the length every participant is cut to, in place. Replicas shorter than this do not take
-        /// part. CommitBlockSynchronization must carry exactly this length.
+        /// For a truncate, the length to which every participant is truncated in place. Shorter
+        /// replicas do not take part. `CommitBlockSynchronization` must report exactly this length.
         pub truncate_to: Option<u64>,
-        /// If a FINALIZED replica gets shorter, a copy of it as it was is set aside for this upgrade.
+        /// If recovery shortens a FINALIZED replica, a copy of the original is set aside for this
+        /// upgrade.
         pub upgrade: Option<TxId>,
     }
 }
 
-/// Packed FINALIZED entries of a report, read in place.
+/// The packed FINALIZED entries of a block report, read in place.
 #[derive(Clone, Debug)]
 pub struct ReportEntries(Bytes);
 
@@ -520,7 +549,7 @@ impl ReportEntries {
     /// Bytes per entry.
     pub const ENTRY_LEN: usize = 24;
 
-    /// Checks that the bytes are whole entries.
+    /// Wraps `bytes`, or returns `None` if the length is not a multiple of the entry size.
     #[must_use]
     pub fn new(bytes: Bytes) -> Option<Self> {
         bytes
@@ -529,19 +558,19 @@ impl ReportEntries {
             .then_some(Self(bytes))
     }
 
-    /// How many entries.
+    /// The number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len() / Self::ENTRY_LEN
     }
 
-    /// None at all.
+    /// Whether there are no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The entries in order.
+    /// Iterates over the entries in order.
     pub fn iter(&self) -> impl Iterator<Item = Block> + '_ {
         self.0.chunks_exact(Self::ENTRY_LEN).map(|entry| {
             let word = |at: usize| {
@@ -559,7 +588,7 @@ impl ReportEntries {
         })
     }
 
-    /// Packs one entry.
+    /// Appends one packed entry to `out`.
     pub fn push(out: &mut Vec<u8>, block: &Block) {
         out.extend_from_slice(&block.id.0.to_le_bytes());
         out.extend_from_slice(&block.generation_stamp.0.to_le_bytes());

@@ -1,9 +1,9 @@
-//! Edits: every mutation of the namespace is one [`Edit`], and applying edits is the only way to change the
-//! tree. A record of the journal holds the format version and then the `Edit` (`encode_kept`). `CONTRIBUTING.md` says how to
-//! change one without breaking an upgrade.
+//! Namespace edits. Every mutation is a single [`Edit`], and applying edits is the only way to
+//! change the tree. A journal record holds the format version followed by the `Edit`
+//! (`encode_kept`). `CONTRIBUTING.md` explains how to change an edit without breaking upgrades.
 //!
-//! Edits carry outcomes, not requests (resolved inode ids, absolute times, allocated ids), so that replay
-//! needs no clock, no randomness and no permission check.
+//! Edits record outcomes (resolved inode IDs, absolute times, allocated IDs) rather than requests,
+//! so replay needs no clock, randomness or permission checks.
 
 use crate::{wire_enum, wire_struct};
 use alloc::string::String;
@@ -16,13 +16,14 @@ use hadal_types::{
 wire_struct! {
     /// One journaled mutation.
     pub struct Edit {
-        /// Wall time of the operation in ms since 1970; gives modification times and the expiry of the retry cache.
+        /// The wall-clock time of the operation, in milliseconds since the Unix epoch. Determines
+        /// modification times and retry cache expiry.
         pub time_ms: u64,
-        /// Who asked, for the retry cache; zero for the NameNode's own edits.
+        /// The calling client, for the retry cache. Zero for edits that the NameNode originates.
         pub client: ClientId,
-        /// That client's call.
+        /// The client's call ID.
         pub call: CallId,
-        /// What changed.
+        /// The change to apply.
         pub op: EditOp,
     }
 }
@@ -34,21 +35,23 @@ wire_struct! {
         pub datanode: DatanodeUuid,
         /// The storage that the NameNode chose. The DataNode may put the replica on another one.
         pub storage: StorageUuid,
-        /// Its node id, by which an operator can exclude a DataNode that never registers again.
+        /// The node ID, which lets an operator exclude a DataNode that never registers again.
         pub name: String,
     }
 }
 
 wire_enum! {
-    /// The operations.
+    /// The operation that an edit performs.
     pub enum EditOp {
-        /// First edit of a segment. The namespace remembers the epoch of its writer, so that a new journal begins above it.
+        /// The first edit in a segment. The namespace records the writer's epoch, so that a new
+        /// journal starts at a higher one.
         0 => StartSegment { epoch: Epoch },
-        /// Last edit before a roll; changes nothing.
+        /// The last edit before a roll. It changes nothing.
         1 => EndSegment,
-        /// One directory, parent given by inode.
+        /// Creates one directory under the inode `parent`.
         2 => Mkdir { parent: InodeId, inode: InodeId, name: String, permission: u16, owner: String, group: String },
-        /// A new open file. `replaced` is the inode of an overwritten file, deleted by the same edit.
+        /// Creates an open file. If it overwrites an existing file, the same edit deletes the inode
+        /// `replaced`.
         3 => Create {
             parent: InodeId,
             inode: InodeId,
@@ -69,51 +72,58 @@ wire_enum! {
             previous: Option<Block>,
             pipeline: Vec<PipelineMember>,
         },
-        /// The last block dropped.
+        /// Drops the file's last block.
         5 => AbandonBlock { inode: InodeId, block: BlockId },
-        /// Closed; the last block has its final length.
+        /// Closes a file and records the final length of its last block.
         6 => Close { inode: InodeId, last: Option<Block> },
-        /// Length of the last block of an open file recorded.
+        /// Records the length of an open file's last block.
         7 => UpdateLength { inode: InodeId, block: Block },
-        /// A generation stamp handed out (pipeline or block recovery); the counter is now this.
+        /// Allocates a generation stamp for pipeline or block recovery, advancing the counter to
+        /// this value.
         8 => AllocateStamp { generation_stamp: GenerationStamp },
-        /// The last block of an open file has a new stamp, length and pipeline.
+        /// Sets a new generation stamp, length and pipeline for the last block of an open file.
         9 => UpdatePipeline { inode: InodeId, block: Block, pipeline: Vec<PipelineMember> },
-        /// Moved. `replaced` is deleted by the same edit.
+        /// Moves an inode. The same edit deletes `replaced`.
         10 => Rename { inode: InodeId, to_parent: InodeId, to_name: String, replaced: Option<InodeId> },
-        /// Removed with all below it.
+        /// Deletes an inode and everything under it.
         11 => Delete { inode: InodeId },
-        /// Permission bits.
+        /// Sets the permission bits.
         12 => SetPermission { inode: InodeId, permission: u16 },
-        /// Owner and group, both as they now are.
+        /// Sets the owner and group. Both are recorded, even if only one changed.
         13 => SetOwner { inode: InodeId, owner: String, group: String },
-        /// Times, both as they now are.
+        /// Sets the modification and access times. Both are recorded, even if only one changed.
         14 => SetTimes { inode: InodeId, modified_ms: u64, accessed_ms: u64 },
-        /// Copies wanted.
+        /// Sets the replication factor.
         15 => SetReplication { inode: InodeId, replication: u16 },
-        /// The lease has another holder (take-over, or the NameNode itself for recovery).
+        /// Transfers the lease to another client that is taking over, or to the NameNode itself for
+        /// recovery.
         16 => ReassignLease { inode: InodeId, holder: ClientId },
-        /// A closed file open again; `block` is its last block when that is reopened (stamp and length unchanged),
-        /// and `pipeline` has the replicas of that block.
+        /// Reopens a closed file. If the last block is reopened too, `block` identifies it (with
+        /// its generation stamp and length unchanged), and `pipeline` lists its replicas.
         17 => Append { inode: InodeId, holder: ClientId, block: Option<Block>, pipeline: Vec<PipelineMember> },
-        /// Cut to `length`; the blocks after it are dropped. `recovering` is set when the cut is inside a block: it has that
-        /// block's new length, and the generation stamp that this edit hands out for its recovery. The file is open, and its
-        /// lease held by the NameNode, until the recovery ends. In the tree the block has the new length and the old stamp.
+        /// Truncates a file to `length` and drops the blocks past that point. If the new end falls
+        /// inside a block, `recovering` holds that block's new length and the generation stamp that
+        /// this edit allocates for its recovery. The file then stays open, with the NameNode
+        /// holding the lease, until recovery completes. In the tree, the block has the new length
+        /// and the old generation stamp.
         18 => Truncate { inode: InodeId, length: u64, recovering: Option<Block> },
-        /// The blocks of the sources appended to the target. They get its replication, and the sources are gone.
+        /// Appends the blocks of the sources to the target and deletes the sources. The blocks take
+        /// on the target's replication factor.
         19 => Concat { target: InodeId, sources: Vec<InodeId> },
-        /// The outcome of a call that changed nothing but must not run again.
+        /// Records the outcome of a call that changed nothing but must not run again.
         20 => Outcome,
-        /// A generation stamp handed out to a DataNode, for an append whose writer keeps the old one.
-        /// The lease remembers the stamp that the file's last block has now.
+        /// Allocates a generation stamp to a DataNode for an append whose writer keeps using the
+        /// old one. The lease records the current generation stamp of the file's last block.
         30 => BeginAppend { inode: InodeId, generation_stamp: GenerationStamp },
-        /// A large directory removed from the tree, with all below it. [`Self::Reclaim`] edits remove its inodes and blocks.
+        /// Unlinks a large directory from the tree. Later [`Self::Reclaim`] edits remove the inodes
+        /// and blocks under it.
         40 => Detach { inode: InodeId },
-        /// Removes inodes and blocks below detached directories: `most` of them, counted together, or all that are left.
+        /// Removes inodes and blocks under detached directories, up to a combined total of `most`.
         41 => Reclaim { most: u64 },
-        /// DataNodes know newer things than this namespace, so its metadata were set back. It is read-only, and no replica is
-        /// deleted, until [`EditOp::KeepOlder`]. If only the epoch is newer, the only consequence is that the next epoch is above
-        /// it. The fields are those of [`crate::datanode::Newest`].
+        /// Marks the metadata as stale because DataNodes have seen newer state than this namespace
+        /// has. Until [`EditOp::KeepOlder`], the namespace is read-only and no replicas are
+        /// deleted. If only the epoch is newer, the sole effect is that the next epoch will be
+        /// higher than it. The fields match [`crate::datanode::Newest`].
         45 => SetBack {
             epoch: Epoch,
             txid: TxId,
@@ -121,18 +131,22 @@ wire_enum! {
             block: BlockId,
             generation_stamp: GenerationStamp,
         },
-        /// An operator decided to go on with this namespace although newer metadata existed. The next epoch is above `epoch`. Block
-        /// ids and generation stamps continue after these, so replicas with skipped ones belong to the newer metadata. They are
-        /// kept for a while.
+        /// Records an operator's decision to continue with this namespace even though newer
+        /// metadata existed. The next epoch will be higher than `epoch`. Block IDs and generation
+        /// stamps resume after the given values, so replicas in the skipped ranges belong to the
+        /// newer metadata. Those replicas are kept for a while.
         46 => KeepOlder { epoch: Epoch, block: BlockId, generation_stamp: GenerationStamp },
-        /// An operator prepared a rolling upgrade. A rollback returns to the namespace as it is after this edit.
+        /// Records that an operator prepared a rolling upgrade. A rollback restores the namespace
+        /// to its state just after this edit.
         47 => StartUpgrade,
-        /// The rolling upgrade is finalized. Everything after this edit is stored in `version`.
+        /// Finalizes the rolling upgrade. Everything after this edit is stored in `version`.
         48 => FinishUpgrade { version: FormatVersion },
-        /// An operator took the open upgrade back: everything after its StartUpgrade is dropped, and this follows instead. The fields
-        /// are those of [`EditOp::KeepOlder`].
+        /// Records that an operator rolled back the upgrade in progress. All edits after its
+        /// `StartUpgrade` are dropped, and this edit takes their place. The fields match
+        /// [`EditOp::KeepOlder`].
         49 => RollBack { epoch: Epoch, block: BlockId, generation_stamp: GenerationStamp },
-        /// For tests of upgrades: the edit that the next version has and this one has not. It pins a note to the namespace.
+        /// Attaches a note to the namespace. This edit exists only in the next format version, for
+        /// use in upgrade tests.
         @since(FormatVersion::NEXT.0, cfg(debug_assertions))
         255 => Note { text: String },
     }

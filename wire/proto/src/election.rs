@@ -1,18 +1,19 @@
-//! ElectionProtocol: who may be active, decided by a majority of JournalNodes.
+//! ElectionProtocol, in which a majority of JournalNodes decides which NameNode may be active.
 //!
-//! A NameNode asks every JournalNode for the **active lease**. With a majority of grants it may claim the journal, and serve once
-//! that has succeeded. The holder is the caller: its name comes from its certificate, not from the message. Everybody else may
-//! ask who is active.
+//! A NameNode requests the **active lease** from every JournalNode. Once a majority has granted it,
+//! the NameNode may claim the journal, and it starts serving when the claim succeeds. The lease
+//! holder is always the caller, identified by its certificate rather than by a field in the
+//! message. Other callers may only ask which NameNode is active.
 //!
-//! A JournalNode keeps leases in memory only. So after a start it grants nothing for one ttl: it may have granted a lease that it
-//! does not remember.
+//! JournalNodes keep leases only in memory. After startup, a JournalNode therefore grants nothing
+//! for one TTL, because it may have granted a lease that it no longer remembers.
 
 use crate::protocol::{Protocol, ProtocolId};
 use crate::{wire_enum, wire_struct};
 use alloc::string::String;
 use hadal_types::Epoch;
 
-/// The protocol towards JournalNodes about the active role.
+/// The protocol that JournalNodes serve for electing the active NameNode.
 pub struct ElectionProtocol;
 
 impl Protocol for ElectionProtocol {
@@ -23,109 +24,126 @@ impl Protocol for ElectionProtocol {
 }
 
 wire_struct! {
-    /// A call, with the namespace it is about. [`Call::Ask`] is answered whatever the number is, since clients do not know it.
+    /// A call and the namespace it applies to. [`Call::Ask`] accepts any namespace ID, since
+    /// clients do not know the ID.
     #[derive(Hash)]
     pub struct Request {
-        /// `NamespaceInfo::namespace_id`.
+        /// The value of `NamespaceInfo::namespace_id`.
         pub namespace_id: u64,
-        /// What is asked.
+        /// The operation and its arguments.
         pub call: Call,
     }
 }
 
 wire_enum! {
-    /// The calls. All but [`Call::Ask`] are for NameNodes. A message has no effect unless its (term, seq) is above the highest one
-    /// seen from the caller, so duplicates and late messages are harmless.
+    /// An election call. Only NameNodes may send calls other than [`Call::Ask`]. A message has no
+    /// effect unless its (term, seq) is higher than any previously seen from the same caller, so
+    /// duplicated and delayed messages are harmless.
     #[derive(Hash)]
     pub enum Call {
-        /// Grant or renew the lease. Answered by [`Response::Granted`] or [`Response::Refused`].
+        /// Acquires or renews the lease. Returns [`Response::Granted`] or [`Response::Refused`].
         0 => Lease { lease: LeaseRequest },
-        /// Gives up the lease, or a grant of it without a majority. Answered by [`Response::View`].
+        /// Releases the lease, or a grant that did not reach a majority. Returns
+        /// [`Response::View`].
         1 => Release { term: u64, seq: u64 },
-        /// As Release, for a hand-over: for one ttl only NameNode `to` is granted the lease. Reserves nothing unless the caller's
-        /// lease runs here. Answered by [`Response::View`].
+        /// Like `Release`, but for a handover: for one TTL, only NameNode `to` can acquire the
+        /// lease. Nothing is reserved unless the caller currently holds the lease on this
+        /// JournalNode. Returns [`Response::View`].
         2 => Reserve { term: u64, seq: u64, to: String },
-        /// Who is active? Answered by [`Response::View`] in any state. Clients, DataNodes and operators may ask, too.
+        /// Asks which NameNode is active. Returns [`Response::View`] in any state. Clients,
+        /// DataNodes and operators may also send this.
         3 => Ask,
     }
 }
 
 wire_struct! {
-    /// A NameNode asks for the lease, or renews it.
+    /// A NameNode's request to acquire or renew the lease.
     #[derive(Copy, Hash)]
     pub struct LeaseRequest {
-        /// Rises with every attempt of this NameNode, also across its restarts. An expired lease is never resumed: another
-        /// NameNode may have been active meanwhile. It is requested anew under a higher term.
+        /// Increases with each attempt by this NameNode, even across restarts. An expired lease is
+        /// never resumed, because another NameNode may have been active in the meantime. It must be
+        /// requested again with a higher term.
         pub term: u64,
-        /// Rises with every message of a term.
+        /// Increases with each message within a term.
         pub seq: u64,
-        /// How long a lease lasts by the caller's configuration, in milliseconds. A JournalNode whose own leases are shorter
-        /// refuses with a fault. Otherwise it could grant the lease to another NameNode while the caller still counts on it.
+        /// The lease duration in the caller's configuration, in milliseconds. A JournalNode
+        /// configured with a shorter duration rejects the request with a fault. Otherwise, it could
+        /// grant the lease to another NameNode while the caller still relied on it.
         pub ttl_ms: u32,
-        /// The epoch that the caller proposes or writes in; 0 before its first claim message. A renewal below the promise of the
-        /// JournalNode is refused, since a newer claimant exists.
+        /// The epoch that the caller is proposing or writing in, or 0 before its first claim
+        /// message. A JournalNode rejects a renewal whose epoch is below its promise, since that
+        /// means there is a newer claimant.
         pub epoch: Epoch,
-        /// The epoch in which this process served last; 0 for none. If it equals the promise, the caller is the owner of the last
-        /// epoch. After an outage the owner gets the lease first, so that the outage causes no failover.
+        /// The last epoch in which this process served, or 0 if it has never served. If this equals
+        /// the promised epoch, the caller owns the last epoch. After an outage, the owner gets the
+        /// first chance at the lease, so that the outage does not cause a failover.
         pub last_epoch: Epoch,
-        /// The caller serves: it has claimed the journal and applied all of it.
+        /// Whether the caller is serving, meaning that it has claimed the journal and applied all
+        /// of it.
         pub serving: bool,
     }
 }
 
 wire_enum! {
-    /// The answers.
+    /// The response to an election call.
     #[derive(Hash)]
     pub enum Response {
-        /// The caller holds the lease for one ttl from now, by the JournalNode's clock. The caller itself counts a shorter time, from
-        /// the moment it sent the request.
+        /// The caller holds the lease for one TTL from now, as measured by the JournalNode's clock.
+        /// The caller itself assumes a shorter duration, starting from when it sent the request.
         0 => Granted { view: ActiveView },
-        /// The caller does not get the lease.
+        /// The lease was not granted.
         1 => Refused { refusal: Refusal, view: ActiveView },
-        /// To everything else.
+        /// Response to all other calls.
         2 => View { view: ActiveView },
     }
 }
 
 wire_enum! {
-    /// Why there is no lease.
+    /// The reason a lease was not granted.
     #[derive(Copy, PartialOrd, Ord, Hash)]
     pub enum Refusal {
-        /// The JournalNode started less than one ttl ago: it may have granted a lease it does not remember.
+        /// The JournalNode started less than one TTL ago, so it may have granted a lease that it no
+        /// longer remembers.
         0 => Silence,
-        /// Another NameNode's lease runs.
+        /// Another NameNode holds the lease.
         1 => Held,
-        /// It is reserved for another NameNode.
+        /// The lease is reserved for another NameNode.
         2 => Reserved,
-        /// After its silence the JournalNode waits one more ttl for the owner of the last epoch.
+        /// After its startup silence, the JournalNode waits one more TTL for the owner of the last
+        /// epoch.
         3 => OwnerFirst,
-        /// The epoch of a renewal is below the promise ([`ActiveView::promised`]): a newer claimant exists.
+        /// The renewal's epoch is below the promised epoch ([`ActiveView::promised`]), so there is
+        /// a newer claimant.
         4 => BelowPromise,
-        /// A message of the caller with this (term, seq) or a higher one came before: nothing was done.
+        /// The request was ignored because the caller already sent a message with the same or a
+        /// higher (term, seq).
         5 => Stale { term: u64, seq: u64 },
     }
 }
 
 wire_struct! {
-    /// What a JournalNode knows about who is active. A hint: only a majority of grants decides.
+    /// A JournalNode's view of which NameNode is active. This is only a hint, because it takes a
+    /// majority of grants to decide.
     #[derive(Default, Hash)]
     pub struct ActiveView {
-        /// Whose lease runs; empty: nobody's.
+        /// The current lease holder. Empty if there is none.
         pub holder: String,
-        /// The epoch the holder proposed last; 0 before its first claim message.
+        /// The last epoch that the holder proposed, or 0 before its first claim message.
         pub epoch: Epoch,
-        /// The holder said that it serves.
+        /// Whether the holder has reported that it is serving.
         pub serving: bool,
-        /// What is left of that lease here, in milliseconds.
+        /// The time left on the lease at this JournalNode, in milliseconds.
         pub left_ms: u32,
-        /// For whom the lease is reserved; empty: nobody.
+        /// The NameNode that the lease is reserved for. Empty if there is no reservation.
         pub reserved_for: String,
-        /// After this many milliseconds a request of the caller would be granted, if nothing happens meanwhile; 0: now. If the
-        /// caller is not a NameNode: a request of any NameNode. Does not include `owner_first_ms`.
+        /// Milliseconds until this JournalNode would grant the lease to the caller if nothing
+        /// changes, or 0 if it would do so now. For a caller that is not a NameNode, this is the
+        /// time until it would grant the lease to any NameNode. Does not include `owner_first_ms`.
         pub free_in_ms: u32,
-        /// For this many milliseconds more only the owner of the last epoch is granted the lease.
+        /// The remaining time, in milliseconds, during which only the owner of the last epoch can
+        /// acquire the lease.
         pub owner_first_ms: u32,
-        /// Highest epoch promised here.
+        /// The highest epoch that this JournalNode has promised.
         pub promised: Epoch,
     }
 }

@@ -1,4 +1,4 @@
-//! Errors of the other side, in a form on which the caller can act.
+//! Remote errors, in a form that the caller can act on.
 
 use crate::codec::NotInVersion;
 use crate::wire_enum;
@@ -7,12 +7,13 @@ use alloc::string::{String, ToString};
 use core::fmt;
 
 wire_enum! {
-    /// The kind of a remote error; each has the Hadoop exception users know it by ([`FaultClass::hadoop_name`]).
+    /// The class of a remote error. Each class corresponds to a familiar Hadoop exception
+    /// ([`FaultClass::hadoop_name`]).
     #[derive(Copy, PartialOrd, Ord, Hash)]
     pub enum FaultClass {
         /// No such file, directory, block or replica.
         0 => NotFound,
-        /// The target exists already.
+        /// The target already exists.
         1 => AlreadyExists,
         /// Permission denied.
         2 => AccessDenied,
@@ -20,73 +21,77 @@ wire_enum! {
         3 => ParentNotDirectory,
         /// A directory was given where a file is needed.
         4 => IsDirectory,
-        /// Recursive removal was not asked for.
+        /// The directory is not empty, and the delete is not recursive.
         5 => NotEmpty,
-        /// The path or a name in it is malformed, or another argument is out of range.
+        /// The path or one of its components is malformed, or another argument is out of range.
         6 => InvalidArgument,
-        /// The namespace is read-only. `value` 0: an operator turned safe mode on. 1: it ends by itself once enough blocks are
-        /// reported.
+        /// The namespace is read-only. `value` is 0 if an operator turned on safe mode, or 1 if
+        /// safe mode will end automatically once enough blocks are reported.
         7 => SafeMode,
-        /// This NameNode is not the active one; `hint` names who is, when known.
+        /// This NameNode is not active. `hint` names the active NameNode, if known.
         8 => Standby,
-        /// A majority of JournalNodes does not answer; the message names them.
+        /// A majority of JournalNodes are not responding. The message lists them.
         9 => JournalUnavailable,
         /// The caller does not hold the file's lease.
         10 => LeaseExpired,
-        /// The file is open for writing: `value` is its inode, `hint` the client that holds its lease.
+        /// The file is open for writing. `value` is its inode, and `hint` is the client that holds
+        /// the lease.
         11 => AlreadyBeingCreated,
-        /// Lease or block recovery is under way; try again.
+        /// Lease or block recovery is in progress. Try again later.
         12 => RecoveryInProgress,
-        /// The previous block has not reached minimal replication; try again.
+        /// The previous block has not reached minimum replication. Try again later.
         13 => NotReplicatedYet,
-        /// No DataNode can take the block; try again or add nodes.
+        /// No DataNode can accept the block. Try again later or add nodes.
         14 => NoDatanodes,
-        /// Over a quota.
+        /// A quota was exceeded.
         15 => QuotaExceeded,
-        /// The operation exists in HDFS, but not in this version.
+        /// HDFS has this operation, but this version of Hadal does not support it.
         16 => Unsupported,
-        /// Over a bound; try again after `value` milliseconds.
+        /// The node has reached a limit. Try again after `value` milliseconds.
         17 => Busy,
         /// The DataNode must register first.
         18 => UnregisteredNode,
-        /// The software of one side is too old for the other.
+        /// One side's software is too old for the other.
         19 => IncorrectVersion,
-        /// Another cluster, namespace or block pool.
+        /// The peer belongs to a different cluster, namespace or block pool.
         20 => IdentityMismatch,
-        /// A newer writer was promised epoch `value`.
+        /// The JournalNode has promised epoch `value` to a newer writer.
         21 => Fenced,
-        /// The journal lacks what the request builds on; it expects txid `value` next.
+        /// The journal is missing edits that the request depends on. The next txid it expects is
+        /// `value`.
         22 => OutOfSync,
-        /// The disk under it failed or is full.
+        /// The underlying disk has failed or is full.
         23 => DiskFailed,
         /// A checksum did not match.
         24 => Corrupt,
-        /// The replica or block has another generation stamp or state.
+        /// The replica or block has a different generation stamp or state than expected.
         25 => StaleReplica,
-        /// The caller's role does not allow it.
+        /// The caller's role is not allowed to make this call.
         26 => Forbidden,
         /// The message could not be decoded.
         27 => BadRequest,
-        /// The node is starting or stopping, or lost the active role before the outcome was known; try again.
+        /// The node is starting or stopping, or it lost the active role before the outcome was
+        /// known. Try again.
         28 => Retry,
-        /// This JournalNode may have forgotten promises and does not vote.
+        /// This JournalNode may have forgotten its promises, so it does not vote.
         29 => Learner,
-        /// Anything else: a bug worth reporting.
+        /// Any other error. This indicates a bug that should be reported.
         30 => Internal,
-        /// This DataNode is about to restart, and a writer may wait for it (HDFS: out-of-band acknowledgement).
+        /// This DataNode is about to restart, and a writer may wait for it (HDFS: out-of-band
+        /// acknowledgment).
         31 => Restarting,
-        /// Another shard of this DataNode owns the block, because its number of shards has changed. Ask the NameNode for the
-        /// locations again.
+        /// The DataNode's shard count has changed, and a different shard now owns the block. Fetch
+        /// the locations from the NameNode again.
         32 => WrongShard,
-        /// A DataNode does not accept the caller's block token: it expired, or is for something else. Ask the NameNode for the
-        /// locations again, which come with a new one.
+        /// The DataNode rejected the block token because it has expired or does not cover this
+        /// operation. Fetch the locations from the NameNode again to get a new token.
         33 => InvalidToken,
     }
 }
 
 wire_enum! {
-    /// The exception that HDFS throws, for faults where the class alone does not determine it.
-    /// Hadoop's clients match on these; Hadal's own client needs only the class.
+    /// The exception that HDFS throws when the fault class alone does not determine it. Hadoop
+    /// clients match on these exceptions, whereas Hadal's own client needs only the class.
     #[derive(Copy)]
     pub enum JavaException {
         /// A plain `IOException`.
@@ -111,7 +116,7 @@ wire_enum! {
         9 => XAttrNotFound,
         /// `SnapshotException`.
         10 => Snapshot,
-        /// `SafeModeException`, even though safe mode will end by itself.
+        /// `SafeModeException`, even if safe mode will end automatically.
         11 => SafeMode,
         /// `SnapshotAccessControlException`.
         12 => SnapshotAccessControl,
@@ -121,24 +126,25 @@ wire_enum! {
 wire_struct! {
     /// A remote error.
     pub struct Fault {
-        /// What kind; programs decide by it.
+        /// The error class, which callers use to decide how to react.
         pub class: FaultClass,
-        /// For people: names the thing, the value and the remedy.
+        /// A human-readable message that names the subject, the offending value and the remedy.
         pub message: String,
-        /// A number some classes carry (milliseconds, an epoch, a txid).
+        /// A number whose meaning depends on the class, such as milliseconds, an epoch or a txid.
         pub value: u64,
-        /// A name some classes carry (the active NameNode's id).
+        /// A name whose meaning depends on the class, such as the active NameNode's ID.
         pub hint: String,
-        /// What HDFS throws in this case, if that is not the usual exception for the class.
+        /// The exception that HDFS throws in this case, if it differs from the default for the
+        /// class.
         pub exception: Option<JavaException>,
     }
 }
 
-/// The value of a [`FaultClass::Retry`] that [`Fault::interrupted`] makes.
+/// The `value` that marks a [`FaultClass::Retry`] created by [`Fault::interrupted`].
 const INTERRUPTED: u64 = 1;
 
 impl Fault {
-    /// A fault of this class.
+    /// Creates a fault with the given class and message.
     #[must_use]
     pub fn new(class: FaultClass, message: impl Into<String>) -> Self {
         Self {
@@ -150,26 +156,26 @@ impl Fault {
         }
     }
 
-    /// The NameNode lost the active role while it worked on a long call. The call may have been the reason, so clients do
-    /// not repeat it often.
+    /// Creates the fault for a NameNode that lost the active role during a long-running call. The
+    /// call itself may have been the cause, so clients retry it only a few times.
     #[must_use]
     pub fn interrupted(message: impl Into<String>) -> Self {
         Self::new(FaultClass::Retry, message).with_value(INTERRUPTED)
     }
 
-    /// Whether this is [`Self::interrupted`].
+    /// Whether this fault was created by [`Self::interrupted`].
     #[must_use]
     pub fn is_interrupted(&self) -> bool {
         self.class == FaultClass::Retry && self.value == INTERRUPTED
     }
 
-    /// With the number its class carries.
+    /// Sets the class-specific value.
     #[must_use]
     pub fn with_value(self, value: u64) -> Self {
         Self { value, ..self }
     }
 
-    /// With the name its class carries.
+    /// Sets the class-specific hint.
     #[must_use]
     pub fn with_hint(self, hint: impl Into<String>) -> Self {
         Self {
@@ -178,7 +184,7 @@ impl Fault {
         }
     }
 
-    /// With the exception that Hadoop's clients get instead of the usual one for the class.
+    /// Overrides the exception that Hadoop clients receive for this fault.
     #[must_use]
     pub fn thrown_as(self, exception: JavaException) -> Self {
         Self {
@@ -187,10 +193,11 @@ impl Fault {
         }
     }
 
-    /// Whether the same call may succeed a little later, at this or another NameNode.
+    /// Whether the same call may succeed shortly, on this NameNode or another one.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
-        // Safe mode after a start ends by itself, so waiting helps. HDFS wraps this one in a RetriableException, too.
+        // Startup safe mode ends automatically, so waiting helps. HDFS also wraps this case in a
+        // RetriableException.
         (self.class == FaultClass::SafeMode && self.value > 0)
             || matches!(
                 self.class,
@@ -205,7 +212,7 @@ impl Fault {
 }
 
 impl FaultClass {
-    /// The exception Hadoop users know this by.
+    /// The name of the corresponding Hadoop exception.
     #[must_use]
     pub fn hadoop_name(self) -> &'static str {
         match self {
@@ -244,7 +251,7 @@ impl FaultClass {
     }
 }
 
-/// `UnsupportedOperation`, naming what is missing.
+/// Converts to an `Unsupported` fault that names the missing feature.
 impl From<NotInVersion> for Fault {
     fn from(missing: NotInVersion) -> Self {
         Self::new(FaultClass::Unsupported, missing.to_string())

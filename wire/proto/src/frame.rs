@@ -1,13 +1,14 @@
-//! The layout of a stream.
+//! Stream framing.
 //!
-//! Every stream starts with a [`Prelude`] from the side that opened it. Then, by kind:
+//! The side that opens a stream first sends a [`Prelude`]. The rest depends on the kind of stream:
 //!
-//! * **call stream**: call frames `{length u32, id u64, body}` in both directions, any number in flight,
-//!   answered in any order. `length` counts id and body. A request's body is the protocol's request; a
-//!   response's body is a tag (0 answer, 1 [`crate::Fault`]) and the value.
-//! * **append stream**: `{length u32, header}` saying what follows, then [`AppendFrame`]s one way and
-//!   [`Ack`]s the other.
-//! * **read stream**: `{length u32, header}`, then [`AppendFrame`]s back.
+//! * **Call stream**: call frames `{length u32, id u64, body}` flow in both directions. Any number
+//!   of calls can be in flight, and responses can arrive in any order. `length` covers the ID and
+//!   the body. A request body is the protocol's request. A response body is a tag (0 for success, 1
+//!   for a [`crate::Fault`]) followed by the value.
+//! * **Append stream**: a `{length u32, header}` describes the stream. [`AppendFrame`]s then flow
+//!   one way and [`Ack`]s the other.
+//! * **Read stream**: the opener sends `{length u32, header}` and receives [`AppendFrame`]s.
 
 use crate::codec::{DecodeError, Input, NotInVersion, Output, Wire};
 use crate::protocol::ProtocolId;
@@ -17,35 +18,37 @@ use hadal_types::FormatVersion;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
-/// First four bytes of every stream.
+/// The first four bytes of every stream.
 pub const MAGIC: u32 = u32::from_le_bytes(*b"HADL");
-/// Largest call frame: id and body.
+/// The maximum size of a call frame, counting the ID and the body.
 pub const CALL_FRAME_CAP: usize = 8 << 20;
-/// Largest header of an append or read stream.
+/// The maximum size of an append or read stream's header.
 pub const STREAM_HEADER_CAP: usize = 64 << 10;
-/// Largest payload of one append frame.
+/// The maximum payload size of an append frame.
 pub const APPEND_PAYLOAD_CAP: usize = 4 << 20;
-/// Largest `aux` part of one append frame (checksums of a packet, head of a batch).
+/// The maximum size of an append frame's `aux` section, which holds a packet's checksums or a batch
+/// header.
 pub const APPEND_AUX_CAP: usize = 64 << 10;
 
 /// What a stream is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum StreamKind {
-    /// Calls, multiplexed and pipelined.
+    /// Multiplexed, pipelined calls.
     Call = 1,
-    /// An ordered stream of checksummed frames appended to a log at the other side.
+    /// An ordered stream of checksummed frames that the peer appends to a log.
     Append = 2,
-    /// One request, frames back.
+    /// A single request, followed by a stream of frames in response.
     Read = 3,
 }
 
-/// The first 6 bytes of a stream: magic, kind, protocol. The version was agreed on for the whole connection.
+/// The first 6 bytes of a stream: the magic number, kind and protocol. The version is negotiated
+/// once for the whole connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Prelude {
     /// What the stream is for.
     pub kind: StreamKind,
-    /// Which protocol is spoken.
+    /// The protocol used on the stream.
     pub protocol: ProtocolId,
 }
 
@@ -88,22 +91,23 @@ impl Wire for Prelude {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum FrameKind {
-    /// Payload to append at `offset`; `aux` holds its chunk checksums (blocks) or its head (journal).
+    /// A payload to append at `offset`. `aux` holds the chunk checksums for a block, or the batch
+    /// header for the journal.
     Data = 1,
-    /// No payload: the kernel must have taken everything so far (hflush).
+    /// Requests that all data so far be handed to the kernel (hflush). Has no payload.
     Flush = 2,
-    /// No payload: everything so far must be on the device (hsync).
+    /// Requests that all data so far be synced to disk (hsync). Has no payload.
     Sync = 3,
-    /// The stream is complete; `offset` is its final length. With [`FLAG_HSYNC`] the finished replica must be durable, even if the
-    /// header of the stream does not ask for that.
+    /// Ends the stream, with `offset` as the final length. If [`FLAG_HSYNC`] is set, the finalized
+    /// replica must be durable even if the stream header did not request that.
     Finish = 4,
     /// Keeps the stream alive.
     KeepAlive = 5,
-    /// The sender gives up; `aux` holds an encoded [`crate::Fault`].
+    /// The sender is aborting the stream. `aux` holds an encoded [`crate::Fault`].
     Abort = 6,
 }
 
-/// An [`AppendFrame`] on the wire.
+/// The wire layout of an [`AppendFrame`].
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 struct AppendHead {
@@ -117,45 +121,46 @@ struct AppendHead {
     offset: U64,
 }
 
-/// The head of a call frame, on the wire.
+/// The wire layout of a call frame's header.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 pub struct CallHead {
-    /// Bytes of the id and the body.
+    /// The combined length of the ID and the body, in bytes.
     pub length: U32,
-    /// Chosen by the caller, and repeated in the response.
+    /// The call ID, which the caller chooses and the response echoes.
     pub id: U64,
 }
 
-/// The head of an append frame, which `aux` and the payload follow. The checksums of the payload are
-/// in `aux`, so a receiver can forward the payload without reading it.
+/// The header of an append frame. It is followed by `aux` and then the payload. The payload's
+/// checksums are in `aux`, so a receiver can forward the payload without reading it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AppendFrame {
-    /// What it carries.
+    /// What the frame carries.
     pub kind: FrameKind,
-    /// Kind-specific bits: bit 0 on `Data` asks for hflush, bit 1 for hsync, after this frame.
+    /// Kind-specific flags. On a `Data` frame, bit 0 requests an hflush after the frame, and bit 1
+    /// requests an hsync.
     pub flags: u8,
-    /// Bytes of `aux`.
+    /// The length of `aux`, in bytes.
     pub aux_length: u32,
-    /// Bytes of payload.
+    /// The length of the payload, in bytes.
     pub payload_length: u32,
-    /// CRC32C of the head, with this field zero, and of `aux`.
+    /// The CRC32C of the header (with this field set to zero) and `aux`.
     pub crc: u32,
-    /// Counts frames from 0 without gaps.
+    /// The frame's sequence number. Frames are numbered consecutively from 0.
     pub sequence: u64,
-    /// Where in the log the payload goes, in bytes.
+    /// The byte offset of the payload in the log.
     pub offset: u64,
 }
 
-/// Flag: acknowledge only when the kernel has taken everything up to here.
+/// Delays the acknowledgment until all data up to this frame has been handed to the kernel.
 pub const FLAG_HFLUSH: u8 = 1;
-/// Flag: acknowledge only when everything up to here is durable.
+/// Delays the acknowledgment until all data up to this frame is durable.
 pub const FLAG_HSYNC: u8 = 2;
-/// Bytes of an encoded [`AppendFrame`] head.
+/// The size of an encoded [`AppendFrame`] header, in bytes.
 pub const APPEND_HEAD_LEN: usize = size_of::<AppendHead>();
 
 impl AppendFrame {
-    /// The head as it is sent.
+    /// Encodes the header.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; APPEND_HEAD_LEN] {
         zerocopy::transmute!(AppendHead {
@@ -170,10 +175,10 @@ impl AppendFrame {
         })
     }
 
-    /// Parses a head, without verifying its checksum.
+    /// Parses a header without verifying its checksum.
     ///
     /// # Errors
-    /// The kind is unknown, the padding is not zero, or a length is over its cap.
+    /// Fails if the kind is unknown, the padding is not zero, or a length exceeds its limit.
     pub fn from_bytes(bytes: [u8; APPEND_HEAD_LEN]) -> Result<Self, DecodeError> {
         let head: AppendHead = zerocopy::transmute!(bytes);
         let kind = match head.kind {
@@ -224,26 +229,29 @@ impl AppendFrame {
     }
 }
 
-/// The answer on an append stream: everything up to `sequence` and `offset` is acknowledged. Cumulative.
+/// A cumulative acknowledgment on an append stream, covering everything up to `sequence` and
+/// `offset`.
 ///
-/// On the wire `{length u32, sequence u64, offset u64, fault, bad_node u8, slow_nodes u64}`. The highest value of `sequence` and
-/// of `bad_node` stands for `None`.
+/// The wire layout is `{length u32, sequence u64, offset u64, fault, bad_node u8, slow_nodes
+/// u64}`. For `sequence` and `bad_node`, the maximum value encodes `None`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Ack {
-    /// The last frame that is acknowledged. `None`: this answers the header of the stream, or concerns the stream as a whole.
+    /// The last frame acknowledged. `None` if the ack responds to the stream header or applies to
+    /// the stream as a whole.
     pub sequence: Option<u64>,
-    /// Bytes (blocks) or txid (journal) acknowledged.
+    /// The byte offset (for blocks) or txid (for the journal) acknowledged.
     pub offset: u64,
-    /// Set when the stream failed: nothing after `sequence` is acknowledged and nothing more will be.
+    /// Set if the stream has failed. No frame after `sequence` will ever be acknowledged.
     pub fault: Option<crate::Fault>,
-    /// On a failed pipeline: index of the node at fault, 0 for the one that answers. `None` when unknown.
+    /// The index of the failed node in the pipeline, where 0 is the sender of this ack. `None` if
+    /// unknown.
     pub bad_node: Option<u8>,
-    /// Nodes that flagged themselves as slow, as a bit set by index.
+    /// A bit set of the nodes that flagged themselves as slow, by pipeline index.
     pub slow_nodes: u64,
 }
 
 impl Ack {
-    /// Acknowledges the frames up to this one, and everything up to `offset`.
+    /// Acknowledges all frames up to `sequence` and all data up to `offset`.
     #[must_use]
     pub fn of_frame(sequence: u64, offset: u64) -> Self {
         Self {
@@ -252,7 +260,7 @@ impl Ack {
         }
     }
 
-    /// Says that the other side of the stream is ready, or done as a whole.
+    /// Acknowledges the stream as a whole, signaling that the receiver is ready or has finished.
     #[must_use]
     pub fn of_stream(offset: u64) -> Self {
         Self {
@@ -264,7 +272,7 @@ impl Ack {
         }
     }
 
-    /// The same with a fault: the stream has failed.
+    /// Attaches a fault, marking the stream as failed.
     #[must_use]
     pub fn with_fault(self, fault: crate::Fault) -> Self {
         Self {
@@ -296,10 +304,10 @@ impl Wire for Ack {
     }
 }
 
-/// Appends a call frame to `bytes`. The caller checks afterwards whether it exceeds [`CALL_FRAME_CAP`].
+/// Appends a call frame to `bytes`. The caller must then check it against [`CALL_FRAME_CAP`].
 ///
 /// # Errors
-/// The body does not exist in this version. What was appended is useless then.
+/// Fails if the body cannot be encoded in this version. The appended bytes must then be discarded.
 pub fn put_call_frame(
     bytes: &mut Vec<u8>,
     version: FormatVersion,
@@ -312,17 +320,18 @@ pub fn put_call_frame(
     })
 }
 
-/// A value with its length in front. Headers of append and read streams, and acks, are sent like this.
+/// Encodes a value with a length prefix. Used for acks and for the headers of append and read
+/// streams.
 ///
 /// # Errors
-/// The value does not exist in this version.
+/// Fails if the value cannot be encoded in this version.
 pub fn prefixed<T: Wire>(value: &T, version: FormatVersion) -> Result<Bytes, NotInVersion> {
     let mut bytes = Vec::with_capacity(128);
     put_prefixed(&mut bytes, version, |out| value.encode(out))?;
     Ok(Bytes::from(bytes))
 }
 
-/// Appends what `put` writes, with its length in front.
+/// Appends the output of `put`, with a length prefix.
 fn put_prefixed(
     bytes: &mut Vec<u8>,
     version: FormatVersion,
@@ -333,13 +342,13 @@ fn put_prefixed(
     let mut out = Output::new(bytes, version);
     put(&mut out);
     out.check()?;
-    // A longer frame is refused by the caller, which compares it with a cap far below 4 GiB.
+    // Saturating is fine, because the caller rejects frames over a cap that is far below 4 GiB.
     let length = u32::try_from(bytes.len() - start - 4).unwrap_or(u32::MAX);
     bytes[start..start + 4].copy_from_slice(&length.to_le_bytes());
     Ok(())
 }
 
-/// Appends what an [`Answer`] with this outcome looks like, without owning the value.
+/// Encodes `outcome` as an [`Answer`] without taking ownership of the value.
 pub fn put_outcome<T: Wire>(out: &mut Output<'_>, outcome: Result<&T, &crate::Fault>) {
     match outcome {
         Ok(value) => {
@@ -353,7 +362,7 @@ pub fn put_outcome<T: Wire>(out: &mut Output<'_>, outcome: Result<&T, &crate::Fa
     }
 }
 
-/// The body of a response frame: an answer or a fault.
+/// The body of a response frame: either a result or a fault.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Answer<T>(pub Result<T, crate::Fault>);
 

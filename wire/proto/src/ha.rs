@@ -1,4 +1,5 @@
-//! HaProtocol: what NameNodes ask each other, and operators ask of one, about the active role.
+//! HaProtocol: the calls that NameNodes and operators use to check on and hand over the active
+//! role.
 
 use crate::protocol::{Protocol, ProtocolId};
 use crate::{wire_enum, wire_struct};
@@ -15,53 +16,56 @@ impl Protocol for HaProtocol {
 }
 
 wire_enum! {
-    /// What is asked.
+    /// A request to a NameNode from a peer or an operator.
     #[derive(Hash)]
     pub enum Request {
-        /// Health and readiness of the NameNode. Answered by [`Response::Health`] in any state.
+        /// Queries the NameNode's health and readiness. Returns [`Response::Health`] in any state.
         0 => GetHealth,
-        /// The caller, `from`, has given up the lease in favour of the receiver, which is to stand for election now, whatever
-        /// `ha.automatic` says. Answered by Done once it stands; [`Request::GetHealth`] tells when it is active. A NameNode that
-        /// is not ready refuses and says why.
+        /// Tells the receiver to stand for election now, regardless of `ha.automatic`, because the
+        /// caller (`from`) has released the lease in its favor. Returns `Done` once the receiver is
+        /// a candidate. Use [`Request::GetHealth`] to find out when it is active. A NameNode that
+        /// is not ready rejects the request and gives the reason.
         1 => Stand { from: String },
-        /// Give the active role up in favour of NameNode `to`. Answered by Done when `to` is active.
+        /// Hands over the active role to NameNode `to`. Returns `Done` once `to` is active.
         2 => Yield { to: String, force_active: bool },
     }
 }
 
 wire_enum! {
-    /// The answers; a refusal is a fault.
+    /// A successful response. Rejections are sent as faults.
     #[derive(Hash)]
     pub enum Response {
-        /// Done.
+        /// The request succeeded and has no result.
         0 => Done,
-        /// To GetHealth.
+        /// Response to `GetHealth`.
         1 => Health { health: Health },
     }
 }
 
 wire_struct! {
-    /// State and health of a NameNode.
+    /// A NameNode's state and health.
     #[derive(Default, Hash)]
     pub struct Health {
-        /// Its role.
+        /// The NameNode's current role.
         pub state: HaState,
-        /// Whether it could serve: its last checks of itself succeeded.
+        /// Whether the NameNode's latest self-checks passed, meaning that it is able to serve.
         pub healthy: bool,
-        /// What is wrong; empty when healthy.
+        /// The reason the NameNode is unhealthy. Empty if it is healthy.
         pub reason: String,
-        /// Whether it could take over by order now: it has loaded its image, is not in safe mode, and every storage of live
-        /// DataNodes has fully reported. After a crash of the active an election waits for none of that.
+        /// Whether the NameNode could accept a handover now: it has loaded its image, is not in
+        /// safe mode, and has a full report from every storage on the live DataNodes. An election
+        /// after the active NameNode crashes does not wait for any of this.
         pub ready: bool,
-        /// Why not; empty when ready.
+        /// The reason the NameNode is not ready. Empty if it is ready.
         pub not_ready: String,
-        /// Last edit applied.
+        /// The last edit applied.
         pub applied: TxId,
-        /// Last edit it knows to be committed.
+        /// The last edit known to be committed.
         pub committed: TxId,
-        /// For how long it has been behind what it knows to be committed, in milliseconds; 0 when it is not.
+        /// How long the NameNode has lagged behind the edits it knows to be committed, in
+        /// milliseconds. Zero if it is caught up.
         pub lag_ms: u64,
-        /// The epoch it serves or follows.
+        /// The epoch that the NameNode is serving in or following.
         pub epoch: Epoch,
     }
 }

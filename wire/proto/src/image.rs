@@ -1,20 +1,24 @@
-//! Images from one NameNode to another: checkpoints that a standby uploads, and the image from which a new NameNode starts.
+//! Image transfers between NameNodes: checkpoints uploaded by a standby, and the image that
+//! bootstraps a new NameNode.
 //!
-//! The file is sent as it is on disk, so its own checksums and digest protect it end to end. Each frame also has a CRC32C.
+//! The file is sent exactly as it is stored on disk, so its own checksums and digest protect it end
+//! to end. Each frame also has a CRC32C.
 //!
-//! * **Upload**: an append stream with [`PutImage`] as header. The receiver answers before the sender sends the first byte, so
-//!   that no image is sent in vain: an ack without a sequence, whose `offset` says where to start (not 0 when an earlier
-//!   transfer of the same image broke off), or whose fault says why it refuses. Frames of [`crate::frame::FrameKind::Data`]
-//!   follow, with the `offset` in the file, and the payload's CRC32C as `aux` (`u32`, little-endian). Then comes Finish with
-//!   `offset` = length. The last ack, also with `offset` = length, says that the image is verified, durable and published.
-//! * **Fetch**: a read stream with [`GetImage`] as header and [`ImageReply`] as reply, then the same frames back, ended
-//!   by Finish or Abort.
+//! * **Upload**: an append stream with a [`PutImage`] header. To avoid wasted transfers, the sender
+//!   waits for an initial ack, which has no sequence number. That ack carries either a fault that
+//!   rejects the upload or the `offset` to start from, which is nonzero if an earlier transfer of
+//!   the same image was interrupted. The sender then streams [`crate::frame::FrameKind::Data`]
+//!   frames, each with its file `offset` and with the payload's CRC32C (a little-endian `u32`) in
+//!   `aux`. It ends with a `Finish` frame whose `offset` is the file length. The final ack has the
+//!   same `offset` and confirms that the image is verified, durable and published.
+//! * **Fetch**: a read stream with a [`GetImage`] header. The server sends an [`ImageReply`], then
+//!   the same kind of data frames, and finally `Finish` or `Abort`.
 
 use crate::protocol::{Protocol, ProtocolId};
 use crate::{wire_enum, wire_struct};
 use hadal_types::{FormatVersion, HaState, NamespaceInfo, TxId};
 
-/// The protocol between NameNodes about images.
+/// The protocol for transferring images between NameNodes.
 pub struct ImageProtocol;
 
 impl Protocol for ImageProtocol {
@@ -23,74 +27,80 @@ impl Protocol for ImageProtocol {
     type Response = Response;
 }
 
-/// Most payload of one frame.
+/// The maximum payload size of a frame.
 pub const IMAGE_FRAME_BYTES: usize = 256 << 10;
 
 wire_struct! {
-    /// An image that a NameNode has.
+    /// Describes an image that a NameNode has.
     pub struct ImageOffer {
-        /// Last transaction in it.
+        /// The last transaction in the image.
         pub txid: TxId,
-        /// Bytes of its file.
+        /// The file length, in bytes.
         pub length: u64,
-        /// Digest of its file, the 16 bytes as a little-endian number.
+        /// The file's 16-byte digest, interpreted as a little-endian number.
         pub digest: u128,
     }
 }
 
 wire_struct! {
-    /// Header of an upload. Refusals, none of them fatal to the sender: `AlreadyExists` with `value` the
-    /// newest txid there; `Busy` with `value` the milliseconds after which to come back, while another image arrives or the
-    /// last one is too fresh; `Retry` from a node that is starting; `IdentityMismatch`.
+    /// The header of an upload. The receiver may reject it with one of these faults, none of which
+    /// is fatal to the sender:
+    ///
+    /// * `AlreadyExists`: `value` is the txid of the receiver's newest image.
+    /// * `Busy`: another image is being received, or the last one is too recent. `value` is the
+    ///   retry delay in milliseconds.
+    /// * `Retry`: the receiver is still starting.
+    /// * `IdentityMismatch`: the image belongs to a different namespace.
     pub struct PutImage {
-        /// Whose image.
+        /// The namespace that the image belongs to.
         pub info: NamespaceInfo,
-        /// The image.
+        /// The image being uploaded.
         pub offer: ImageOffer,
     }
 }
 
 wire_struct! {
-    /// Header of a fetch.
+    /// The header of a fetch.
     pub struct GetImage {
-        /// Namespace it must belong to; 0 for any.
+        /// The namespace that the image must belong to, or 0 for any.
         pub namespace_id: u64,
-        /// Which image; 0 for the newest.
+        /// The txid of the image to fetch, or 0 for the newest.
         pub txid: TxId,
-        /// First byte wanted.
+        /// The byte offset to start from.
         pub offset: u64,
     }
 }
 
 wire_struct! {
-    /// What precedes the bytes of a fetch.
+    /// The reply that precedes the data in a fetch.
     pub struct ImageReply {
-        /// Whose image.
+        /// The namespace that the image belongs to.
         pub info: NamespaceInfo,
-        /// The image; `None` when there is none yet, and nothing follows.
+        /// The image being sent. `None` if there is no image yet, in which case no data follows.
         pub offer: Option<ImageOffer>,
     }
 }
 
 wire_enum! {
-    /// Small calls beside the streams.
+    /// Small calls that complement the image streams.
     pub enum Request {
-        /// Identity, role and progress of the NameNode.
+        /// Queries the NameNode's identity, role and progress.
         0 => Describe,
     }
 }
 
 wire_enum! {
-    /// Their answers.
+    /// The response to a [`Request`].
     pub enum Response {
-        /// To Describe: identity, role, last edit known committed.
+        /// Response to `Describe`: the NameNode's identity, its role, and the last edit known to be
+        /// committed.
         0 => Description {
             info: NamespaceInfo,
             state: HaState,
             committed: TxId,
-            /// The version in which its namespace is stored.
+            /// The format version in which the namespace is stored.
             format: FormatVersion,
-            /// The upgrade for whose rollback it has an image.
+            /// The upgrade for which the NameNode has a rollback image.
             rollback_image: Option<TxId>,
         },
     }

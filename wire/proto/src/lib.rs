@@ -1,10 +1,12 @@
-//! Every message that two processes of Hadal exchange, and every edit, as plain values with one encoding.
+//! Every message that Hadal processes exchange, and every edit, as plain values with a single
+//! encoding.
 //!
-//! * [`codec`]: the encoding. Integers are little-endian and have a fixed length. Strings, byte strings and lists begin with a
-//!   `u32` count. A count that does not fit the rest of the frame is refused, so a decoder never allocates more than a small
-//!   multiple of the bytes it was given.
-//! * [`frame`]: the layout of a stream: prelude, call frames, append frames.
-//! * One module per protocol, with its requests and responses. [`protocol`] says which roles may use it.
+//! * [`codec`]: the encoding. Integers are fixed-width and little-endian. Strings, byte strings and
+//!   lists start with a `u32` count. A count that is too large for the rest of the frame is
+//!   rejected, so a decoder never allocates more than a small multiple of its input size.
+//! * [`frame`]: stream framing, including the prelude, call frames and append frames.
+//! * One module per protocol defines its requests and responses. [`protocol`] defines which roles
+//!   may use each protocol.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

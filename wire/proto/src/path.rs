@@ -1,4 +1,4 @@
-//! The rules for paths that clients, front ends and the namespace share.
+//! Path rules shared by clients, front ends and the namespace.
 
 use crate::{Fault, FaultClass, JavaException};
 use alloc::format;
@@ -7,22 +7,22 @@ use hadal_types::InodeId;
 
 const INODES: &str = "/.reserved/.inodes/";
 
-/// The path that names an inode by its number, as in HDFS: `/.reserved/.inodes/16392`.
+/// Returns the path that addresses an inode by ID, as in HDFS: `/.reserved/.inodes/16392`.
 ///
-/// Every call except Concat accepts such a path, and names may follow the number. The path still
-/// leads to the inode after a rename, and leads nowhere after a delete. Permissions are checked
-/// along the inode's current path.
+/// Every call except `Concat` accepts such a path, and further components may follow the ID. The
+/// path still resolves after the inode is renamed, but not after it is deleted. Permissions are
+/// checked along the inode's current path.
 #[must_use]
 pub fn inode_path(inode: InodeId) -> String {
     format!("{INODES}{}", inode.0)
 }
 
-/// Checks a path at which something is to be created, by the rules of HDFS's `DFSUtil.isValidName`.
-/// Other paths need not follow these rules: they merely lead nowhere.
+/// Validates a path that is about to be created, using the rules of HDFS's `DFSUtil.isValidName`.
+/// Lookups do not need this check, because an invalid path simply does not resolve.
 ///
 /// # Errors
-/// `InvalidArgument` if the path is relative, or has a colon or a component that is `.`, `..` or
-/// empty. Trailing slashes are allowed, and so is `..` after an inode number.
+/// Returns `InvalidArgument` if the path is relative, contains a colon, or has a component that is
+/// `.`, `..` or empty. Trailing slashes are allowed, and so is `..` after an inode ID.
 pub fn check_new_path(path: &str) -> Result<(), Fault> {
     let invalid = |why: &str| {
         // Do not echo a hostile path at full length.
@@ -33,7 +33,7 @@ pub fn check_new_path(path: &str) -> Result<(), Fault> {
     if !path.starts_with('/') {
         return invalid("it must start with /");
     }
-    // Names are short, so plain loops over the bytes beat the searches of `str`.
+    // Names are short, so plain byte loops are faster than the `str` search methods.
     if path.bytes().fold(false, |any, byte| any | (byte == b':')) {
         return invalid("a name cannot contain a colon");
     }

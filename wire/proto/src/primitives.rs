@@ -1,4 +1,4 @@
-//! The encoding of integers, text, lists and the types of `hadal-types`.
+//! Encodings for integers, strings, lists and the types in `hadal-types`.
 
 use crate::codec::{DecodeError, Input, Output, Wire, get_string, put_bytes, put_str};
 use alloc::boxed::Box;
@@ -87,7 +87,7 @@ impl<const N: usize> Wire for [u8; N] {
     }
 }
 
-/// An IPv6 address; one of IPv4 is mapped to it.
+/// Encoded as an IPv6 address. IPv4 addresses use the IPv4-mapped form.
 impl Wire for IpAddr {
     const MIN_LEN: usize = 16;
 
@@ -104,7 +104,7 @@ impl Wire for IpAddr {
     }
 }
 
-/// An address with a port, as text.
+/// Encoded as a string that includes the port.
 impl Wire for SocketAddr {
     const MIN_LEN: usize = 4;
 
@@ -132,7 +132,8 @@ impl<T: Wire> Wire for Vec<T> {
 
     fn decode(input: &mut Input) -> Result<Self, DecodeError> {
         let count = input.count(T::MIN_LEN, "list")?;
-        // The list grows as elements are decoded, so a large count in a short message allocates little.
+        // The list grows as elements are decoded, so a large count in a short message allocates
+        // little.
         let mut list = Self::with_capacity(count.min(1024));
         for _ in 0..count {
             list.push(T::decode(input)?);

@@ -1,4 +1,4 @@
-//! Which protocols there are, and which role may call which.
+//! The list of protocols, and the roles that may call each one.
 
 use crate::codec::Wire;
 use crate::frame::CALL_FRAME_CAP;
@@ -8,21 +8,24 @@ use hadal_types::Role;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum ProtocolId {
-    /// Clients to NameNodes; also nodes, for users who came to them by another protocol.
+    /// From clients to NameNodes. Nodes also use it on behalf of users who connected through
+    /// another protocol.
     Client = 1,
-    /// DataNodes to NameNodes.
+    /// From DataNodes to NameNodes.
     Datanode = 2,
-    /// NameNodes (and peers) to JournalNodes.
+    /// From NameNodes and peer JournalNodes to JournalNodes.
     Qjournal = 3,
-    /// Clients, DataNodes and NameNodes to DataNodes: small calls beside the block streams.
+    /// From clients, DataNodes and NameNodes to DataNodes. Covers the small calls that complement
+    /// block streams.
     Transfer = 4,
-    /// Operators to every node.
+    /// From operators to any node.
     Admin = 5,
-    /// NameNodes to JournalNodes about the active lease; everybody else may ask who is active.
+    /// From NameNodes to JournalNodes, for the active lease. Other callers may ask which NameNode
+    /// is active.
     Election = 6,
-    /// NameNodes to each other about health and hand-over.
+    /// Between NameNodes, for health checks and handovers.
     Ha = 7,
-    /// Images between NameNodes, and from a NameNode to an operator.
+    /// Image transfers between NameNodes, or from a NameNode to an operator.
     Image = 8,
 }
 
@@ -39,13 +42,14 @@ impl ProtocolId {
         Self::Image,
     ];
 
-    /// The protocol of that number.
+    /// Looks up a protocol by its number.
     #[must_use]
     pub fn from_u8(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|id| *id as u8 == number)
     }
 
-    /// Whether a role may open a stream of this protocol. Single calls may be restricted further.
+    /// Returns whether a role may open a stream for this protocol. Individual calls may be
+    /// restricted further.
     #[must_use]
     pub fn allows(self, caller: Role) -> bool {
         match self {
@@ -56,7 +60,7 @@ impl ProtocolId {
                 caller,
                 Role::Client | Role::Admin | Role::Datanode | Role::Namenode
             ),
-            // Operators who use Hadoop's programs come through a NameNode, which then calls itself.
+            // Requests from Hadoop's admin tools arrive at a NameNode, which then calls itself.
             Self::Admin => matches!(caller, Role::Admin | Role::Namenode),
             Self::Election => caller != Role::Journalnode,
             Self::Ha => matches!(caller, Role::Namenode | Role::Admin),
@@ -65,15 +69,16 @@ impl ProtocolId {
     }
 }
 
-/// A call protocol: its messages. The version is that of the connection.
+/// The message types of a call protocol. Messages are encoded in the connection's version.
 pub trait Protocol: 'static {
-    /// Number on the wire.
+    /// The protocol's number on the wire.
     const ID: ProtocolId;
-    /// Most bytes of a request. What users may send is small: the receiver holds the beginning of each request until
-    /// its end comes, and a user can begin very many.
+    /// The maximum request size, in bytes. Protocols that are open to users set a low limit,
+    /// because the receiver buffers each request until it is complete, and a user can start a large
+    /// number of them.
     const REQUEST_CAP: usize = CALL_FRAME_CAP;
-    /// What is asked.
+    /// The request type.
     type Request: Wire;
-    /// What is answered; errors are [`crate::Fault`]s.
+    /// The response type for successful calls. Errors are sent as [`crate::Fault`]s.
     type Response: Wire;
 }

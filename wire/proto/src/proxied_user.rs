@@ -1,18 +1,19 @@
-//! Users for whom a node calls.
+//! Users on whose behalf a node makes calls.
 
 use crate::{wire_enum, wire_struct};
 use alloc::string::String;
 use core::net::IpAddr;
 
 wire_struct! {
-    /// A user who came to a node by a protocol without certificates, such as Hadoop's (HDFS: a proxy user). The node vouches for
-    /// the name.
+    /// A user who reached a node through a protocol without certificates, such as Hadoop's (HDFS: a
+    /// proxy user). The node vouches for the name.
     pub struct ProxiedUser {
-        /// User name.
+        /// The user name that the client sent.
         pub name: String,
-        /// Whether the user may act as the superuser, if it is one.
+        /// Whether the user may use superuser privileges, if the user has them.
         pub may_be_superuser: bool,
-        /// The user's client. `None`: the node asks for itself, and the audit log does not show it.
+        /// The user's client. `None` if the node is making the call for its own purposes, in which
+        /// case the call is not audited.
         pub client: Option<ProxiedClient>,
     }
 }
@@ -20,22 +21,23 @@ wire_struct! {
 wire_struct! {
     /// The client of a [`ProxiedUser`], for the audit log.
     pub struct ProxiedClient {
-        /// Where it runs.
+        /// The address that the client connected from.
         pub address: IpAddr,
-        /// How it speaks to the node.
+        /// The protocol that the client used to reach the node.
         pub protocol: HadoopProtocol,
-        /// The service that acts for the user, as Hive does (HDFS: the real user of a proxy user).
+        /// The service that is impersonating the user, such as Hive (HDFS: the real user of a proxy
+        /// user).
         pub real_user: Option<String>,
     }
 }
 
 wire_enum! {
-    /// A protocol of Hadoop in which clients state their user's name.
+    /// A Hadoop protocol in which clients supply their own user name.
     #[derive(Copy)]
     pub enum HadoopProtocol {
         /// Hadoop RPC.
         0 => Rpc,
-        /// WebHDFS, and the node's web page.
+        /// WebHDFS and the node's web UI.
         1 => WebHdfs,
     }
 }

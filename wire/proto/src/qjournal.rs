@@ -1,13 +1,16 @@
-//! QJournalProtocol: NameNodes to JournalNodes, and JournalNodes to each other.
+//! QJournalProtocol, which NameNodes use to call JournalNodes and JournalNodes use to call each
+//! other.
 //!
-//! Claims, recovery, rolls and reads are calls. Edits travel on one **append stream** per writer and
-//! JournalNode: header [`JournalStream`], then Data frames whose `aux` is a [`BatchHead`] and whose payload is
-//! [`Record`]s back to back, and [`crate::frame::Ack`]s back whose `offset` is the last txid that is durable
-//! there. Acks are cumulative. An ack with a fault ends the stream.
+//! Claims, recovery, rolls and reads are ordinary calls. Edits are sent on one **append stream**
+//! per writer and JournalNode. The stream starts with a [`JournalStream`] header. Each `Data` frame
+//! has a [`BatchHead`] in `aux` and a sequence of [`Record`]s as its payload. The JournalNode
+//! responds with cumulative [`crate::frame::Ack`]s, whose `offset` is the last txid that it has
+//! made durable. An ack with a fault ends the stream.
 //!
-//! The **running digest** of the log at txid n is a 16-byte hash over all records up to n. Two logs with the same digest at n
-//! hold the same records up to n. Logs are compared by digest, never by length: after a failed recovery two JournalNodes can
-//! hold different records under the same txid.
+//! The **running digest** of the log at txid n is a 16-byte hash of all records up to n. Two logs
+//! with the same digest at n hold the same records up to n. Logs are always compared by digest,
+//! never by length, because a failed recovery can leave two JournalNodes with different records at
+//! the same txid.
 
 use crate::codec::{DecodeError, Input, Output, Wire};
 use crate::protocol::{Protocol, ProtocolId};
@@ -17,7 +20,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_types::{Epoch, FormatVersion, NamespaceInfo, TraceContext, TxId};
 
-/// The protocol towards JournalNodes.
+/// The protocol that JournalNodes serve for the edit log.
 pub struct QjournalProtocol;
 
 impl Protocol for QjournalProtocol {
@@ -26,16 +29,18 @@ impl Protocol for QjournalProtocol {
     type Response = Response;
 }
 
-/// Largest op of one record, in bytes.
+/// The maximum size of a record's op, in bytes.
 pub const RECORD_CAP: usize = 1 << 20;
-/// Bytes in front of a record's op.
+/// The size of the header that precedes a record's op, in bytes.
 pub const RECORD_HEAD_LEN: usize = 24;
-/// Most bytes of records in one answer to [`Call::ReadEdits`] or [`Call::ReadSegment`], even if more was asked for.
+/// The maximum total size of the records returned by [`Call::ReadEdits`] or [`Call::ReadSegment`],
+/// even if the caller requests more.
 pub const READ_CAP: u32 = 4 << 20;
-/// Longest wait of a [`Call::AwaitCommitted`], in milliseconds, even if more was asked for.
+/// The maximum time that [`Call::AwaitCommitted`] waits, in milliseconds, even if the caller
+/// requests longer.
 pub const AWAIT_CAP_MS: u32 = 10_000;
 
-/// Running digest of the log up to a txid. The digest before txid 1 is all zeros.
+/// The running digest of the log up to a txid. The digest before txid 1 is all zeros.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LogDigest(pub [u8; 16]);
 
@@ -64,36 +69,38 @@ impl core::fmt::Display for LogDigest {
 }
 
 wire_struct! {
-    /// The log up to `txid` is committed, and its running digest there is `digest`. A JournalNode serves
-    /// records as committed only up to a mark that its own digest agrees with.
+    /// States that the log is committed up to `txid`, where its running digest is `digest`. A
+    /// JournalNode serves records as committed only up to a mark that matches its own digest.
     #[derive(Copy, Default, PartialOrd, Ord, Hash)]
     pub struct CommitMark {
-        /// Last committed edit; 0 when none is known.
+        /// The last committed edit, or 0 if none is known.
         pub txid: TxId,
-        /// Running digest there.
+        /// The running digest at `txid`.
         pub digest: LogDigest,
     }
 }
 
 wire_struct! {
-    /// Tells whether a JournalNode may have forgotten something since its peers last heard of it. The `count` of a node's name
-    /// only grows, also when its disk is wiped, so an old copy of a disk has a lower one. A wiped node has a new `uuid`.
+    /// Reveals whether a JournalNode may have lost state since its peers last heard from it. For a
+    /// given node name, `count` only increases, even across disk wipes, so an old copy of a disk
+    /// has a lower count. A wiped node gets a new `uuid`.
     #[derive(Copy, Default, PartialOrd, Ord, Hash)]
     pub struct Incarnation {
-        /// Rises at every start, before every promise and segment start, and while acknowledging.
+        /// Incremented at startup, before each promise and each new segment, and while
+        /// acknowledging edits.
         pub count: u64,
-        /// Made at format.
+        /// Generated when the node is formatted.
         pub uuid: u128,
     }
 }
 
 wire_struct! {
-    /// What a node durably knows of a peer's incarnation.
+    /// A node's durable record of a peer's incarnation.
     #[derive(PartialOrd, Ord, Hash)]
     pub struct PeerCount {
-        /// The peer's node id.
+        /// The peer's node ID.
         pub name: String,
-        /// Newest incarnation heard of.
+        /// The newest incarnation seen for the peer.
         pub incarnation: Incarnation,
     }
 }
@@ -105,48 +112,51 @@ wire_enum! {
         /// Has no namespace yet.
         #[default]
         0 => Unformatted,
-        /// Started, but its peers have not confirmed yet that its disk is not an old copy.
+        /// Has started, but its peers have not yet confirmed that its disk is not an old copy.
         1 => Unconfirmed,
-        /// Promises, acknowledges, and counts towards majorities.
+        /// Makes promises, acknowledges edits and counts toward majorities.
         2 => Voter,
-        /// May have forgotten promises. It only answers reads, and what it knows of incarnations.
+        /// May have forgotten its promises. Serves only reads and incarnation queries.
         3 => Learner,
     }
 }
 
 wire_struct! {
-    /// One segment as a JournalNode holds it.
+    /// The state of a segment on a JournalNode.
     #[derive(PartialOrd, Ord, Hash, Copy)]
     pub struct SegmentState {
-        /// First txid.
+        /// The first txid in the segment.
         pub first: TxId,
-        /// Last readable txid; `first - 1` when there is none.
+        /// The last readable txid, or `first - 1` if there is none.
         pub last: TxId,
-        /// Epoch of the writer that started it.
+        /// The epoch of the writer that started the segment.
         pub epoch: Epoch,
-        /// Complete and never to change.
+        /// Whether the segment is complete and immutable.
         pub finalized: bool,
-        /// Running digest before `first`.
+        /// The running digest before `first`.
         pub digest_before: LogDigest,
-        /// Running digest at `last`.
+        /// The running digest at `last`.
         pub digest_end: LogDigest,
-        /// Txid of a record after `last` that exists but cannot be read. This node may have acknowledged it, and any number of
-        /// records after it. `None`: there is nothing after `last`.
+        /// The txid of a record after `last` that exists but is unreadable. This node may have
+        /// acknowledged that record and any number of later ones. `None` if there is nothing after
+        /// `last`.
         pub doubtful_from: Option<TxId>,
-        /// Bytes of the records up to `last`, heads included. There is nothing between records, so equal logs have equal lengths,
-        /// and a record begins at the same byte in each of them.
+        /// The total size of the records up to `last`, including their headers. Records are
+        /// contiguous, so identical logs have the same size, and each record starts at the same
+        /// offset in all of them.
         pub bytes: u64,
-        /// With `doubtful_from`: every record that this node ever made durable begins less than this many bytes after the first
-        /// record. So a node with the same log up to there has everything that this node can have acknowledged. `None`: how many
-        /// records are affected is not known.
+        /// Bounds the damage when `doubtful_from` is set. Every record that this node ever made
+        /// durable starts below this offset, measured from the first record. A node whose log
+        /// matches up to that offset therefore has everything that this node could have
+        /// acknowledged. `None` if the number of affected records is unknown.
         pub doubtful_bytes: Option<u64>,
     }
 }
 
 wire_struct! {
-    /// Header of the append stream on which a writer sends its batches.
+    /// The header of the append stream that carries a writer's batches.
     pub struct JournalStream {
-        /// The namespace written.
+        /// The namespace being written.
         pub namespace_id: u64,
         /// The writer's epoch.
         pub epoch: Epoch,
@@ -154,32 +164,33 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Head of one batch, in a Data frame's `aux`. A head with `count` 0 and no payload only carries the
-    /// commit mark.
+    /// The header of a batch, carried in a `Data` frame's `aux`. A header with a `count` of 0 and
+    /// no payload just conveys the commit mark.
     #[derive(Copy, Hash)]
     pub struct BatchHead {
         /// The writer's epoch.
         pub epoch: Epoch,
-        /// First txid of the segment it belongs to.
+        /// The first txid of the segment that the batch belongs to.
         pub segment: TxId,
-        /// First txid of the batch.
+        /// The first txid in the batch.
         pub first: TxId,
-        /// Records in it.
+        /// The number of records in the batch.
         pub count: u32,
-        /// What the writer knows to be committed.
+        /// The writer's latest commit mark.
         pub committed: CommitMark,
-        /// Running digest at the batch's end. The receiver computes it from the payload and compares. Every record also has a
-        /// CRC32C of its own.
+        /// The running digest at the end of the batch. The receiver recomputes it from the payload
+        /// to verify it. Each record also has its own CRC32C.
         pub digest_end: LogDigest,
     }
 }
 
-/// The `aux` of a journal frame: the head, then the spans of the traced calls whose edits are in the batch.
+/// The `aux` of a journal frame: the batch header, followed by the spans of any traced calls whose
+/// edits are in the batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TracedHead {
     /// Describes the payload.
     pub head: BatchHead,
-    /// They take the rest of `aux`, so an untraced batch has only its head.
+    /// The spans, which fill the rest of `aux`. An untraced batch therefore has only the header.
     pub traces: Vec<TraceContext>,
 }
 
@@ -202,7 +213,7 @@ impl Wire for TracedHead {
 }
 
 impl BatchHead {
-    /// Last txid of the batch; `first - 1` for a mere mark.
+    /// The last txid in the batch, or `first - 1` if it carries only a commit mark.
     #[must_use]
     pub fn last(&self) -> TxId {
         TxId((self.first.0 + u64::from(self.count)).saturating_sub(1))
@@ -210,58 +221,68 @@ impl BatchHead {
 }
 
 wire_struct! {
-    /// A call, with the namespace it is about. [`Call::GetState`] and [`Call::Format`] also reach a JournalNode that has none.
+    /// A call and the namespace it applies to. [`Call::GetState`] and [`Call::Format`] also work on
+    /// an unformatted JournalNode.
     #[derive(Hash)]
     pub struct Request {
-        /// `NamespaceInfo::namespace_id`. Between JournalNodes `NamespaceInfo::history`: they copy edits from each other, and must not
-        /// copy what was given up.
+        /// The value of `NamespaceInfo::namespace_id`. JournalNodes send each other
+        /// `NamespaceInfo::history` instead, because they copy edits from one another and must not
+        /// copy an abandoned history.
         pub namespace_id: u64,
-        /// What is asked.
+        /// The operation and its arguments.
         pub call: Call,
     }
 }
 
 wire_enum! {
-    /// The calls.
+    /// A call to a JournalNode.
     pub enum Call {
-        /// Identity, standing and promise of the JournalNode. Answered in any standing.
+        /// Returns the JournalNode's identity, standing and promised epoch. Served in any standing.
         0 => GetState,
-        /// Gives an unformatted node its namespace. With `initial` the cluster is new, and the node may vote at once. Without it
-        /// the node replaces a lost disk and becomes a learner. `force` wipes existing data.
+        /// Assigns a namespace to an unformatted node. If `initial` is set, the cluster is new, and
+        /// the node may vote immediately. Otherwise, the node is replacing a lost disk and becomes
+        /// a learner. `force` wipes existing data.
         1 => Format { info: NamespaceInfo, initial: bool, force: bool },
-        /// Asks for the promise to obey no writer below `epoch`. `claim` is a random number per claim: a claimant whose answer was
-        /// lost may ask again for the same epoch, another one is refused.
+        /// Requests a promise to reject all writers with an epoch below `epoch`. `claim` is a
+        /// random number that identifies the claim. It lets a claimant whose response was lost
+        /// request the same epoch again, while any other claimant is rejected.
         2 => NewEpoch { info: NamespaceInfo, epoch: Epoch, claim: u64 },
-        /// Starts a segment. With `digest_before` a node that lacks older segments can serve this one.
+        /// Starts a segment. `digest_before` lets a node serve this segment even if it is missing
+        /// older ones.
         3 => StartSegment { epoch: Epoch, first: TxId, digest_before: LogDigest },
-        /// Finalises a segment: it ends at `last` with this digest.
+        /// Finalizes a segment, which ends at `last` with the given digest.
         4 => FinalizeSegment { epoch: Epoch, first: TxId, last: TxId, digest: LogDigest },
-        /// Asks what the node holds of the segment that starts at `first`.
+        /// Returns the node's state for the segment that starts at `first`.
         5 => PrepareRecovery { epoch: Epoch, first: TxId },
-        /// Makes the node's segment equal to `segment`, by a copy from JournalNode `source` unless the digests agree. The node
-        /// remembers that it did so in `epoch`.
+        /// Makes the node's segment match `segment`, copying it from JournalNode `source` unless
+        /// the digests already agree. The node records that it accepted this recovery in `epoch`.
         6 => AcceptRecovery { epoch: Epoch, segment: SegmentState, source: String },
         /// Lists the segments that end at or after `from`.
         7 => GetManifest { from: TxId, in_progress: bool },
-        /// Records from `from` on, up to `max_bytes` of payload (at least one). `durable`: committed ones only.
+        /// Reads records starting at `from`, up to `max_bytes` of payload but always at least one
+        /// record. If `durable` is set, only committed records are returned.
         8 => ReadEdits { from: TxId, max_bytes: u32, durable: bool },
-        /// As ReadEdits, but from the segment that starts at `first`, whatever its state: how nodes copy.
+        /// Like `ReadEdits`, but reads from the segment that starts at `first`, regardless of its
+        /// state. JournalNodes use this to copy segments.
         9 => ReadSegment { first: TxId, from: TxId, max_bytes: u32 },
-        /// Segments that end below `below` may be deleted.
+        /// Allows the node to delete segments that end before `below`.
         10 => Purge { epoch: Epoch, below: TxId },
-        /// The log is committed up to here.
+        /// Announces that the log is committed up to `mark`.
         11 => CommitMark { epoch: Epoch, mark: CommitMark },
-        /// Between JournalNodes: the incarnation of the caller, and what it knows of the others. The receiver records it durably
-        /// before it answers.
+        /// Sends a peer JournalNode the caller's incarnation and the incarnations it knows for
+        /// other nodes. The receiver records them durably before responding.
         12 => ExchangeCounts { name: String, incarnation: Incarnation, standing: Standing, known: Vec<PeerCount> },
-        /// Committed records after `after`, as soon as there are any. After `wait_ms` (at most [`AWAIT_CAP_MS`]) the answer is
-        /// empty. A node that lacks such records and will not get them by waiting refuses with `NotFound`: the caller must ask
-        /// another one, or it would take this for "no new edits".
+        /// Returns the committed records after `after` as soon as there are any, or an empty
+        /// response after `wait_ms` (at most [`AWAIT_CAP_MS`]). A node that is missing such records
+        /// and will not get them by waiting fails with `NotFound`. The caller must then try another
+        /// node, since an empty response would look like "no new edits".
         13 => AwaitCommitted { after: TxId, wait_ms: u32, max_bytes: u32 },
-        /// From the writer of `epoch` to a learner that receives its stream. The learner has the segment that starts at `segment` up
-        /// to `upto`, which is all that had been sent when the writer first saw it. If the rest of its log is complete, it votes
-        /// again. Answered by Done once that is durable, also by a node that votes already. Refused as `Learner`, with what is
-        /// missing.
+        /// Tells a learner that it has caught up. Sent by the writer of `epoch`, whose stream the
+        /// learner is receiving. The learner has the segment that starts at `segment` up to `upto`,
+        /// which covers everything sent before the writer first saw the learner. If the rest of its
+        /// log is complete, it becomes a voter again and returns `Done` once that change is
+        /// durable. An existing voter also returns `Done`. Otherwise, the call fails with a
+        /// `Learner` fault that describes what is missing.
         14 => EndLearning { epoch: Epoch, segment: TxId, upto: TxId },
     }
 }
@@ -273,21 +294,22 @@ impl core::hash::Hash for Call {
 }
 
 wire_enum! {
-    /// Answers; refusals are [`crate::Fault`]s (`Fenced`, `OutOfSync`, `IdentityMismatch`, `Learner`, `Corrupt` ...).
+    /// A successful response. Rejections are sent as [`crate::Fault`]s, such as `Fenced`,
+    /// `OutOfSync`, `IdentityMismatch`, `Learner` or `Corrupt`.
     pub enum Response {
-        /// Done, and durable.
+        /// The call succeeded, and its effect is durable.
         0 => Done,
-        /// To GetState.
+        /// Response to `GetState`.
         1 => State { state: JournalState },
-        /// To NewEpoch.
+        /// Response to `NewEpoch`.
         2 => Promised { promise: Promise },
-        /// To PrepareRecovery.
+        /// Response to `PrepareRecovery`.
         3 => Prepared { prepared: Prepared },
-        /// To GetManifest.
+        /// Response to `GetManifest`.
         4 => Manifest { manifest: Manifest },
-        /// To ReadEdits, ReadSegment and AwaitCommitted.
+        /// Response to `ReadEdits`, `ReadSegment` and `AwaitCommitted`.
         5 => Edits { edits: Edits },
-        /// To ExchangeCounts.
+        /// Response to `ExchangeCounts`.
         6 => Counts { counts: Counts },
     }
 }
@@ -299,62 +321,65 @@ impl core::hash::Hash for Response {
 }
 
 wire_struct! {
-    /// A JournalNode in short.
+    /// A summary of a JournalNode's state.
     #[derive(Hash)]
     pub struct JournalState {
-        /// Node id.
+        /// The node ID, such as `jn1`.
         pub name: String,
-        /// Whose journal; `None` when unformatted.
+        /// The namespace that the journal belongs to, or `None` if the node is unformatted.
         pub info: Option<NamespaceInfo>,
-        /// Whether it votes.
+        /// Whether the node may vote.
         pub standing: Standing,
-        /// Highest epoch promised.
+        /// The highest epoch promised.
         pub promised: Epoch,
-        /// Epoch of the last segment started.
+        /// The epoch of the most recently started segment.
         pub writer: Epoch,
-        /// Highest commit mark known.
+        /// The highest known commit mark.
         pub committed: CommitMark,
-        /// Last txid on its disk.
+        /// The last txid on disk.
         pub last: TxId,
-        /// Its incarnation.
+        /// The node's current incarnation.
         pub incarnation: Incarnation,
     }
 }
 
 wire_struct! {
-    /// A promise.
+    /// A JournalNode's promise to reject writers from older epochs.
     #[derive(Hash)]
     pub struct Promise {
         /// The promised epoch.
         pub epoch: Epoch,
-        /// First txid of the newest segment that is not empty.
+        /// The first txid of the newest non-empty segment.
         pub last_segment: Option<TxId>,
-        /// Highest commit mark known.
+        /// The highest known commit mark.
         pub committed: CommitMark,
-        /// Who promises.
+        /// The incarnation of the node making the promise.
         pub incarnation: Incarnation,
-        /// What it knows of its peers.
+        /// The peer incarnations that the node knows.
         pub known: Vec<PeerCount>,
     }
 }
 
 wire_struct! {
-    /// What a node holds of the segment being recovered.
+    /// A node's state for the segment being recovered.
     #[derive(Hash)]
     pub struct Prepared {
-        /// The segment asked about.
+        /// The first txid of the requested segment.
         pub first: TxId,
-        /// The segment, if there is one. Of an empty one only `digest_before` matters.
+        /// The segment, if the node has it. For an empty segment, only `digest_before` is
+        /// meaningful.
         pub segment: Option<SegmentState>,
-        /// Epoch of the recovery it last accepted for that segment; 0 when none, or the segment is finalised.
+        /// The epoch of the last recovery that the node accepted for this segment. Zero if there
+        /// was none or the segment is finalized.
         pub accepted_in: Epoch,
-        /// Highest commit mark known.
+        /// The highest known commit mark.
         pub committed: CommitMark,
-        /// Where its log ends below the segment: the last finalised txid below `first`, with its digest.
+        /// The last finalized txid before `first`, with its digest. This is where the node's log
+        /// ends ahead of the segment.
         pub before: Option<CommitMark>,
-        /// Who answers.
+        /// The incarnation of the responding node.
         pub incarnation: Incarnation,
-        /// What it knows of its peers.
+        /// The peer incarnations that the node knows.
         pub known: Vec<PeerCount>,
     }
 }
@@ -362,82 +387,84 @@ wire_struct! {
 wire_struct! {
     /// The segments a node can serve.
     pub struct Manifest {
-        /// By first txid.
+        /// The segments, sorted by first txid.
         pub segments: Vec<SegmentState>,
-        /// Highest mark that agrees with its own log.
+        /// The highest commit mark that matches the node's own log.
         pub committed: CommitMark,
-        /// Segments with damaged records, which wait for repair.
+        /// Segments that contain corrupt records and are awaiting repair.
         pub damaged: Vec<TxId>,
     }
 }
 
 wire_struct! {
-    /// A run of records.
+    /// A run of consecutive records.
     pub struct Edits {
-        /// First txid of the run: the one asked for.
+        /// The first txid in the run, as requested.
         pub first: TxId,
-        /// How many; 0 only when the node has nothing newer that may be served.
+        /// The number of records. Zero only if the node has nothing newer that it may serve.
         pub count: u32,
-        /// [`Record`]s back to back.
+        /// The [`Record`]s, concatenated.
         pub records: Bytes,
-        /// Running digest before the run.
+        /// The running digest before the run.
         pub digest_before: LogDigest,
-        /// Running digest at its end.
+        /// The running digest at the end of the run.
         pub digest_end: LogDigest,
-        /// Highest mark that agrees with this node's own log.
+        /// The highest commit mark that matches this node's own log.
         pub committed: CommitMark,
-        /// Last txid of this node's log. After a restart it does not know whether what is behind `committed` is
-        /// committed, too.
+        /// The last txid in this node's log. After a restart, the node does not know whether the
+        /// edits past `committed` are committed as well.
         pub held: TxId,
     }
 }
 
 wire_struct! {
-    /// The answer between JournalNodes.
+    /// A JournalNode's response to `ExchangeCounts`.
     pub struct Counts {
-        /// Who answers.
+        /// The incarnation of the responding node.
         pub incarnation: Incarnation,
-        /// Whether it votes.
+        /// Whether the responding node may vote.
         pub standing: Standing,
-        /// What it knew of the caller before this call; `None`: nothing.
+        /// The incarnation that the node had recorded for the caller before this call, if any.
         pub known_of_you: Option<Incarnation>,
-        /// What it knows of all.
+        /// All incarnations that the node knows.
         pub known: Vec<PeerCount>,
-        /// Its promise.
+        /// The highest epoch that the node has promised.
         pub promised: Epoch,
     }
 }
 
-/// One record of a batch: `{length u32, crc32c u32, epoch u64, txid u64, op}`, little-endian; `length` counts the op
-/// only, `crc32c` covers everything else in the record. JournalNodes store the same bytes, so a record is encoded once, by its
-/// writer, and verified wherever it arrives. This module only finds where records begin.
+/// One record in a batch, laid out as little-endian
+/// `{length u32, crc32c u32, epoch u64, txid u64, op}`. `length` covers only the op, and `crc32c`
+/// covers every other field. JournalNodes store these bytes unchanged, so a record is encoded once
+/// by its writer and verified wherever it is received. This module only finds the record
+/// boundaries.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Record {
-    /// CRC32C as found; not checked here.
+    /// The stored CRC32C, which this module does not verify.
     pub crc: u32,
-    /// Epoch of the writer that made it.
+    /// The epoch of the writer that created the record.
     pub epoch: Epoch,
-    /// Its number.
+    /// The record's transaction ID.
     pub txid: TxId,
     /// The edit, encoded with its version (`codec::encode_kept`).
     pub op: Bytes,
 }
 
-/// The head of a record is the same in all versions.
+/// The record header is the same in all versions.
 const RECORD_VERSION: FormatVersion = FormatVersion::OLDEST;
 
-/// Iterates over the records of a batch without copying them. Ends after the first error.
+/// Iterates over the records in a batch without copying them. Stops after the first error.
 #[derive(Clone, Debug)]
 pub struct Records(Input);
 
 impl Records {
-    /// The records in `payload`.
+    /// Creates an iterator over the records in `payload`.
     #[must_use]
     pub fn new(payload: Bytes) -> Self {
         Self(Input::new(payload, RECORD_VERSION))
     }
 
-    /// Bytes not read yet.
+    /// The number of unread bytes.
     #[must_use]
     pub fn left(&self) -> usize {
         self.0.left()
@@ -529,7 +556,8 @@ mod tests {
         assert_eq!(first.op.as_ptr(), payload[RECORD_HEAD_LEN..].as_ptr());
         assert_eq!(walk.left(), payload.len() - RECORD_HEAD_LEN - 5);
         assert_eq!(walk.filter(Result::is_ok).count(), 2);
-        // Wherever the payload is cut, there is one error at the end, or none if the cut is between two records.
+        // Truncating the payload anywhere yields a single error at the end, or none if the cut
+        // falls on a record boundary.
         for length in 0..payload.len() {
             let walked: Vec<_> = Records::new(payload.slice(..length)).collect();
             let errors = walked.iter().filter(|record| record.is_err()).count();

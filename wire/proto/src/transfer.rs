@@ -1,4 +1,4 @@
-//! The protocol of DataNodes: headers of block streams, and the small calls beside them.
+//! The DataNode protocol: block stream headers and the small calls that complement them.
 
 use crate::client::{BlockToken, ReplicaTarget};
 use crate::datanode::StorageReport;
@@ -13,7 +13,7 @@ use hadal_types::{
     ReplicaState, StorageUuid, TraceContext, TxId, WriterCrc,
 };
 
-/// The protocol towards DataNodes.
+/// The protocol that DataNodes serve.
 pub struct TransferProtocol;
 
 impl Protocol for TransferProtocol {
@@ -23,166 +23,184 @@ impl Protocol for TransferProtocol {
     type Response = Response;
 }
 
-/// An open connection on which nothing was received for longer than this is not trusted. Its peer may have been killed and
-/// restarted, which shows only when the connection is used. Before a pipeline is set up over it, the peer must have answered.
+/// How long an open connection is trusted after it last received anything. The peer may have been
+/// killed and restarted, which only becomes apparent when the connection is used. After this long,
+/// the peer must respond before a pipeline is set up over the connection.
 pub const CONNECTION_TRUSTED_MS: u64 = 1_000;
 
-/// How long a node of a pipeline waits for the next acknowledgement if `nodes_behind` nodes follow it. The neighbour of a node
-/// that stalls must give up first, so that the right one is blamed. HDFS adds 5 s per node to 60 s.
+/// Returns how long a pipeline node with `nodes_behind` downstream nodes waits for the next
+/// acknowledgment. The node just upstream of a stalled node must time out first, so that the right
+/// node is blamed. HDFS uses 60 s plus 5 s per node.
 #[must_use]
 pub fn ack_timeout_ms(stream_timeout_ms: u64, nodes_behind: usize) -> u64 {
     let more = (stream_timeout_ms / 12).saturating_mul(nodes_behind as u64);
     stream_timeout_ms.saturating_add(more)
 }
 
-/// How long a connection that tolerates pauses may be silent, in milliseconds. An idle Java writer
-/// notices a pause only with its next heartbeat, up to half a stream timeout later.
+/// Returns how long a pause-tolerant connection may be silent, in milliseconds. An idle Java writer
+/// notices a pause only at its next heartbeat, up to half a stream timeout later.
 #[must_use]
 pub fn pause_timeout_ms(stream_timeout_ms: u64) -> u32 {
     u32::try_from(stream_timeout_ms.saturating_mul(2)).unwrap_or(u32::MAX)
 }
 
 wire_struct! {
-    /// Header of an append stream to a DataNode: a block is coming. Frames are
-    /// [`crate::frame::AppendFrame`]s whose `aux` is one little-endian CRC32C per chunk and whose payload is the
-    /// data; every node verifies, stores, and forwards the same bytes to the next target. The first
-    /// [`crate::frame::Ack`] (without a sequence) says that the whole pipeline
-    /// is set up, or which node is at fault. The next acks are cumulative over the whole pipeline.
+    /// The header of an append stream that writes a block to a DataNode. Each
+    /// [`crate::frame::AppendFrame`] carries the data as its payload and one little-endian CRC32C
+    /// per chunk in `aux`. Every node verifies the bytes, stores them, and forwards them unchanged
+    /// to the next target. The first [`crate::frame::Ack`], which has no sequence number, either
+    /// confirms that the whole pipeline is set up or identifies the node that failed. Later acks
+    /// are cumulative and cover the whole pipeline.
     pub struct WriteBlock {
-        /// Which pool.
+        /// The block pool that the block belongs to.
         pub pool: BlockPoolId,
-        /// Id and stamp; `length` is the bytes the replica holds already (recovery stages), else 0.
+        /// The block ID and generation stamp. `length` is the number of bytes that the replica
+        /// already holds in the recovery stages, and 0 otherwise.
         pub block: Block,
-        /// What kind of set-up.
+        /// The reason for setting up the pipeline.
         pub stage: WriteStage,
-        /// Storage to use at the receiver.
+        /// The storage to use on the receiving DataNode.
         pub storage: StorageUuid,
-        /// The rest of the pipeline, next first.
+        /// The downstream nodes, in pipeline order.
         pub targets: Vec<ReplicaTarget>,
         /// Data bytes per checksum.
         pub bytes_per_checksum: u32,
-        /// What HDFS's checksum of the file is computed from. `None`: the writer did not choose,
-        /// and HDFS's defaults apply. An existing replica keeps what it was created with.
+        /// The checksum settings from which HDFS's file checksum is computed. If `None`, HDFS's
+        /// defaults apply. An existing replica keeps the settings that it was created with.
         pub writer_crc: Option<WriterCrc>,
-        /// Who writes; zero for DataNode copies.
+        /// The writing client, or zero for a transfer between DataNodes.
         pub client: ClientId,
-        /// Whether finished replicas must be durable before the last ack. The default is true; in HDFS (`synconclose`) it is false.
+        /// Whether finalized replicas must be durable before the last ack. Defaults to true,
+        /// whereas HDFS's `synconclose` defaults to false.
         pub sync_on_close: bool,
-        /// Nodes wait for a silent neighbor for the whole stream timeout, as in HDFS, and not only
-        /// for the connection timeout. The writer must then detect killed nodes itself, and must
-        /// send no frame before the pipeline is set up.
+        /// Whether nodes wait the full stream timeout for a silent neighbor, as in HDFS, rather
+        /// than just the connection timeout. If so, the writer must detect killed nodes itself, and
+        /// must not send any frames until the pipeline is set up.
         pub tolerates_pauses: bool,
-        /// Block size of the file: room to reserve.
+        /// The file's block size, which determines how much space to reserve.
         pub expected_length: u64,
-        /// Right to write. Empty for copies: only DataNodes may send them.
+        /// Grants write access. Empty for transfers, which only DataNodes may send.
         pub token: BlockToken,
-        /// The caller's span, if it is traced.
+        /// The caller's span, if the write is traced.
         pub trace: Option<TraceContext>,
     }
 }
 
 wire_enum! {
-    /// Why a pipeline is set up.
+    /// The reason for setting up a pipeline.
     #[derive(Copy)]
     pub enum WriteStage {
-        /// A new block.
+        /// Creates a new block.
         0 => Create,
-        /// A finalised block reopened (append); the stamp is the new one, `old` the one on disk, `block.length` the
-        /// length on disk. Frames go on from there; the first may repeat bytes from a chunk's start.
+        /// Reopens a finalized block for append. The header's block has the new generation stamp
+        /// and the on-disk length, and `old` is the on-disk stamp. Frames continue from that
+        /// length, although the first may resend bytes from the start of a chunk.
         ///
-        /// If the stamp equals `old`, here or in `AppendRecovery`, the first DataNode gets a new one
-        /// from the NameNode. The writer may continue to name the block by `old`.
+        /// If the header's stamp equals `old`, here or in `AppendRecovery`, the first DataNode gets
+        /// a new one from the NameNode. The writer may keep referring to the block by `old`.
         1 => Append { old: GenerationStamp },
-        /// A pipeline that failed while streaming goes on: replicas are RBW under `old`, all hold at least
-        /// `acked` bytes and are cut back to it.
+        /// Resumes a pipeline that failed while streaming. The replicas are RBW with generation
+        /// stamp `old`. They all hold at least `acked` bytes and are truncated to that length.
         2 => StreamingRecovery { old: GenerationStamp, acked: u64 },
-        /// A pipeline that failed while closing: finalise under the new stamp at this length. No frame follows; the
-        /// first acknowledgement says that every node has done it.
+        /// Recovers a pipeline that failed while closing, by finalizing the replicas at `length`
+        /// with the new generation stamp. No frames follow. The first acknowledgment confirms that
+        /// every node has finished.
         3 => CloseRecovery { old: GenerationStamp, length: u64 },
-        /// A copy between DataNodes: the replica is TEMPORARY until finished.
+        /// Replicates a block between DataNodes. The new replica is TEMPORARY until the transfer
+        /// completes.
         4 => Copy,
-        /// The bytes so far, for a node that joins a running pipeline. The replica is RBW afterwards.
+        /// Sends the data written so far to a node that is joining a running pipeline. The new
+        /// replica ends up RBW.
         5 => TransferRbw,
-        /// An append whose set-up failed is set up again with a newer stamp: replicas are FINALIZED under `old`, or
-        /// RBW under a stamp since then, all of `block.length` bytes.
+        /// Retries a failed append setup with a newer generation stamp. Each replica is either
+        /// FINALIZED with stamp `old` or RBW with a later stamp, and all are `block.length` bytes
+        /// long.
         6 => AppendRecovery { old: GenerationStamp },
-        /// A copy for the balancer, limited to the balancing bandwidth. Once it is reported, the replica of `delete_hint` should be
-        /// deleted.
+        /// Copies a replica for the balancer, subject to the balancing bandwidth limit. Once the
+        /// new replica is reported, the one on `delete_hint` should be deleted.
         7 => Replace { delete_hint: DatanodeUuid },
     }
 }
 
 wire_struct! {
-    /// Header of a read stream. The answer is `{length u32, ReadReply}`, then Data frames (`aux` = checksums) and
-    /// a Finish or Abort frame.
+    /// The header of a read stream. The response is `{length u32, ReadReply}`, followed by `Data`
+    /// frames (with checksums in `aux`) and then a `Finish` or `Abort` frame.
     pub struct ReadBlock {
-        /// Which pool.
+        /// The block pool that the block belongs to.
         pub pool: BlockPoolId,
-        /// Id and the lowest stamp accepted.
+        /// The block ID and the lowest acceptable generation stamp.
         pub block: Block,
-        /// First byte wanted.
+        /// The block offset of the first byte to read.
         pub offset: u64,
-        /// How many.
+        /// The number of bytes to read.
         pub length: u64,
-        /// Right to read.
+        /// Grants read access.
         pub token: BlockToken,
-        /// The caller's span, if it is traced.
+        /// The caller's span, if the read is traced.
         pub trace: Option<TraceContext>,
     }
 }
 
 wire_struct! {
-    /// What precedes the data of a read.
+    /// The reply that precedes the data in a read stream.
     pub struct ReadReply {
         /// Data bytes per checksum.
         pub bytes_per_checksum: u32,
-        /// Where the first frame starts: the chunk boundary at or below the offset asked.
+        /// Where the first frame starts, which is the chunk boundary at or before the requested
+        /// offset.
         pub start: u64,
-        /// Where the last frame ends: past the range asked up to a chunk boundary or the end of the replica.
+        /// Where the last frame ends, which is the end of the requested range rounded up to a chunk
+        /// boundary or the end of the replica.
         pub end: u64,
-        /// Visible length of the replica.
+        /// The replica's visible length.
         pub visible_length: u64,
     }
 }
 
 wire_enum! {
-    /// Small calls to a DataNode.
+    /// A small call to a DataNode.
     pub enum Request {
-        /// How many bytes of a replica a reader may see.
+        /// Returns how many bytes of a replica are visible to readers.
         0 => GetVisibleLength { pool: BlockPoolId, block: Block, token: BlockToken },
-        /// First step of a block recovery: no writer may change the replica any more.
+        /// The first step of block recovery. Prevents writers from making further changes to the
+        /// replica.
         1 => InitReplicaRecovery { pool: BlockPoolId, block: Block, recovery_id: GenerationStamp },
-        /// Last step of a block recovery: the replica gets its new stamp and length.
+        /// The last step of block recovery. Sets the replica's new generation stamp and length.
         2 => UpdateReplica {
             pool: BlockPoolId,
             block: Block,
             recovery_id: GenerationStamp,
             new_length: u64,
-            /// As in [`crate::datanode::RecoveryWork::upgrade`].
+            /// See [`crate::datanode::RecoveryWork::upgrade`].
             upgrade: Option<TxId>,
         },
-        /// HDFS's checksum of the first `block.length` bytes, for the checksum of the file.
+        /// Returns HDFS's checksum of the first `block.length` bytes, which is used to compute the
+        /// file checksum.
         3 => GetBlockChecksum { pool: BlockPoolId, block: Block, kind: BlockChecksumKind, token: BlockToken },
-        /// Copy the bytes of an open replica to a node that joins its pipeline.
+        /// Copies an open replica to a node that is joining its pipeline.
         4 => TransferReplica { pool: BlockPoolId, block: Block, targets: Vec<ReplicaTarget>, token: BlockToken },
-        /// From the balancer: copy a FINALIZED replica to `target`, to replace the one on `delete_hint` (HDFS's replaceBlock and
-        /// copyBlock in one). Answered when the target has it. This deletes nothing: the target reports the copy with the hint,
-        /// and the NameNode decides. `Busy` when too many copies for the balancer are under way.
+        /// Copies a FINALIZED replica to `target` for the balancer, to replace the one on
+        /// `delete_hint` (HDFS's replaceBlock and copyBlock combined). Returns once the target has
+        /// the replica. The call deletes nothing: the target reports the new replica along with the
+        /// hint, and the NameNode decides what to delete. Fails with `Busy` if too many balancer
+        /// transfers are in progress.
         5 => ReplaceBlock {
             pool: BlockPoolId,
             block: Block,
             target: ReplicaTarget,
             delete_hint: DatanodeUuid,
         },
-        /// Access to the file of a finished replica, for a reader on the DataNode's own host (HDFS: short-circuit read).
+        /// Gives a reader on the DataNode's own host access to a finalized replica's files (HDFS:
+        /// short-circuit read).
         6 => OpenLocal { pool: BlockPoolId, block: Block, token: BlockToken },
-        /// State of the DataNode and its volumes (HDFS's getDatanodeInfo and getVolumeReport).
+        /// Returns the state of the DataNode and its volumes (HDFS's getDatanodeInfo and
+        /// getVolumeReport).
         7 => GetDatanodeInfo,
     }
 }
 
 impl Request {
-    /// The block pool of the block that it is about. `None` if it is not about a block.
+    /// Returns the block pool that the request refers to, or `None` if it does not involve a block.
     #[must_use]
     pub fn pool(&self) -> Option<&BlockPoolId> {
         match self {
@@ -199,173 +217,179 @@ impl Request {
 }
 
 wire_enum! {
-    /// Answers of a DataNode.
+    /// A DataNode's response to a call.
     pub enum Response {
-        /// To GetVisibleLength.
+        /// Response to `GetVisibleLength`.
         0 => VisibleLength { length: u64 },
-        /// To InitReplicaRecovery; `None` when there is no such replica.
+        /// Response to `InitReplicaRecovery`. `info` is `None` if there is no such replica.
         1 => ReplicaInfo { info: Option<ReplicaInfo> },
-        /// To UpdateReplica.
+        /// Response to `UpdateReplica`.
         2 => Updated { storage: StorageUuid },
-        /// To GetBlockChecksum.
+        /// Response to `GetBlockChecksum`.
         3 => Checksum { checksum: BlockChecksum },
-        /// To TransferReplica and ReplaceBlock.
+        /// Response to `TransferReplica` and `ReplaceBlock`.
         4 => Done,
-        /// To OpenLocal.
+        /// Response to `OpenLocal`.
         5 => Local { local: LocalReplica },
-        /// To GetDatanodeInfo.
+        /// Response to `GetDatanodeInfo`.
         6 => DatanodeInfo { info: DatanodeInfo },
     }
 }
 
 wire_enum! {
-    /// How the CRCs of a block become one value (HDFS: `BlockChecksumType`).
+    /// How a block's CRCs are combined into one value (HDFS: `BlockChecksumType`).
     #[derive(Copy)]
     pub enum BlockChecksumKind {
-        /// The MD5 of all of them, big-endian.
+        /// The MD5 of all the CRCs, each in big-endian order.
         0 => Md5OfCrcs,
-        /// The CRC of the whole block. It does not depend on how many bytes each CRC covers.
+        /// The CRC of the whole block, which is independent of the chunk size.
         1 => CompositeCrc,
     }
 }
 
 wire_struct! {
-    /// HDFS's checksum of a block, and what it depends on.
+    /// HDFS's checksum of a block, along with the parameters used to compute it.
     pub struct BlockChecksum {
-        /// 16 bytes of an MD5, or 4 of a big-endian CRC (none for an empty block).
+        /// A 16-byte MD5 or a 4-byte big-endian CRC. The CRC is omitted for an empty block.
         pub value: Bytes,
-        /// The function that the writer of the block chose.
+        /// The CRC algorithm that the block's writer chose.
         pub crc_type: CrcType,
         /// Data bytes per CRC.
         pub bytes_per_crc: u32,
-        /// How many CRCs the whole replica has.
+        /// The number of CRCs in the whole replica.
         pub crcs_per_block: u64,
     }
 }
 
 wire_struct! {
-    /// A DataNode as it sees itself.
+    /// A DataNode's description of itself.
     pub struct DatanodeInfo {
-        /// Identity.
+        /// The DataNode's persistent identity.
         pub uuid: DatanodeUuid,
-        /// Whose data it holds; with several nameservices, those of the first one that it has met.
+        /// The namespace whose data the DataNode stores. With several nameservices, this is the
+        /// first one that it contacted.
         pub namespace: NamespaceInfo,
-        /// Software version.
+        /// The version of the running binary.
         pub software: String,
-        /// How long its process has been running, in milliseconds.
+        /// How long the process has been running, in milliseconds.
         pub uptime_ms: u64,
-        /// Open block streams.
+        /// The number of open block streams.
         pub streams: u32,
-        /// Copies to other DataNodes under way.
+        /// The number of transfers to other DataNodes in progress.
         pub copies: u32,
-        /// Its volumes in use.
+        /// The volumes in use.
         pub volumes: Vec<VolumeInfo>,
-        /// Data directories that failed.
+        /// The data directories that have failed.
         pub failed: Vec<FailedVolume>,
-        /// Whom it serves.
+        /// The NameNodes that this DataNode serves.
         pub namenodes: Vec<ServedNamenode>,
-        /// Its block pools, one for each nameservice that it has met.
+        /// One block pool for each nameservice that the DataNode has contacted.
         pub pools: Vec<PoolInfo>,
     }
 }
 
 wire_struct! {
-    /// What a DataNode holds of one block pool.
+    /// A DataNode's usage for one block pool.
     pub struct PoolInfo {
-        /// Which pool.
+        /// The block pool ID.
         pub pool: BlockPoolId,
-        /// The nameservice that it belongs to; empty if that has no name.
+        /// The nameservice that the pool belongs to. Empty if the nameservice is unnamed.
         pub nameservice: String,
-        /// Bytes of its replicas.
+        /// Bytes used by the pool's replicas.
         pub used: u64,
-        /// Number of its replicas.
+        /// The number of replicas in the pool.
         pub blocks: u64,
     }
 }
 
 wire_struct! {
-    /// One data directory of a DataNode.
+    /// A data directory on a DataNode.
     pub struct VolumeInfo {
-        /// Where.
+        /// The path of the directory.
         pub dir: String,
-        /// In numbers.
+        /// Usage statistics.
         pub report: StorageReport,
-        /// Bytes left to other programs (`datanode.reserved`).
+        /// Bytes reserved for other programs (`datanode.reserved`).
         pub reserved: u64,
-        /// Bytes set aside for open replicas to grow.
+        /// Bytes reserved for replicas that are being written.
         pub reserved_for_replicas: u64,
     }
 }
 
 wire_struct! {
-    /// A data directory that failed.
+    /// A data directory that has failed.
     pub struct FailedVolume {
-        /// Where.
+        /// The path of the directory.
         pub dir: String,
-        /// Why.
+        /// The error that caused the failure.
         pub reason: String,
     }
 }
 
 wire_struct! {
-    /// A NameNode as one of its DataNodes sees it.
+    /// A DataNode's view of a NameNode.
     pub struct ServedNamenode {
-        /// Node id.
+        /// The node ID, such as `nn1`.
         pub name: String,
-        /// The block pool of its nameservice; empty until the DataNode has met that.
+        /// The block pool of the NameNode's nameservice. Empty until the DataNode has contacted
+        /// that nameservice.
         pub pool: BlockPoolId,
-        /// The DataNode is registered there.
+        /// Whether the DataNode is registered with this NameNode.
         pub registered: bool,
-        /// The DataNode obeys it.
+        /// Whether the DataNode accepts commands from this NameNode.
         pub active: bool,
     }
 }
 
 wire_struct! {
-    /// Tells a reader on the DataNode's own host how to open a finished replica in files of its own, and their layout.
+    /// Tells a reader on the DataNode's own host how to open a finalized replica that is stored in
+    /// its own files, and how those files are laid out.
     ///
-    /// The reader connects to the Unix socket `socket` (a name in Linux's abstract namespace), writes `ticket`
-    /// (sixteen bytes, little-endian) and receives one byte with read-only descriptors of the data file and the meta file.
-    /// A ticket works once, and for some seconds. The right to read is checked before a ticket is issued.
+    /// The reader connects to the Unix socket `socket` (a name in Linux's abstract namespace) and
+    /// writes `ticket` as 16 little-endian bytes. It receives one byte that carries read-only
+    /// descriptors for the data file and the meta file. A ticket can be used only once and expires
+    /// after a few seconds. Read permission is checked before the ticket is issued.
     ///
-    /// The data file has the first `whole` bytes of the block. Each `group` bytes of them have a head in the meta file, at
-    /// `first_head + g * head` for group `g`, which begins with a little-endian CRC32C per chunk.
-    /// The rest of the block is in a tail record at `tail` of the meta file: a page of 4096 bytes with the
-    /// checksums from byte 64 on, then the data. A stored checksum is xored with [`hadal_types::chunk_salt`].
+    /// The data file holds the first `whole` bytes of the block, divided into groups of `group`
+    /// bytes. The header for group `g` is at `first_head + g * head` in the meta file and starts
+    /// with one little-endian CRC32C per chunk. The rest of the block is in a tail record at offset
+    /// `tail` in the meta file. That record is a 4096-byte page, with checksums starting at byte
+    /// 64, followed by the data. Stored checksums are XORed with [`hadal_types::chunk_salt`].
     pub struct LocalReplica {
-        /// Name of the socket.
+        /// The name of the Unix socket.
         pub socket: String,
-        /// Ticket to send there.
+        /// The ticket to send on that socket.
         pub ticket: u128,
-        /// Length and stamp of the replica.
+        /// The replica's length and generation stamp.
         pub block: Block,
         /// Data bytes per checksum.
         pub bytes_per_checksum: u32,
-        /// Bytes of the block in groups.
+        /// The number of bytes stored in groups in the data file.
         pub whole: u64,
-        /// Offset of the first head.
+        /// The offset of the first group header in the meta file.
         pub first_head: u64,
-        /// Bytes of a group's head.
+        /// The size of a group header, in bytes.
         pub head: u32,
-        /// Data bytes of a group.
+        /// Data bytes per group.
         pub group: u32,
-        /// Offset of the tail record; unused when `whole` is all.
+        /// The offset of the tail record. Unused if `whole` covers the entire block.
         pub tail: u64,
-        /// Whether to read through the page cache: this replica was opened lately, so its bytes are worth keeping in memory.
-        /// Otherwise it should be read with `O_DIRECT`, if the file system can do that; for this all offsets above are multiples
-        /// of 4096. This is advice only: the bytes are the same either way.
+        /// Whether to read through the page cache. Set if the replica was opened recently, which
+        /// makes it worth keeping in memory. Otherwise, the reader should use `O_DIRECT` if the
+        /// file system supports it. All of the offsets above are multiples of 4096 to allow that.
+        /// This is only a hint, and the data is the same either way.
         pub cached: bool,
     }
 }
 
 wire_struct! {
-    /// A replica as block recovery sees it.
+    /// A replica's state, as reported during block recovery.
     pub struct ReplicaInfo {
-        /// Id, stamp, length on disk.
+        /// The block ID, generation stamp and on-disk length.
         pub block: Block,
-        /// State before recovery began.
+        /// The replica's state before recovery began.
         pub state: ReplicaState,
-        /// Where.
+        /// The storage that holds the replica.
         pub storage: StorageUuid,
     }
 }

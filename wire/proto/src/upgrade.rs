@@ -1,58 +1,63 @@
-//! Rolling upgrades, as far as several protocols speak of them.
+//! Rolling upgrade types that are shared by several protocols.
 
 use crate::{wire_enum, wire_struct};
 use hadal_types::{BlockId, FormatVersion, GenerationStamp, TxId};
 
 wire_struct! {
-    /// A rolling upgrade that an operator prepared and has not finalized: the cluster can still go back.
+    /// A rolling upgrade that has been prepared but not finalized, so the cluster can still roll
+    /// back.
     #[derive(Copy)]
     pub struct OpenUpgrade {
-        /// When it was prepared, in ms since 1970.
+        /// When the upgrade was prepared, in milliseconds since the Unix epoch.
         pub started_ms: u64,
-        /// The edit that began it. It names the upgrade.
+        /// The txid of the edit that started the upgrade, which also serves as its ID.
         pub txid: TxId,
-        /// The last block id that had been handed out then. Only blocks up to this one are needed to go back.
+        /// The last block ID allocated before the upgrade started. A rollback needs only the blocks
+        /// up to this one.
         pub last_block: BlockId,
     }
 }
 
 wire_struct! {
-    /// An upgrade that an operator took back. DataNodes bring back what they set aside for it.
+    /// An upgrade that an operator rolled back. DataNodes restore the replicas that they set aside
+    /// for it.
     #[derive(Copy)]
     pub struct RolledBack {
-        /// The edit that began the upgrade.
+        /// The txid of the edit that started the upgrade.
         pub upgrade: TxId,
-        /// The last generation stamp that the namespace had handed out in the state to which it went back. A replica with a newer one
-        /// was changed since.
+        /// The last generation stamp allocated as of the rollback point. A replica with a newer
+        /// stamp has been modified since then.
         pub last_stamp: GenerationStamp,
-        /// The last generation stamp that may have been handed out until it went back. Newer ones are of what was written afterwards.
+        /// The last generation stamp that may have been allocated before the rollback. Newer stamps
+        /// belong to data written after it.
         pub given_up_stamp: GenerationStamp,
     }
 }
 
 wire_enum! {
-    /// What an operator wants of a rolling upgrade.
+    /// A rolling upgrade command.
     #[derive(Copy)]
     pub enum UpgradeAction {
-        /// Ask.
+        /// Query the status of the upgrade.
         0 => Query,
-        /// Begin one.
+        /// Start an upgrade.
         1 => Prepare,
-        /// End it for good: there is no way back afterwards.
+        /// Finalize the upgrade, after which it cannot be rolled back.
         2 => Finalize,
     }
 }
 
 wire_struct! {
-    /// How far a rolling upgrade is.
+    /// The status of a rolling upgrade.
     pub struct UpgradeStatus {
-        /// The one that is open, or that this call ended.
+        /// The upgrade in progress, or the one that this call finalized.
         pub upgrade: Option<OpenUpgrade>,
-        /// When this call ended it, in ms since 1970.
+        /// When this call finalized the upgrade, in milliseconds since the Unix epoch.
         pub finalized_ms: Option<u64>,
-        /// A NameNode has the image for a rollback, so that the new software may be started.
+        /// Whether a NameNode has the rollback image, meaning that it is safe to start the new
+        /// software.
         pub has_image: bool,
-        /// The version in which the namespace is stored.
+        /// The format version in which the namespace is stored.
         pub format: FormatVersion,
     }
 }

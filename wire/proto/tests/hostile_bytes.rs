@@ -1,4 +1,5 @@
-//! No input makes a decoder panic, and every message has exactly one encoding: whatever is decoded encodes to the same bytes.
+//! Checks that no input makes a decoder panic, and that encodings are canonical: anything that
+//! decodes re-encodes to the same bytes.
 
 use bytes::Bytes;
 use hadal_proto::frame::{Ack, Answer, Prelude};
@@ -8,10 +9,10 @@ use hadal_proto::{
 };
 use hadal_types::FormatVersion;
 
-/// Has everything that older versions have.
+/// The newest version is a superset of all older ones.
 const VERSION: FormatVersion = FormatVersion::NEWEST;
 
-/// A small seeded generator: the same inputs in every run.
+/// A small seeded generator, so that every run uses the same inputs.
 struct Rng(u64);
 
 impl Rng {
@@ -22,7 +23,8 @@ impl Rng {
         self.0
     }
 
-    /// Bytes that look like messages more often than noise does: small numbers, zero runs, now and then anything.
+    /// Generates bytes that are more likely than uniform noise to be a valid message: mostly zeros
+    /// and small numbers, with the occasional arbitrary byte.
     fn bytes(&mut self) -> Vec<u8> {
         let length = self.next() % 200;
         (0..length)
@@ -36,7 +38,8 @@ impl Rng {
     }
 }
 
-/// Decodes the value with which `bytes` begin, if there is one, and checks that it encodes to the same bytes.
+/// Tries to decode a value from the start of `bytes`, and checks that it re-encodes to the same
+/// bytes.
 fn try_one<T: Wire + PartialEq + std::fmt::Debug>(bytes: &Bytes) -> Option<T> {
     let mut input = Input::new(bytes.clone(), VERSION);
     let value = T::decode(&mut input).ok()?;
@@ -50,7 +53,7 @@ fn try_one<T: Wire + PartialEq + std::fmt::Debug>(bytes: &Bytes) -> Option<T> {
     Some(value)
 }
 
-/// Feeds `count` inputs; returns how many decoded.
+/// Decodes `count` random inputs and returns how many were valid.
 fn feed<T: Wire + PartialEq + std::fmt::Debug>(seed: u64, count: u32) -> u32 {
     let mut rng = Rng(seed);
     let inputs = (0..count).map(|_| Bytes::from(rng.bytes()));
@@ -58,10 +61,11 @@ fn feed<T: Wire + PartialEq + std::fmt::Debug>(seed: u64, count: u32) -> u32 {
     decoded.count() as u32
 }
 
-/// These variants hold addresses as text, which random bytes never form.
+/// These variants contain textual addresses, which random bytes never produce.
 const WITH_ADDRESSES: [&str; 3] = ["Register", "ReplaceBlock", "TriggerBlockReportTo"];
 
-/// Decodes random values of every variant. Flips each bit of their encodings, and cuts them at each byte.
+/// Decodes random values of every variant, then flips each bit of their encodings and truncates
+/// them at each byte.
 fn feed_variants<T: Wire + PartialEq + std::fmt::Debug>(variants: &[(u8, &str)]) {
     let mut rng = Rng(0x9e37_79b9_7f4a_7c15);
     for (tag, name) in variants {
@@ -69,7 +73,7 @@ fn feed_variants<T: Wire + PartialEq + std::fmt::Debug>(variants: &[(u8, &str)])
         for _ in 0..200_000 {
             let mut bytes = vec![*tag];
             bytes.extend(rng.bytes());
-            // Long messages need many valid bytes, and zeros are valid most often.
+            // Long messages need many valid bytes, and zero is the byte most likely to be valid.
             bytes.extend((0..rng.next() % 300).map(|_| match rng.next() % 32 {
                 0 => 1,
                 _ => 0,
@@ -178,7 +182,8 @@ hostile! {
     random_bytes_as_image_reply: image::ImageReply,
 }
 
-/// A record with a wrong length ends the iteration, and is never read past the end of the batch.
+/// A record with a bad length stops the iteration and never causes a read past the end of the
+/// batch.
 #[test]
 fn records_never_reach_past_their_batch() {
     let mut rng = Rng(0x9e37_79b9_7f4a_7c15);
@@ -203,7 +208,7 @@ fn a_prelude_needs_its_magic() {
 
 #[test]
 fn a_large_count_in_a_short_message_is_refused() {
-    // A list that claims four billion entries in a message of a few bytes.
+    // A message of a few bytes whose list claims to have four billion entries.
     let request = client::Request::ReportBadBlocks { blocks: Vec::new() };
     let mut bytes = encode(&request, VERSION).to_vec();
     let at = bytes.len() - 4;

@@ -1,41 +1,43 @@
-//! The bytes of a token: id of its key, block, access, age, DataNodes for new replicas, user, and the HMAC of all that. Numbers are
-//! little-endian.
+//! The token encoding: the key ID, block, access level, age, DataNodes for new replicas and user,
+//! followed by an HMAC over all of them. Numbers are little-endian.
 
 use alloc::vec::Vec;
 use hadal_proto::client::BlockToken;
 use hadal_types::{BlockId, GenerationStamp};
 
-/// Bytes of an HMAC-SHA256.
+/// The length of an HMAC-SHA256, in bytes.
 const MAC_LEN: usize = 32;
 
-/// What a user may do with a block. Each access includes all smaller ones.
+/// What a user may do with a block. Each access level includes all lower ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Access {
-    /// Read it.
+    /// Read the block.
     Read,
-    /// Write it under generation stamps up to this one, and read it: whoever continues a block needs its last chunk.
+    /// Write the block with any generation stamp up to this one. This includes read access, because
+    /// a writer that resumes a block needs its last chunk.
     ///
-    /// Without the limit a writer could make stamps up. A NameNode that hears of one that it never gave out must believe that
-    /// its metadata were set back, and stops all changes.
+    /// Without the limit, a writer could invent generation stamps. A NameNode that sees a stamp it
+    /// never issued must assume that its metadata is stale, and it stops accepting changes.
     Write(GenerationStamp),
 }
 
-/// A token, taken apart. Nothing in it can be trusted before its HMAC was checked.
+/// A parsed token. None of its fields can be trusted until the HMAC has been verified.
 pub(crate) struct Content<'a> {
     pub(crate) key: u64,
     pub(crate) block: BlockId,
     pub(crate) access: Access,
-    /// How long the key was still valid when it signed, in milliseconds. That tells the age of the token without a time of day.
+    /// The key's remaining validity at signing time, in milliseconds. This gives the token's age
+    /// without relying on wall-clock time.
     pub(crate) left_ms: u64,
     datanodes: &'a [u8],
     pub(crate) user: &'a [u8],
-    /// All of the above, as it was signed.
+    /// The signed bytes, which cover all of the fields above.
     pub(crate) signed: &'a [u8],
     pub(crate) mac: &'a [u8; MAC_LEN],
 }
 
 impl<'a> Content<'a> {
-    /// `None` if the token is too short.
+    /// Parses a token, or returns `None` if it is too short.
     pub(crate) fn of(token: &'a BlockToken) -> Option<Self> {
         let (signed, mac) = token.bytes.split_last_chunk()?;
         let (key, rest) = signed.split_first_chunk()?;
@@ -60,7 +62,7 @@ impl<'a> Content<'a> {
         })
     }
 
-    /// Whether the token creates replicas on this DataNode.
+    /// Returns whether the token allows creating a replica on `datanode`.
     pub(crate) fn creates_on(&self, datanode: &str) -> bool {
         let mut rest = self.datanodes;
         while let Some((length, after)) = rest.split_first()
@@ -75,17 +77,17 @@ impl<'a> Content<'a> {
     }
 }
 
-/// What a token says.
+/// The rights that a token grants.
 pub(crate) struct Grant<'a> {
     pub(crate) user: &'a str,
     pub(crate) block: BlockId,
     pub(crate) access: Access,
-    /// The names of DataNodes, each with its length before it.
+    /// Length-prefixed DataNode names.
     pub(crate) datanodes: Vec<u8>,
 }
 
-/// Names as [`Grant::datanodes`] has them. What is too long is left out: certificates allow names of 64 bytes, and a pipeline has a
-/// few of them.
+/// Encodes names for [`Grant::datanodes`], skipping any that do not fit. In practice they all fit,
+/// because certificates limit names to 64 bytes and a pipeline has only a few nodes.
 pub(crate) fn encode_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<u8> {
     let mut out = Vec::new();
     for name in names {
@@ -100,7 +102,7 @@ pub(crate) fn encode_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<
 }
 
 impl Grant<'_> {
-    /// The part of the token that is signed, with room for the HMAC.
+    /// Encodes the part of the token that is signed, reserving room for the HMAC.
     pub(crate) fn to_sign(&self, key: u64, left_ms: u64) -> Vec<u8> {
         let (kind, stamp) = match self.access {
             Access::Read => (0, 0),

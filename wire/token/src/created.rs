@@ -1,28 +1,31 @@
-//! Remembers which blocks were created, so that no token creates a replica twice.
+//! Tracks which blocks have been created, so that a token cannot create the same replica twice.
 
 use alloc::collections::BTreeSet;
 use hadal_types::{BlockId, Tick};
 
-/// How long after it was signed a token creates replicas, in milliseconds. Writers do that at once.
+/// How long after signing a token can be used to create replicas, in milliseconds. Writers normally
+/// do so immediately.
 pub(crate) const CREATE_MS: u64 = 120_000;
-/// Most blocks in each of the two sets: they take about 20 MB.
+/// The maximum number of blocks in each of the two sets, which takes about 20 MB.
 const BLOCKS_MAX: usize = 1 << 20;
-/// Ages of tokens are known up to this many milliseconds: they are rounded, and keys take different times to arrive.
+/// The margin of error in a token's age, in milliseconds. Ages are rounded, and keys take varying
+/// amounts of time to arrive.
 const AGE_ERROR_MS: u64 = 10;
 
-/// The blocks that were created here since a certain moment. Tokens from before that moment create nothing: nobody knows whether
-/// they did already. So nobody can use a token again after a restart, either.
+/// The blocks created on this DataNode since a cutoff time. Tokens signed before the cutoff cannot
+/// create replicas, because there is no record of whether they have already been used. This also
+/// prevents reusing a token after a restart.
 pub(crate) struct Created {
-    /// Everything since then is known.
+    /// The cutoff. Every block created since then is in one of the two sets.
     since: Tick,
     earlier: BTreeSet<BlockId>,
-    /// When `recent` began.
+    /// When the `recent` set was started.
     turned: Tick,
     recent: BTreeSet<BlockId>,
 }
 
 impl Created {
-    /// Begins to remember.
+    /// Starts tracking at `now`.
     pub(crate) fn new(now: Tick) -> Self {
         Self {
             since: now,
@@ -32,12 +35,12 @@ impl Created {
         }
     }
 
-    /// Whether a token of this age is too old.
+    /// Returns whether a token of this age is too old to create a replica.
     pub(crate) fn is_too_old(&self, now: Tick, age_ms: u64) -> bool {
         age_ms > CREATE_MS.min(now.ms_since(self.since) + AGE_ERROR_MS)
     }
 
-    /// Notes that a block is created. `false` if it was before.
+    /// Records the creation of a block. Returns `false` if it was already created.
     pub(crate) fn insert(&mut self, now: Tick, block: BlockId) -> bool {
         if now.ms_since(self.turned) > CREATE_MS || self.recent.len() >= BLOCKS_MAX {
             self.earlier = core::mem::take(&mut self.recent);

@@ -1,17 +1,22 @@
-//! Block tokens: a NameNode signs what a user may do with a block, and DataNodes check that before they do it.
+//! Block tokens. A NameNode signs a statement of what a user may do with a block, and DataNodes
+//! verify it before performing an operation.
 //!
-//! A token names a block, a user, and whether the user may write, and up to which generation stamp. A [`Signer`] signs it with
-//! HMAC-SHA256. Each NameNode has keys of its own, and gives them to the DataNodes that are registered with it, active or not.
-//! So the tokens of a NameNode that died stay valid, and those of its successor are known in advance.
+//! A token specifies a block, a user, whether the user may write, and the highest generation stamp
+//! allowed for writes. A [`Signer`] signs it with HMAC-SHA256. Every NameNode, active or not, has
+//! its own keys and sends them to the DataNodes that are registered with it. Tokens from a failed
+//! NameNode therefore stay valid, and DataNodes already have its successor's keys.
 //!
-//! * **A token is valid for as long as its key is.** DataNodes are told how long that still is. So nothing depends on the
-//!   time of day, on which machines may disagree.
-//! * **A key is with the DataNodes long before it signs** ([`Signer::rotate`]).
-//! * **A token creates a replica only where the NameNode wants it, soon, and once** ([`Verifier::admit_new`]). Who has closed a file
-//!   cannot add to its replicas.
-//! * **A token does not name the block pool.** A DataNode takes keys only from the NameNodes of its own pool.
+//! * **A token is valid for as long as its key is.** DataNodes are sent each key's remaining
+//!   validity, so nothing depends on wall clocks, which may differ between machines.
+//! * **DataNodes receive a key long before it is used for signing** ([`Signer::rotate`]).
+//! * **A token can create a replica only on the DataNodes that the NameNode chose, only soon after
+//!   it was signed, and only once** ([`Verifier::admit_new`]). A client that has closed a file
+//!   cannot add replicas to it.
+//! * **A token does not specify the block pool.** A DataNode accepts keys only from the NameNodes
+//!   of its own pool.
 //!
-//! Whoever has a token can read with it again. DataNodes compare its user with the name in a client's certificate.
+//! A token can be reused for reads by any client that holds it. DataNodes compare the token's user
+//! with the name in the client's certificate.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
@@ -28,7 +33,7 @@ pub use verifier::{Refusal, Verifier};
 use hadal_proto::datanode::KeySecret;
 use hmac::{Hmac, Mac};
 
-/// HMAC-SHA256 with a key. Clones start with the key already mixed in, which saves half of the work.
+/// A keyed HMAC-SHA256. Clones start with the key already mixed in, which saves half the work.
 type Keyed = Hmac<sha2::Sha256>;
 
 fn keyed(secret: &KeySecret) -> Keyed {

@@ -1,4 +1,4 @@
-//! The NameNode's side.
+//! Token signing, which runs on the NameNode.
 
 use crate::content::{Access, Grant, encode_names};
 use crate::{Keyed, keyed};
@@ -9,11 +9,12 @@ use hadal_proto::datanode::{BlockKey, KeySecret};
 use hadal_types::{BlockId, GenerationStamp, Tick};
 use hmac::Mac;
 
-/// Signs tokens with keys that take turns. Each key signs for the duration of `life_ms`, and its tokens are valid for as long
-/// again after that.
+/// Signs tokens with rotating keys. Each key signs for `life_ms`, and its tokens remain valid for
+/// another `life_ms` after that.
 pub struct Signer {
     life_ms: u64,
-    /// The newest first: one that does not sign yet, the one that does, and older ones with valid tokens.
+    /// The keys, newest first: the next key, the current key, and older keys whose tokens are still
+    /// valid.
     keys: VecDeque<Key>,
 }
 
@@ -21,7 +22,7 @@ struct Key {
     id: u64,
     secret: KeySecret,
     keyed: Keyed,
-    /// It signs from then on.
+    /// When this key starts signing.
     since: Tick,
 }
 
@@ -40,15 +41,15 @@ impl Key {
         }
     }
 
-    /// When its tokens expire.
+    /// Returns when this key's tokens expire.
     fn end(&self, life_ms: u64) -> Tick {
         self.since.after_ms(life_ms.saturating_mul(2))
     }
 }
 
 impl Signer {
-    /// Starts with new keys. Each token will be valid for `life_ms` at least and for twice as long at most. `random` returns
-    /// random bits of cryptographic quality.
+    /// Creates a signer with fresh keys. Each token is valid for between one and two times
+    /// `life_ms`. `random` must return cryptographically secure random bits.
     #[must_use]
     pub fn new(now: Tick, life_ms: u64, mut random: impl FnMut() -> u64) -> Self {
         let mut signer = Self {
@@ -59,8 +60,9 @@ impl Signer {
         signer
     }
 
-    /// Lets the next key sign when it is its turn, and makes its successor. So DataNodes have a key for a whole `life_ms`
-    /// before it signs. To be called before anything else is asked of the signer.
+    /// Activates the next key when its time comes, and generates its successor. DataNodes thus have
+    /// each key for a full `life_ms` before it signs anything. Call this before any other use of
+    /// the signer.
     pub fn rotate(&mut self, now: Tick, mut random: impl FnMut() -> u64) {
         while let Some(newest) = self.keys.front().filter(|newest| newest.since <= now) {
             let since = newest.since.after_ms(self.life_ms);
@@ -70,13 +72,13 @@ impl Signer {
         self.keys.retain(|key| now < key.end(life_ms));
     }
 
-    /// When [`Self::rotate`] has something to do again.
+    /// Returns when [`Self::rotate`] next needs to be called.
     #[must_use]
     pub fn rotates_at(&self) -> Tick {
         self.keys.front().map_or(Tick(0), |newest| newest.since)
     }
 
-    /// A token with which `user` may access `block`. It creates no replica.
+    /// Signs a token that lets `user` access `block`. The token cannot create replicas.
     #[must_use]
     pub fn sign(&self, now: Tick, user: &str, block: BlockId, access: Access) -> BlockToken {
         self.sign_grant(
@@ -90,7 +92,8 @@ impl Signer {
         )
     }
 
-    /// A token with which `user` may create the replicas of a new block on these DataNodes, each once, and write them.
+    /// Signs a token that lets `user` create and write a new block's replicas, once on each of the
+    /// given DataNodes.
     #[must_use]
     pub fn sign_new<'a>(
         &self,
@@ -123,7 +126,8 @@ impl Signer {
         }
     }
 
-    /// All keys with valid tokens now or later, for DataNodes.
+    /// Returns the keys to send to DataNodes, which are all those whose tokens are or will be
+    /// valid.
     #[must_use]
     pub fn keys(&self, now: Tick) -> Vec<BlockKey> {
         let keys = self.keys.iter().map(|key| BlockKey {

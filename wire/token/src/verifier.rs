@@ -1,4 +1,4 @@
-//! The DataNode's side.
+//! Token verification, which runs on the DataNode.
 
 use crate::content::{Access, Content};
 use crate::created::Created;
@@ -11,65 +11,69 @@ use hadal_types::{BlockId, GenerationStamp, Tick};
 use hmac::Mac;
 use thiserror::Error;
 
-/// Most keys that are kept. A NameNode has three; only those of earlier processes add up.
+/// The maximum number of keys to keep. A NameNode has only three at a time, but keys from earlier
+/// processes accumulate.
 const KEYS_MAX: usize = 1_024;
-/// How long an expired key is kept, so that its tokens are called expired and not unknown.
+/// How long an expired key is kept, so that its tokens are reported as expired rather than unknown.
 const EXPIRED_KEPT_MS: u64 = 24 * 3_600_000;
 
-/// Why a token does not allow an operation. The message continues `its block token ...`.
+/// The reason a token does not allow an operation. Each message completes a sentence whose subject
+/// is the block token.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Refusal {
-    /// There is none.
+    /// No token was sent.
     #[error("is missing")]
     Missing,
-    /// This DataNode does not know the key: its NameNode has just started, or the key expired long ago.
+    /// This DataNode does not know the key, either because the NameNode has just started or because
+    /// the key expired long ago.
     #[error("has a key that is unknown here")]
     UnknownKey,
-    /// No NameNode signed it as it is.
+    /// The token is malformed, or its signature does not match.
     #[error("is forged")]
     Forged,
-    /// Its key expired.
+    /// The token's key has expired.
     #[error("expired")]
     Expired,
-    /// It is for another block.
+    /// The token is for a different block.
     #[error("is for {0}")]
     OtherBlock(BlockId),
-    /// It is for reading, and the operation writes.
+    /// The token is read-only, but the operation is a write.
     #[error("is for reading only")]
     ReadOnly,
-    /// It is for older versions of the block.
+    /// The token is valid only for older generation stamps.
     #[error("is for generation stamps up to {0}")]
     OlderStamp(GenerationStamp),
-    /// It was signed too long ago to create a replica, or before this DataNode started.
+    /// The token cannot create a replica, because it was signed too long ago or before this
+    /// DataNode started.
     #[error("is too old to create a replica")]
     TooOld,
-    /// It does not create a replica on this DataNode.
+    /// The token does not allow creating a replica on this DataNode.
     #[error("creates no replica here")]
     Elsewhere,
-    /// It created the replica already.
+    /// The token has already been used to create this replica.
     #[error("was used already to create a replica")]
     Used,
-    /// It is for another user than the caller.
+    /// The token belongs to a user other than the caller.
     #[error("is for user {0}")]
     OtherUser(String),
 }
 
 struct Known {
     keyed: Keyed,
-    /// When its tokens expire.
+    /// When this key's tokens expire.
     end: Tick,
 }
 
-/// The keys of all NameNodes, by id.
+/// Verifies tokens against the keys of all NameNodes.
 #[derive(Default)]
 pub struct Verifier {
     keys: BTreeMap<u64, Known>,
-    /// Since the first call of [`Self::learn`].
+    /// The blocks created since the first call to [`Self::learn`].
     created: Option<Created>,
 }
 
 impl Verifier {
-    /// Takes the keys of a NameNode. Earlier ones of the same NameNode stay valid until they expire.
+    /// Adds a NameNode's keys. Its earlier keys stay valid until they expire.
     pub fn learn(&mut self, now: Tick, keys: &[BlockKey]) {
         self.created.get_or_insert_with(|| Created::new(now));
         self.keys
@@ -89,10 +93,11 @@ impl Verifier {
         }
     }
 
-    /// Whether the token allows this access to this block. `user` is the caller, if that is known by a certificate.
+    /// Checks that the token grants `access` to `block`. `user` is the caller, if a certificate
+    /// identifies it.
     ///
     /// # Errors
-    /// [`Refusal`].
+    /// Returns a [`Refusal`] if the token does not allow the access.
     pub fn verify(
         &self,
         now: Tick,
@@ -106,7 +111,7 @@ impl Verifier {
         }
         let content = Content::of(token).ok_or(Refusal::Forged)?;
         let key = self.keys.get(&content.key).ok_or(Refusal::UnknownKey)?;
-        // Compares in constant time.
+        // `verify_slice` compares in constant time.
         let signed = key.keyed.clone().chain_update(content.signed);
         signed
             .verify_slice(content.mac)
@@ -130,13 +135,15 @@ impl Verifier {
         Ok(())
     }
 
-    /// Whether this DataNode may create a replica with this token, which has passed [`Self::verify`]. From then on it may not.
+    /// Checks that the token allows creating a replica on this DataNode, and marks it as used. The
+    /// token must already have passed [`Self::verify`].
     ///
-    /// Writers keep their tokens after they have closed a file. With one they could put other bytes under the block's generation
-    /// stamp where no replica is, and the NameNode could not tell which replica is right.
+    /// Writers still have their tokens after closing a file. Without this check, they could store
+    /// different data with the same generation stamp on a DataNode that has no replica, and the
+    /// NameNode could not tell which replica was correct.
     ///
     /// # Errors
-    /// [`Refusal`].
+    /// Returns a [`Refusal`] if the token cannot create a replica here.
     pub fn admit_new(
         &mut self,
         now: Tick,
@@ -175,7 +182,7 @@ mod tests {
         Tick::from_ms(ms)
     }
 
-    /// Distinct numbers for each seed.
+    /// Returns a generator whose output differs for each seed.
     fn random(mut seed: u64) -> impl FnMut() -> u64 {
         move || {
             seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -238,7 +245,7 @@ mod tests {
         for at in 0..token.len() {
             let mut wrong = token.to_vec();
             wrong[at] ^= 1;
-            // The first eight bytes name the key.
+            // The first eight bytes are the key ID.
             let refusal = match at {
                 0..8 => Refusal::UnknownKey,
                 _ => Refusal::Forged,
@@ -271,7 +278,8 @@ mod tests {
         );
     }
 
-    /// Its age does not depend on when the DataNode heard of the key. After a restart the DataNode does not know what was created.
+    /// A token's age does not depend on when the DataNode received the key. After a restart, the
+    /// DataNode has no record of which replicas were created.
     #[test]
     fn an_old_token_creates_nothing() {
         const LONG_MS: u64 = 3_600_000;
@@ -307,7 +315,7 @@ mod tests {
         assert_eq!(verify(&verifier, &one), Ok(()));
     }
 
-    /// A DataNode that heard of the keys up to a whole life ago knows the one that signs.
+    /// A DataNode whose keys are up to one full lifetime old still knows the current signing key.
     #[test]
     fn a_key_is_known_before_it_signs_and_its_tokens_outlive_it() {
         let (mut signer, mut verifier) = pair(1);

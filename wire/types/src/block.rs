@@ -1,16 +1,16 @@
-//! A block and the key that decides which partition and shard owns it.
+//! Blocks, and the key that assigns each block to a partition and shard.
 
 use crate::{BlockId, GenerationStamp};
 use core::fmt;
 
-/// A block or replica as reports name it: id, generation stamp and length in bytes.
+/// A block or replica, as identified in block reports.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Block {
-    /// Name of the block.
+    /// The block ID, which is unique within its pool.
     pub id: BlockId,
-    /// Version of the block.
+    /// The version of the block.
     pub generation_stamp: GenerationStamp,
-    /// Bytes in it.
+    /// The length, in bytes.
     pub length: u64,
 }
 
@@ -30,13 +30,14 @@ impl fmt::Debug for Block {
     }
 }
 
-/// Partitions of a block pool. Never to be changed: shards, reports and data on disk are split and sorted by it.
+/// The number of partitions in a block pool. This must never change, because shards, reports and
+/// on-disk data are split and sorted by partition.
 pub const PARTITION_COUNT: usize = 256;
 
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The key by which everything about blocks is sorted and split. It is bijective, and spreads sequential ids evenly over the
-/// partitions.
+/// Returns the key by which blocks are sorted and partitioned. The mapping is bijective and spreads
+/// sequential IDs evenly across partitions.
 #[must_use]
 pub const fn mix(id: BlockId) -> u64 {
     let x = id.0.wrapping_mul(MULTIPLIER);
@@ -44,8 +45,9 @@ pub const fn mix(id: BlockId) -> u64 {
     x.wrapping_mul(MULTIPLIER)
 }
 
-/// The stored checksum of a block's `chunk`th chunk is xored with this value. If a disk writes a chunk to the wrong place, its
-/// checksum does not match there. Never to be changed: replica files contain it, and readers on the DataNode's host undo it.
+/// Returns the salt that is XORed into the stored checksum of chunk number `chunk` in a block. If a
+/// disk writes a chunk to the wrong location, the checksum will not match there. This function must
+/// never change, because replica files depend on it, as do readers on the DataNode's host.
 #[must_use]
 pub const fn chunk_salt(id: BlockId, chunk: u64) -> u32 {
     let spread = chunk.wrapping_mul(0xd6e8_feb8_6659_fd93);
@@ -55,7 +57,8 @@ pub const fn chunk_salt(id: BlockId, chunk: u64) -> u32 {
 /// The inverse of [`mix`].
 #[must_use]
 pub const fn unmix(key: u64) -> BlockId {
-    // Newton's iteration for the inverse of an odd number modulo 2^64 doubles the good bits.
+    // Invert the odd multiplier modulo 2^64 by Newton's method. Each round doubles the number of
+    // correct bits.
     let mut inverse: u64 = MULTIPLIER;
     let mut round = 0;
     while round < 6 {
@@ -67,13 +70,15 @@ pub const fn unmix(key: u64) -> BlockId {
     BlockId(x.wrapping_mul(inverse))
 }
 
-/// Which of the [`PARTITION_COUNT`] partitions holds this block: the key's top eight bits.
+/// Returns which of the [`PARTITION_COUNT`] partitions holds a block, based on the top eight bits
+/// of its key.
 #[must_use]
 pub const fn partition_of(id: BlockId) -> usize {
     (mix(id) >> 56) as usize
 }
 
-/// Which of a node's `shards` owns this block. Each shard owns an equal share of whole partitions.
+/// Returns which of a node's `shards` owns a block. Whole partitions are divided evenly among the
+/// shards.
 #[must_use]
 pub const fn shard_of(id: BlockId, shards: u16) -> u16 {
     let shards = if shards == 0 { 1 } else { shards };

@@ -1,24 +1,25 @@
-//! The functions for checksums that programs written for HDFS can choose.
+//! The checksum algorithms that Hadoop clients can choose from.
 
 use core::fmt;
 
-/// A function for checksums (HDFS: `DataChecksum.Type`). Hadal protects its data with CRC32C in any case.
+/// A checksum algorithm (HDFS: `DataChecksum.Type`). Hadal always protects stored data with CRC32C,
+/// regardless of this choice.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum CrcType {
-    /// As in zip files.
+    /// CRC-32, as used in ZIP files.
     Crc32,
-    /// Castagnoli's.
+    /// CRC-32C (Castagnoli).
     Crc32c,
-    /// No checksums. HDFS has no checksum for a file that was written this way.
+    /// No checksums. HDFS has no file checksum for a file written this way.
     Null,
 }
 
-/// The checksums that a Hadoop client chose for a block (`dfs.checksum.type` and
-/// `dfs.bytes-per-checksum`). HDFS's checksum of a file depends on them, so each replica records
-/// them. They are independent of the checksums that protect the replica on disk.
+/// The checksum settings that a Hadoop client chose for a block (`dfs.checksum.type` and
+/// `dfs.bytes-per-checksum`). HDFS's file checksum depends on them, so each replica records them.
+/// They are independent of the checksums that protect the replica on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct WriterCrc {
-    /// The checksum function.
+    /// The checksum algorithm.
     pub crc_type: CrcType,
     /// Data bytes per checksum, at least 1.
     pub bytes_per_crc: u32,

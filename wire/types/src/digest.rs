@@ -1,11 +1,14 @@
-//! Digests of sets of replicas. With them the block report of an unchanged storage is a single hash.
+//! Digests of replica sets, which reduce the block report for an unchanged storage to a single
+//! hash.
 //!
-//! The digest of a set is the sum modulo 2^128 of a keyed hash of `{block id, generation stamp, length}` over its members. So
-//! adding or removing one costs one hash, and the order does not matter.
+//! A set's digest is the sum, modulo 2^128, of a keyed hash of each member's
+//! `{block id, generation stamp, length}`. Adding or removing a member therefore costs one hash,
+//! and order does not matter.
 //!
-//! The FINALIZED replicas of a storage form a tree. The leading bits of [`mix`] split them into [`DIGEST_LEAVES`] leaves. Above
-//! these are [`DIGEST_FAN_OUT`] nodes, and then the root; each is the sum of its [`DIGEST_FAN_OUT`] children. DataNodes and
-//! NameNodes must compute the same, so this module defines the format.
+//! A storage's FINALIZED replicas form a tree. The leading bits of [`mix`] assign each replica to
+//! one of [`DIGEST_LEAVES`] leaves. Above the leaves are [`DIGEST_FAN_OUT`] inner nodes and then
+//! the root, each of which is the sum of its [`DIGEST_FAN_OUT`] children. DataNodes and NameNodes
+//! must compute identical digests, so this module defines the format.
 
 use crate::{Block, BlockId, NamespaceInfo, mix};
 use alloc::boxed::Box;
@@ -13,40 +16,41 @@ use core::fmt;
 
 /// How many leading bits of the key select the leaf.
 pub const DIGEST_LEAF_BITS: u32 = 12;
-/// Leaves of a tree. In a storage with 10 million replicas each has about 2400.
+/// The number of leaves in a tree. In a storage with 10 million replicas, each leaf covers about
+/// 2,400.
 pub const DIGEST_LEAVES: usize = 1 << DIGEST_LEAF_BITS;
-/// Children of the root, and leaves below each of them.
+/// The number of children of the root, and the number of leaves under each child.
 pub const DIGEST_FAN_OUT: usize = 64;
 
 const _: () = assert!(DIGEST_FAN_OUT * DIGEST_FAN_OUT == DIGEST_LEAVES);
 
-/// Which leaf a block belongs to, by its key [`mix`]`(id)`.
+/// Returns the leaf that a block belongs to, given its key, [`mix`]`(id)`.
 #[must_use]
 pub const fn digest_leaf(key: u64) -> usize {
     (key >> (64 - DIGEST_LEAF_BITS)) as usize
 }
 
-/// The first and the last key of a leaf.
+/// Returns the first and last keys in a leaf.
 #[must_use]
 pub const fn digest_leaf_keys(leaf: usize) -> (u64, u64) {
     let first = (leaf as u64) << (64 - DIGEST_LEAF_BITS);
     (first, first | (u64::MAX >> DIGEST_LEAF_BITS))
 }
 
-/// The digest of a set of replicas; the empty set's is zero.
+/// The digest of a set of replicas. The digest of the empty set is zero.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Digest(pub u128);
 
 impl Digest {
-    /// Bytes on the wire: little-endian.
+    /// The size on the wire, in bytes. Digests are encoded as little-endian.
     pub const LEN: usize = 16;
 
-    /// Adds a member, or the members of another set.
+    /// Adds the digest of a replica or of another set.
     pub fn add(&mut self, other: Self) {
         self.0 = self.0.wrapping_add(other.0);
     }
 
-    /// Takes a member, or the members of another set, away.
+    /// Removes the digest of a replica or of another set.
     pub fn subtract(&mut self, other: Self) {
         self.0 = self.0.wrapping_sub(other.0);
     }
@@ -66,12 +70,14 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// The key of the hash. It is fixed per block pool, so that digests of two clusters never agree by chance. It is no secret.
+/// The hash key. Each block pool has its own fixed key, so that digests from different clusters
+/// never match by accident. It is not a secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DigestKey(u64, u64);
 
 impl DigestKey {
-    /// The key of a block pool: two runs of the finaliser over the namespace id and the bytes of the pool's name.
+    /// Derives a block pool's key by running the finalizer over the namespace ID and the pool name,
+    /// once for each half of the key.
     #[must_use]
     pub fn new(info: &NamespaceInfo) -> Self {
         let run = |seed: u64| {
@@ -83,8 +89,9 @@ impl DigestKey {
         Self(run(0x6a09_e667_f3bc_c908), run(0xbb67_ae85_84ca_a73b))
     }
 
-    /// The digest of one replica. Per half of the result: key, id, stamp and length, each mixed in by exclusive or and
-    /// a bijective 64-bit finaliser. The first key makes the high half.
+    /// Computes the digest of one replica. Each half of the result starts from one half of the key,
+    /// and mixes in the ID, generation stamp and length using XOR and a bijective 64-bit finalizer.
+    /// The first half of the key produces the high bits.
     #[must_use]
     pub const fn hash(&self, block: &Block) -> Digest {
         let high = half(self.0, block);
@@ -99,15 +106,15 @@ const fn half(key: u64, block: &Block) -> u64 {
     finalize(sum ^ block.length)
 }
 
-/// Stafford's variant 13 of MurmurHash3's finaliser.
+/// Stafford's variant 13 of the MurmurHash3 finalizer.
 const fn finalize(x: u64) -> u64 {
     let x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     x ^ (x >> 31)
 }
 
-/// The digest tree of one storage, as its DataNode keeps it. It stores only the leaves, in 64 KiB: the sums above them take
-/// microseconds, and are needed once per report.
+/// A DataNode's digest tree for one storage. Only the leaves are stored, which takes 64 KiB. The
+/// higher levels take microseconds to compute and are needed only once per report.
 #[derive(Clone, Debug)]
 pub struct DigestTree {
     key: DigestKey,
@@ -116,7 +123,7 @@ pub struct DigestTree {
 }
 
 impl DigestTree {
-    /// The tree of an empty storage.
+    /// Creates the tree for an empty storage.
     #[must_use]
     pub const fn new(key: DigestKey) -> Self {
         Self {
@@ -133,7 +140,8 @@ impl DigestTree {
         self.replicas += 1;
     }
 
-    /// Removes a replica that is gone or not FINALIZED any more. It must be in the tree.
+    /// Removes a replica that was deleted or is no longer FINALIZED. The replica must be in the
+    /// tree.
     pub fn remove(&mut self, block: &Block) {
         let digest = self.key.hash(block);
         self.leaf_mut(block.id).subtract(digest);
@@ -147,7 +155,7 @@ impl DigestTree {
         &mut leaves[digest_leaf(mix(id))]
     }
 
-    /// Adds the replicas of another tree of the same block pool. The two must have none in common.
+    /// Adds the replicas from another tree for the same block pool. The two trees must be disjoint.
     pub fn merge(&mut self, other: &Self) {
         if let Some(leaves) = &other.leaves {
             let here = self
@@ -160,13 +168,13 @@ impl DigestTree {
         self.replicas += other.replicas;
     }
 
-    /// How many replicas it has.
+    /// The number of replicas in the tree.
     #[must_use]
     pub const fn replicas(&self) -> u64 {
         self.replicas
     }
 
-    /// All leaves; none while there never was a replica.
+    /// Returns all leaves, or an empty slice if no replica has ever been inserted.
     fn all(&self) -> &[Digest] {
         self.leaves.as_ref().map_or(&[], |leaves| &leaves[..])
     }
@@ -187,7 +195,8 @@ impl DigestTree {
         nodes
     }
 
-    /// The leaves below a child of the root, in order; zeros for one that does not exist.
+    /// Returns the leaves under a child of the root, in order. They are all zero if `node` is out
+    /// of range.
     #[must_use]
     pub fn leaves(&self, node: usize) -> [Digest; DIGEST_FAN_OUT] {
         let mut leaves = [Digest::default(); DIGEST_FAN_OUT];
@@ -220,7 +229,8 @@ mod tests {
         }
     }
 
-    /// If this number changes, NameNodes and DataNodes of different versions disagree about every storage.
+    /// If this value changes, NameNodes and DataNodes on different versions will disagree about
+    /// every storage.
     #[test]
     fn the_hash_is_what_it_always_was() {
         let digest = key().hash(&block(1_073_741_824, 1001, 134_217_728));

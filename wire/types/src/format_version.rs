@@ -1,34 +1,35 @@
-//! Which formats software speaks and writes.
+//! Format versions for the wire protocols and on-disk data.
 
 use core::fmt;
 
-/// The one version of everything that Hadal sends and stores: messages, edits, images, files. 1 is Hadal 0.2.0.
+/// A single version number that covers everything Hadal sends and stores: messages, edits, images
+/// and files. Version 1 is Hadal 0.2.0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct FormatVersion(pub u16);
 
 impl FormatVersion {
-    /// The oldest version that this software still speaks and reads.
+    /// The oldest version that this software still supports.
     pub const OLDEST: Self = Self(1);
 
-    /// The newest version that this software knows.
+    /// The newest version that this software supports.
     ///
-    /// Debug builds also contain a version that stands for the next one, so that upgrades can be tested. A process speaks it only if
-    /// it is told to (`hadal_env::formats`).
+    /// Debug builds also include a placeholder for the next version, so that upgrades can be
+    /// tested. A process uses it only if configured to (`hadal_env::formats`).
     #[cfg(debug_assertions)]
     pub const NEWEST: Self = Self::NEXT;
-    /// The newest version that this software knows.
+    /// The newest version that this software supports.
     #[cfg(not(debug_assertions))]
     pub const NEWEST: Self = Self::RELEASED;
 
-    /// The newest version that nodes speak unless they are told otherwise. What it looks like does not change any more.
+    /// The newest version that nodes use by default. Its format is frozen.
     pub const RELEASED: Self = Self(1);
 
-    /// Stands for the next version in tests.
+    /// A placeholder for the next version, used in tests.
     #[cfg(debug_assertions)]
     pub const NEXT: Self = Self(Self::RELEASED.0 + 1);
 }
 
-/// The released version.
+/// Defaults to the released version.
 impl Default for FormatVersion {
     fn default() -> Self {
         Self::RELEASED
@@ -41,42 +42,43 @@ impl fmt::Display for FormatVersion {
     }
 }
 
-/// The versions that a node speaks, reads and can write.
+/// The range of versions that a node can speak, read and write.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct FormatRange {
-    /// The oldest one.
+    /// The oldest version, inclusive.
     pub oldest: FormatVersion,
-    /// The newest one.
+    /// The newest version, inclusive.
     pub newest: FormatVersion,
 }
 
 impl FormatRange {
-    /// Everything that this software knows: for tools that read what others wrote.
+    /// Every version that this software supports. Intended for tools that read data written by
+    /// other processes.
     pub const KNOWN: Self = Self {
         oldest: FormatVersion::OLDEST,
         newest: FormatVersion::NEWEST,
     };
 
-    /// Whether the version is one of them.
+    /// Returns whether `version` is in the range.
     #[must_use]
     pub fn contains(self, version: FormatVersion) -> bool {
         (self.oldest..=self.newest).contains(&version)
     }
 
-    /// The newest version that both sides speak.
+    /// Returns the newest version in both ranges, if any.
     #[must_use]
     pub fn common(self, other: Self) -> Option<FormatVersion> {
         let newest = self.newest.min(other.newest);
         (newest >= self.oldest.max(other.oldest)).then_some(newest)
     }
 
-    /// The versions in it, the newest first.
+    /// Iterates over the versions, newest first.
     pub fn newest_first(self) -> impl Iterator<Item = FormatVersion> {
         (self.oldest.0..=self.newest.0).rev().map(FormatVersion)
     }
 }
 
-/// The released versions.
+/// Defaults to the released versions.
 impl Default for FormatRange {
     fn default() -> Self {
         Self {

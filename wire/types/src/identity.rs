@@ -1,34 +1,37 @@
-//! Who a peer is, and which namespace it belongs to.
+//! Identities of peers and namespaces.
 
 use alloc::string::String;
 use core::fmt;
 
-/// Name of a cluster, chosen at format (`CID-...`).
+/// A cluster ID (`CID-...`), chosen when the cluster is formatted.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct ClusterId(pub String);
 
-/// Name of a namespace's block pool (`BP-...`), chosen at format.
+/// The ID of a namespace's block pool (`BP-...`), chosen when the namespace is formatted.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct BlockPoolId(pub String);
 
-/// The identity of a namespace. Nodes compare it before anything else, so that none takes orders or data from another cluster.
+/// The identity of a namespace. Nodes compare it before doing anything else, so that they never
+/// accept commands or data from another cluster.
 ///
-/// Only taking a rolling upgrade back changes it. That begins a new *history* of the namespace: what was written since the upgrade
-/// began is given up, and must not return from a node that was away.
+/// It changes only when a rolling upgrade is rolled back, which starts a new *history* of the
+/// namespace. Everything written since the upgrade began is abandoned, and a node that was down
+/// during the rollback must not bring it back.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct NamespaceInfo {
-    /// Random number chosen at format.
+    /// A random number chosen when the namespace is formatted.
     pub namespace_id: u64,
-    /// Name of the cluster.
+    /// The cluster that the namespace belongs to.
     pub cluster_id: ClusterId,
-    /// Name of the block pool.
+    /// The namespace's block pool.
     pub block_pool_id: BlockPoolId,
-    /// When its history began, milliseconds since 1970: at the format, or when a rolling upgrade was last taken back.
+    /// When the current history began, in milliseconds since the Unix epoch. This is the time of
+    /// formatting or of the most recent rollback.
     pub created_ms: u64,
 }
 
 impl NamespaceInfo {
-    /// Whether this is a later history of the same namespace.
+    /// Returns whether this is a later history of the same namespace as `older`.
     #[must_use]
     pub fn replaces(&self, older: &Self) -> bool {
         let same = self.namespace_id == older.namespace_id
@@ -37,7 +40,7 @@ impl NamespaceInfo {
         same && self.created_ms > older.created_ms
     }
 
-    /// A number that no other namespace has, and no other history of this one.
+    /// Returns a number that uniquely identifies this history of this namespace.
     #[must_use]
     pub const fn history(&self) -> u64 {
         self.namespace_id ^ self.created_ms
@@ -56,7 +59,7 @@ impl fmt::Display for BlockPoolId {
     }
 }
 
-/// The role written in a certificate; it decides which calls its holder may make.
+/// The role in a certificate, which determines the calls that its holder may make.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Role {
     /// A NameNode.
@@ -65,7 +68,7 @@ pub enum Role {
     Journalnode,
     /// A DataNode.
     Datanode,
-    /// A user; the certificate's common name is the user name.
+    /// A user. The certificate's common name is the user name.
     Client,
     /// An operator: a client that may also call the admin protocol.
     Admin,
@@ -81,7 +84,7 @@ impl Role {
         Self::Admin,
     ];
 
-    /// The word in certificates and on the command line.
+    /// Returns the name used in certificates and on the command line.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -93,7 +96,7 @@ impl Role {
         }
     }
 
-    /// The role of that word.
+    /// Parses a role name.
     #[must_use]
     pub fn parse(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|role| role.as_str() == word)
@@ -106,12 +109,12 @@ impl fmt::Display for Role {
     }
 }
 
-/// A verified peer: the role and common name of its certificate.
+/// An authenticated peer, identified by the role and common name in its certificate.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Principal {
-    /// What it may do.
+    /// The role, which determines what the peer may do.
     pub role: Role,
-    /// Node id (`nn1`) or user name.
+    /// A node ID, such as `nn1`, or a user name.
     pub name: String,
 }
 

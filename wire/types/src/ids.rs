@@ -1,4 +1,4 @@
-//! Newtypes for every identifier, so that two integers can never be swapped.
+//! Newtypes for all identifiers, so that one kind of integer cannot be mistaken for another.
 
 use core::fmt;
 
@@ -43,51 +43,55 @@ macro_rules! uuid {
 }
 
 id!(
-    /// A block's name inside its block pool; never reused (the NameNode counts up, journaled).
+    /// Identifies a block within its block pool. IDs come from a journaled counter on the NameNode
+    /// and are never reused.
     BlockId, u64, "blk_"
 );
 id!(
-    /// Version of a block; raised on create, append, truncate, pipeline failure and block recovery. A replica with a lower
-    /// stamp than its block missed one of these and is stale.
+    /// The version of a block. It increases on create, append, truncate, pipeline failure and block
+    /// recovery. A replica whose generation stamp is lower than its block's missed one of these
+    /// events and is stale.
     GenerationStamp, u64, ""
 );
 id!(
-    /// Number of one edit, counting from 1 without gaps. `TxId(0)` means "before the first edit".
+    /// The sequence number of an edit. Edits are numbered consecutively from 1, and `TxId(0)` means
+    /// "before the first edit".
     TxId, u64, ""
 );
 id!(
-    /// Number of a term of the active NameNode. JournalNodes and DataNodes obey only the highest they know. `Epoch(0)` means
-    /// "no writer yet".
+    /// Identifies one term of an active NameNode. JournalNodes and DataNodes follow only the
+    /// highest epoch they have seen. `Epoch(0)` means "no writer yet".
     Epoch, u64, ""
 );
 id!(
-    /// An inode's number inside its namespace; the root is [`InodeId::ROOT`].
+    /// Identifies an inode within its namespace. The root is [`InodeId::ROOT`].
     InodeId, u64, ""
 );
 id!(
-    /// Number of a call, counted by its client. With [`ClientId`] it is the key of the retry cache.
+    /// A client's sequence number for a call. Together with [`ClientId`], it forms the retry cache
+    /// key.
     CallId, u64, ""
 );
 uuid!(
-    /// One client library instance, random at start.
+    /// Identifies a client library instance. Chosen randomly at startup.
     ClientId, "client-"
 );
 uuid!(
-    /// A DataNode's lasting identity, made at its first start and kept on disk.
+    /// A DataNode's persistent identity, generated on first startup and stored on disk.
     DatanodeUuid, "dn-"
 );
 uuid!(
-    /// One storage (volume) of a DataNode, made when the volume is formatted.
+    /// Identifies a storage (volume) on a DataNode. Generated when the volume is formatted.
     StorageUuid, "DS-"
 );
 
 impl InodeId {
-    /// The root directory's inode. NFS gateways and other clients of HDFS rely on this number.
+    /// The root directory's inode. NFS gateways and other HDFS clients rely on this number.
     pub const ROOT: Self = Self(16_385);
 }
 
 impl TxId {
-    /// The following transaction.
+    /// Returns the next txid.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
@@ -95,7 +99,7 @@ impl TxId {
 }
 
 impl Epoch {
-    /// The following epoch.
+    /// Returns the next epoch.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
@@ -103,7 +107,7 @@ impl Epoch {
 }
 
 impl GenerationStamp {
-    /// The following stamp.
+    /// Returns the next generation stamp.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)

@@ -1,7 +1,7 @@
-//! The basic types of Hadal: identifiers, generation stamps, states, the identity of a namespace, digests of replicas, a random
-//! number generator, and a limit for lines in logs.
+//! Hadal's basic types: identifiers, generation stamps, states, namespace identities, replica
+//! digests, a random number generator, and a log rate limiter.
 //!
-//! Every other crate builds on this one, so it depends on nothing.
+//! Every other crate builds on this one, so it has no dependencies.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

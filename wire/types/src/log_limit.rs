@@ -1,26 +1,28 @@
-//! Keeps lines that others cause from filling a log.
+//! Rate limiting for log lines that remote peers can trigger.
 
 use crate::Tick;
 use core::fmt;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Lines at once after a pause.
+/// The number of lines allowed in a burst after a quiet period.
 const BURST: u64 = 20;
-/// In the long run there is one line in so many nanoseconds.
+/// The sustained interval between lines, in nanoseconds.
 const PERIOD: u64 = 1_000_000_000;
 
-/// Limits lines that others can cause as often as they like, such as those about refusals at one door: 20 at once, then one per
-/// second. So whoever comes after a pause of a second is always named. Threads may share it.
+/// Rate-limits log lines that peers can trigger at will, such as the rejections at one listener. It
+/// allows a burst of 20 lines and then one per second, so an event that follows a quiet second is
+/// always logged. It can be shared between threads.
 #[derive(Debug, Default)]
 pub struct LogLimit {
-    /// Each line takes up one period. This is when the last one is over, up to a burst ahead.
+    /// When the last line's period ends. Each line uses up one period, and this time can run up to
+    /// a full burst ahead of the clock.
     taken_until: AtomicU64,
     left_out: AtomicU64,
 }
 
 impl LogLimit {
-    /// Whether there may be a line now. If so, it ends with the returned value, which says how many were left out before it.
-    /// `now` is always of the same clock.
+    /// Returns `Some` if a line may be logged now. Append the returned value to the line to report
+    /// how many lines were suppressed before it. `now` must always come from the same clock.
     #[must_use]
     pub fn admit(&self, now: Tick) -> Option<LeftOut> {
         let one_more = |taken_until: u64| {
@@ -36,7 +38,8 @@ impl LogLimit {
     }
 }
 
-/// How many lines were left out before the one that ends with this. Empty text if there were none.
+/// A log line suffix that reports how many earlier lines were suppressed. Displays as an empty
+/// string if there were none.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct LeftOut(u64);
 
@@ -62,7 +65,7 @@ mod tests {
         for _ in 0..BURST {
             assert_eq!(limit.admit(start), Some(LeftOut(0)));
         }
-        // A thousand more each second, for a minute.
+        // Attempt a thousand lines per second for a minute.
         let flood = (1..=60_000).filter_map(|ms| limit.admit(start.after_ms(ms)));
         assert_eq!(flood.collect::<Vec<_>>(), [LeftOut(999); 60]);
     }

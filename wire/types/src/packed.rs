@@ -1,9 +1,9 @@
-//! A compact form of numbers. A NameNode keeps several for each file and block, so every byte counts.
+//! Compact integers. A NameNode stores several for each file and block, so every byte counts.
 
 use core::fmt;
 
-/// A number below 2^48 in six bytes without alignment: inode and block ids, stamps, lengths and times all
-/// fit with centuries to spare.
+/// An unaligned 48-bit unsigned integer. Inode IDs, block IDs, generation stamps, lengths and times
+/// all fit, with centuries to spare.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct U48([u8; 6]);
 
@@ -14,7 +14,8 @@ impl U48 {
     /// Packs `value`.
     ///
     /// # Panics
-    /// When it is larger than [`Self::MAX`]: a bug of the caller, who validates what comes from outside.
+    /// Panics if `value` is greater than [`Self::MAX`]. The caller must validate external input
+    /// first.
     #[must_use]
     #[inline]
     pub const fn new(value: u64) -> Self {
@@ -23,7 +24,7 @@ impl U48 {
         Self([b[0], b[1], b[2], b[3], b[4], b[5]])
     }
 
-    /// The value.
+    /// Unpacks the value.
     #[must_use]
     #[inline]
     pub const fn get(self) -> u64 {

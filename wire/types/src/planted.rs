@@ -1,12 +1,13 @@
-//! Faults that tests plant in the code they test.
+//! Faults that tests plant in the code under test.
 //!
-//! A check is worth something only if it notices when a safety rule is missing. So builds with `--cfg planted_faults`
-//! (`tests/sim/README.md`) can switch rules off, and the tests must then find the damage. All other builds have no such
-//! switch: there [`Planted::is_on`] is always `false`, and the compiler removes what depends on it.
+//! A check is useful only if it notices when a safety rule is broken. Builds with
+//! `--cfg planted_faults` (`tests/sim/README.md`) can therefore disable individual rules, and the
+//! tests must then detect the damage. In all other builds, [`Planted::is_on`] is always `false`,
+//! and the compiler removes the code that depends on it.
 
 macro_rules! faults {
     ($($(#[doc = $text:literal])+ $fault:ident,)+) => {
-        /// A safety rule that can be switched off, named after what goes wrong without it.
+        /// A safety rule that can be disabled. Each is named after what goes wrong without it.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
         pub enum Planted {
             $($(#[doc = $text])+ $fault,)+
@@ -14,137 +15,148 @@ macro_rules! faults {
 
         #[cfg(planted_faults)]
         impl Planted {
-            /// All of them.
+            /// Every fault that can be planted.
             pub const ALL: &[Self] = &[$(Self::$fault),+];
         }
     };
 }
 
-// The journal: JournalNodes, and the active NameNode that writes.
+// The journal: JournalNodes and the active NameNode that writes to them.
 faults! {
-    /// Answers and acknowledgements of a JournalNode leave before its writes are durable.
+    /// A JournalNode sends responses and acknowledgments before its writes are durable.
     AckBeforePersist,
-    /// Requests of lower epochs are obeyed.
+    /// A JournalNode accepts requests from older epochs.
     SkipEpochCheck,
-    /// A promise is answered but not written down.
+    /// A JournalNode makes a promise without persisting it.
     ForgetPromise,
-    /// An accepted recovery is answered but not written down.
+    /// A JournalNode accepts a recovery without persisting it.
     ForgetAcceptance,
-    /// Recovery compares the lengths of logs and not their digests, as HDFS does.
+    /// Recovery compares logs by length, as HDFS does, instead of by digest.
     CompareLengths,
-    /// A record that cannot be read counts as absent.
+    /// An unreadable record is treated as absent.
     DropDoubtful,
-    /// The doubt about a bad record covers only that record, and not what may have followed it.
+    /// Only an unreadable record itself is treated as doubtful, and not the records that may have
+    /// followed it.
     BoundDoubtEarly,
-    /// Records are served as committed without comparing the digest of the commit mark.
+    /// Records are served as committed without checking the commit mark's digest.
     TrustMarks,
-    /// A writer counts an edit as committed when one JournalNode has it.
+    /// A writer treats an edit as committed as soon as one JournalNode has it.
     CommitOnOne,
-    /// Recovery prefers the longest log whatever its epoch.
+    /// Recovery prefers the longest log regardless of its epoch.
     LongestWins,
     /// A claimant counts promises that a node made before it was wiped.
     CountOldIncarnations,
-    /// A writer sends batches however many are on their way.
+    /// A writer sends batches without limiting how many are in flight.
     SendAhead,
     /// A learner (a node that may have forgotten promises) votes.
     LearnerVotes,
 
-    // The lease of the active role.
-    /// A JournalNode grants although another NameNode's lease or reservation runs.
+    // The active lease.
+    /// A JournalNode grants the lease while another NameNode holds it or has it reserved.
     GrantOverLease,
-    /// A NameNode counts its lease from when the answer arrived, not from when the request was sent.
+    /// A NameNode measures its lease from when the response arrived instead of from when the
+    /// request was sent.
     CountFromReceive,
-    /// A NameNode believes in its lease for the whole time to live.
+    /// A NameNode relies on its lease for the full TTL.
     WholeTtl,
-    /// A NameNode counts its lease from the newest granted request, not from the oldest of the newest majority.
+    /// A NameNode measures its lease from the newest granted request instead of from the oldest
+    /// request in the newest majority.
     NewestAckCounts,
-    /// A restarted JournalNode grants at once.
+    /// A restarted JournalNode grants leases immediately.
     NoSilence,
-    /// A lapsed lease continues when it is granted again. Does no harm alone, because JournalNodes refuse renewals of an
-    /// old epoch; combine it with [`Planted::AcceptOldRenewals`].
+    /// An expired lease is resumed when it is granted again. This is harmless on its own, because
+    /// JournalNodes reject renewals for an old epoch. Combine it with
+    /// [`Planted::AcceptOldRenewals`].
     ResumeAfterLapse,
-    /// A JournalNode grants a renewal whose epoch is below its promise. Does no harm alone, because a NameNode never
-    /// continues a lapsed lease; combine it with [`Planted::ResumeAfterLapse`].
+    /// A JournalNode grants a renewal whose epoch is below its promise. This is harmless on its
+    /// own, because a NameNode never resumes an expired lease. Combine it with
+    /// [`Planted::ResumeAfterLapse`].
     AcceptOldRenewals,
-    /// A JournalNode obeys late and repeated messages about the lease.
+    /// A JournalNode acts on delayed and duplicated lease messages.
     IgnoreOrder,
-    /// A NameNode goes on serving while it hands over and has released its lease.
+    /// A NameNode keeps serving during a handover, after it has released its lease.
     ServeWhileReleasing,
 
     // The namespace.
-    /// Answers to clients leave before the edits behind them are committed.
+    /// Responses to clients are sent before the edits they depend on are committed.
     SkipCommitBarrier,
-    /// Answers to reads leave before the edits that they saw are committed.
+    /// Responses to reads are sent before the edits that the reads observed are committed.
     SkipReadBarrier,
-    /// A repeated call runs again.
+    /// A retried call is executed again.
     ForgetRetries,
-    /// Replayed edits add nothing to the retry cache.
+    /// Replayed edits are not added to the retry cache.
     ForgetRetriesOnReplay,
-    /// A replayed file creation adds no lease.
+    /// Replaying a file creation does not add a lease.
     ForgetLeasesOnReplay,
     /// Replay skips edits that set permissions, owners, times and replication.
     ForgetAttributesOnReplay,
-    /// A standby answers reads at once, even if the client has seen newer edits or no replica is known here.
+    /// A standby serves reads immediately, even if the client has seen newer edits or the standby
+    /// knows of no replicas.
     StaleStandbyReads,
-    /// The simulated NameNodes check no permissions.
+    /// The simulated NameNodes skip permission checks.
     SkipPermissions,
-    /// What DataNodes send to another shard than the first never reaches the first, which has the block map.
+    /// DataNode messages that arrive on other shards are not forwarded to the first shard, which
+    /// has the block map.
     LoseArrivals,
-    /// The mailbox of a network shard drops the calls of its clients.
+    /// A network shard's mailbox drops client calls.
     LoseCalls,
 
     // The block map.
-    /// Commands to DataNodes leave before the edit that caused them is committed.
+    /// Commands are sent to DataNodes before the edit that caused them is committed.
     OrderBeforeCommit,
-    /// A reported replica of a closed block counts whatever its generation stamp, length and state.
+    /// A reported replica of a closed block is accepted regardless of its generation stamp, length
+    /// and state.
     AcceptStaleReplicas,
-    /// Every digest report counts as equal, except a storage's first one.
+    /// Every digest report after a storage's first is treated as a match.
     TrustAnyDigest,
-    /// Locations from an image are used as soon as their DataNode registers.
+    /// Locations loaded from an image are used as soon as their DataNode registers.
     TrustRememberedLocations,
-    /// An active NameNode does not notice that DataNodes know newer metadata.
+    /// An active NameNode fails to notice that DataNodes have seen newer metadata.
     IgnoreNewer,
-    /// Nothing is copied.
+    /// Blocks are never re-replicated.
     SkipReplication,
 
     // DataNodes.
     /// New replicas are not reported until the next full report.
     ForgetReceived,
-    /// Changes of replicas on other shards than the first never reach the first, which reports them.
+    /// Replica changes on other shards are not forwarded to the first shard, which reports them.
     LoseNotices,
-    /// The keys of block tokens are learnt when the DataNode registers, and not with heartbeats.
+    /// A DataNode takes block token keys only at registration and ignores those in heartbeat
+    /// responses.
     ForgetNewKeys,
-    /// An unregistered DataNode goes on as if it were registered.
+    /// An unregistered DataNode continues as if it were registered.
     IgnoreRegister,
-    /// Replicas are neither synced by `hsync` nor when they are finalised.
+    /// Replicas are not synced, either on `hsync` or when they are finalized.
     SkipSync,
-    /// `hsync` does not sync; finalised replicas are.
+    /// `hsync` does not sync, although finalizing a replica still does.
     SkipHsync,
-    /// `hflush` is acknowledged while the bytes are in memory.
+    /// `hflush` is acknowledged while the data is still only in memory.
     SkipHflush,
-    /// Packets of Hadoop's clients are acknowledged while their bytes are in memory.
+    /// Packets from Hadoop clients are acknowledged while their data is still only in memory.
     AckUnflushedPackets,
-    /// Readers of an open replica do not see the last, partial chunk.
+    /// Readers of an open replica do not see the final partial chunk.
     HideTail,
-    /// Readers of an open replica see what was received, acknowledged downstream or not.
+    /// Readers of an open replica see all received data, even if downstream nodes have not
+    /// acknowledged it.
     ShowUnacked,
-    /// A DataNode acknowledges without waiting for the nodes downstream.
+    /// A DataNode acknowledges packets without waiting for downstream nodes.
     AckBeforeDownstream,
-    /// The block scanner finds rotten replicas and does not report them.
+    /// The block scanner does not report the corrupt replicas that it finds.
     SilentScanner,
-    /// An append whose writer keeps the generation stamp gets no new one, as in HDFS.
+    /// As in HDFS, an append gets no new generation stamp if its writer keeps the old one.
     AppendUnderOldStamp,
 
     // Clients.
-    /// Bytes are accepted without comparing their checksums.
+    /// Data is accepted without verifying its checksums.
     SkipVerify,
-    /// Further block locations are asked for by the path that was opened, whatever file is there by now.
+    /// A reader fetches further block locations by path, even if the path now refers to a different
+    /// file.
     ReadByPath,
 }
 
 #[cfg(not(planted_faults))]
 impl Planted {
-    /// Whether this fault is planted. Never in this build.
+    /// Returns whether this fault is planted, which is never the case in this build.
     #[must_use]
     #[inline]
     pub const fn is_on(self) -> bool {
@@ -161,12 +173,13 @@ mod switches {
     use core::cell::Cell;
 
     std::thread_local! {
-        /// The faults of this thread, one bit each. A simulated cluster runs on one thread.
+        /// The faults planted on this thread, one bit each. A simulated cluster runs on a single
+        /// thread.
         static PLANTED: Cell<u64> = const { Cell::new(0) };
     }
 
     impl Planted {
-        /// Whether this fault is planted on this thread.
+        /// Returns whether this fault is planted on the current thread.
         #[must_use]
         pub fn is_on(self) -> bool {
             PLANTED.get() & self.bit() != 0
@@ -177,14 +190,15 @@ mod switches {
         }
     }
 
-    /// Faults are planted until this is dropped. See [`plant`].
+    /// A guard that keeps faults planted until it is dropped. See [`plant`].
     #[derive(Debug)]
     #[must_use]
     pub struct Planting {
         before: u64,
     }
 
-    /// Plants these faults in whatever runs on this thread, until the result is dropped.
+    /// Plants `faults` in all code that runs on the current thread, until the returned guard is
+    /// dropped.
     pub fn plant(faults: &[Planted]) -> Planting {
         let before = PLANTED.get();
         let all = faults.iter().fold(before, |all, fault| all | fault.bit());

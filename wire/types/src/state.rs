@@ -2,45 +2,50 @@
 
 use core::fmt;
 
-/// State of one replica on a DataNode. A greater one is preferred in block recovery: FINALIZED to RBW, and RBW to RWR.
+/// The state of a replica on a DataNode. Block recovery prefers states that compare greater:
+/// FINALIZED over RBW, and RBW over RWR.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum ReplicaState {
-    /// Copy in flight, invisible to readers, deleted when the copy fails and at restart.
+    /// The target of a transfer in progress. It is invisible to readers, and is deleted if the
+    /// transfer fails or the DataNode restarts.
     Temporary,
-    /// Under recovery: it takes part in a block recovery, and remembers its state before that.
+    /// Replica under recovery. It is taking part in block recovery and remembers its previous
+    /// state.
     Rur,
-    /// Waiting to be recovered: it was RBW when the DataNode stopped.
+    /// Replica waiting to be recovered. It was RBW when the DataNode stopped.
     Rwr,
-    /// Replica being written: readable up to its visible length.
+    /// Replica being written. It is readable up to its visible length.
     Rbw,
-    /// Frozen length.
+    /// The replica is complete, and its length is fixed.
     Finalized,
 }
 
-/// State of a block at the NameNode. Images store only whether a block is the last one of an open file.
+/// The state of a block on the NameNode. Images record only whether a block is the last one in an
+/// open file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum BlockState {
-    /// Last block of an open file.
+    /// The last block of an open file.
     UnderConstruction,
-    /// Block recovery was started.
+    /// Block recovery has started.
     UnderRecovery,
-    /// Length and stamp fixed, min-replication not yet reported.
+    /// The length and generation stamp are final, but the minimum number of replicas has not been
+    /// reported yet.
     Committed,
-    /// Min-replication FINALIZED replicas reported.
+    /// The minimum number of FINALIZED replicas has been reported.
     Complete,
 }
 
-/// What a NameNode says it is.
+/// The role that a NameNode reports.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum HaState {
-    /// Starting, or between roles: serves nothing.
+    /// Starting up or changing roles, and not serving requests.
     #[default]
     Initializing,
-    /// Serves clients and commands DataNodes.
+    /// Serves clients and sends commands to DataNodes.
     Active,
-    /// Follows the journal, ready to take over.
+    /// Follows the journal and is ready to take over.
     Standby,
-    /// Follows the journal, serves opt-in reads, never elected directly.
+    /// Follows the journal and serves opt-in reads. An observer is never elected directly.
     Observer,
 }
 

@@ -1,43 +1,44 @@
-//! Monotonic time, as drivers pass it to the pure crates.
+//! Monotonic time, which drivers pass to the pure crates.
 
 use core::fmt;
 use core::ops::{Add, Sub};
 use core::time::Duration;
 
-/// A point of monotonic time in nanoseconds since an arbitrary start of its machine
-/// (`CLOCK_BOOTTIME` in production, virtual time in the simulator). Never sent between machines.
+/// A monotonic timestamp, in nanoseconds since an arbitrary machine-specific origin
+/// (`CLOCK_BOOTTIME` in production, virtual time in the simulator). Ticks are never sent between
+/// machines.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Tick(pub u64);
 
 impl Tick {
-    /// A time that never comes.
+    /// A time that is never reached.
     pub const NEVER: Self = Self(u64::MAX);
 
-    /// This many milliseconds after the start.
+    /// Returns the time `ms` milliseconds after the origin.
     #[must_use]
     pub const fn from_ms(ms: u64) -> Self {
         Self(ms.saturating_mul(1_000_000))
     }
 
-    /// Whole milliseconds since the start.
+    /// Returns the number of whole milliseconds since the origin.
     #[must_use]
     pub const fn as_ms(self) -> u64 {
         self.0 / 1_000_000
     }
 
-    /// `ms` milliseconds later; saturates at [`Tick::NEVER`].
+    /// Returns the time `ms` milliseconds later, saturating at [`Tick::NEVER`].
     #[must_use]
     pub const fn after_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms.saturating_mul(1_000_000)))
     }
 
-    /// Time since `earlier`, zero when that lies ahead.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is in the future.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// Milliseconds since `earlier`, zero when that lies ahead.
+    /// Returns the milliseconds elapsed since `earlier`, or zero if `earlier` is in the future.
     #[must_use]
     pub const fn ms_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0) / 1_000_000

@@ -1,12 +1,13 @@
-//! The place of a request in a distributed trace.
+//! The distributed tracing context that a request carries.
 
-/// A span, as W3C Trace Context identifies it.
+/// Identifies a span, following W3C Trace Context.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct TraceContext {
-    /// Shared by all spans of the trace.
+    /// The ID shared by all spans in the trace.
     pub trace_id: [u8; 16],
-    /// The sender's span, which becomes the parent of the receiver's.
+    /// The sender's span, which becomes the parent of the receiver's span.
     pub span_id: [u8; 8],
-    /// Whether the trace is recorded. If not, the receiver must not start one of its own either.
+    /// Whether the trace is being recorded. If it is not, the receiver must not start a trace of
+    /// its own.
     pub is_sampled: bool,
 }

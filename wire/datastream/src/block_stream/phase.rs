@@ -1,43 +1,48 @@
-//! How far a block has come.
+//! The phases of writing a block.
 
 use hadal_types::{DatanodeUuid, Tick};
 
-/// How far the block has come. Failures change the nodes and the generation stamp, but lead back to an earlier phase
-/// only in one case: a finished block whose stream broke before the writer was told is closed again.
+/// The current phase of a block write.
+///
+/// Failures change the nodes and the generation stamp, but do not move the block back to an earlier
+/// phase, with one exception. If a finished block's stream breaks before the writer learns the
+/// result, the block is closed again.
 #[derive(Debug)]
 pub(super) enum Phase {
     /// No node has accepted the block yet, so it can be abandoned.
     SettingUp { end: Option<End> },
-    /// It was finished before, and is reopened for append. Its replicas are FINALIZED. Once a set-up was `tried`, or a
-    /// node joined, some are open.
+    /// A finished block is being reopened for append. Its replicas are FINALIZED, but some may be
+    /// open once a setup has been `tried` or a node has joined.
     Reopening { tried: bool },
-    /// A pipeline accepted it. From now on it goes on with the nodes that are left.
+    /// A pipeline has accepted the block. After any later failure, the block continues on the
+    /// remaining nodes.
     Streaming {
         end: Option<End>,
         restart: Option<Restart>,
     },
-    /// Every node has finalised its replica.
+    /// Every node has finalized its replica.
     Finished,
 }
 
-/// The end of the block, once the writer has asked for it.
+/// The end of the block, as requested by the writer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct End {
     pub(super) length: u64,
-    /// The end-of-block frame is on the stream.
+    /// Whether the end-of-block frame has been sent.
     pub(super) sent: bool,
 }
 
-/// The restarting node that the stream waits for.
+/// A restarting node that the stream is waiting for.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Restart {
     pub(super) node: DatanodeUuid,
-    /// When the waiting ends.
+    /// When to stop waiting.
     pub(super) deadline: Option<Tick>,
 }
 
 impl Phase {
-    /// The end, if the writer asked for it and not every node has acknowledged it.
+    /// Returns the end of the block if it has been requested but not yet acknowledged by every
+    /// node.
     pub(super) fn end(&self) -> Option<End> {
         match self {
             Self::SettingUp { end } | Self::Streaming { end, .. } => *end,
@@ -52,7 +57,7 @@ impl Phase {
         }
     }
 
-    /// The restarting node that the stream waits for, if any.
+    /// Returns the restarting node that the stream is waiting for, if any.
     pub(super) fn restart(&self) -> Option<Restart> {
         match self {
             Self::Streaming { restart, .. } => *restart,

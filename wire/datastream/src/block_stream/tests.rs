@@ -172,7 +172,7 @@ fn an_appended_block_continues_from_its_length() {
     stream.handle_new_stamp(GenerationStamp(1001));
     assert_eq!(stream.recovery_stage(), WriteStage::Append { old });
     assert_eq!(stream.recorded_block(), block);
-    // The set-up fails. The block is not abandoned, because it holds bytes of the file.
+    // Setup fails. The block is not abandoned, because it already holds file data.
     assert_eq!(
         stream.handle_recovery_failure(Some(1)),
         Ok(Recovery::Continue)
@@ -186,7 +186,7 @@ fn an_appended_block_continues_from_its_length() {
         acked: 6,
     };
     assert_eq!(stream.recovery_stage(), stage);
-    // The partial chunk at its end is sent again, with the bytes that follow.
+    // The trailing partial chunk is resent along with the new bytes.
     stream.push(packet(4));
     assert_eq!(drain(&mut stream), [4]);
     assert_eq!(stream.handle_ack(8), Ok(()));
@@ -241,7 +241,8 @@ fn a_node_is_replaced_before_a_byte_was_acknowledged() {
     assert_eq!(drain(&mut stream), [0]);
 }
 
-/// Failed nodes are tried again only when there is no other, and never the one that has just failed.
+/// Failed nodes are retried only if no others are available, and the node that just failed is never
+/// retried.
 #[test]
 fn nodes_that_failed_before_the_last_progress_may_be_tried_again() {
     let mut stream = stream();
@@ -263,7 +264,7 @@ fn nodes_that_failed_before_the_last_progress_may_be_tried_again() {
     assert!(!stream.readmit_failed(), "no byte more is acknowledged");
 }
 
-/// However often a caller leaves, no node is blamed.
+/// No node is blamed, no matter how often the caller cancels.
 #[test]
 fn an_interrupted_stream_starts_again_with_the_same_nodes() {
     let mut stream = stream();
@@ -281,8 +282,8 @@ fn an_interrupted_stream_starts_again_with_the_same_nodes() {
     }
 }
 
-/// The stream waits for the only node left, and for one on the writer's host. It continues without others. This
-/// may happen any number of times.
+/// The stream waits for a restarting node if it is the only one left or is on the writer's host,
+/// and otherwise continues without it. There is no limit on how often this can happen.
 #[test]
 fn restarting_nodes_are_waited_for_or_left_out_without_blame() {
     let mut stream = stream();
@@ -327,7 +328,7 @@ fn restarting_nodes_are_waited_for_or_left_out_without_blame() {
     ));
 }
 
-/// However often the node says that it restarts, the time to wait counts from the first time.
+/// The deadline counts from the node's first restart announcement, even if it makes more.
 #[test]
 fn a_restart_has_one_deadline() {
     let mut stream = BlockStream::new(Block::default(), vec![node(1)]);
@@ -345,8 +346,8 @@ fn a_restart_has_one_deadline() {
     assert!(!stream.awaits_restart());
 }
 
-/// The caller left when the end was acknowledged but its call had not returned. The block is closed once more, and
-/// no byte is sent again.
+/// The caller cancels after the end of the block is acknowledged but before the call returns. The
+/// block is closed again, and no data is resent.
 #[test]
 fn a_finished_block_whose_caller_left_is_closed_again() {
     let mut stream = stream();
@@ -367,7 +368,8 @@ fn a_finished_block_whose_caller_left_is_closed_again() {
     assert!(drain(&mut stream).is_empty());
 }
 
-/// Once everything but the end is acknowledged, a failure is a failed close. Closing again ends the block.
+/// Once everything except the end of the block is acknowledged, a failure counts as a failed close.
+/// Closing again finishes the block.
 #[test]
 fn a_failed_close_is_recovered_as_a_close() {
     let mut stream = stream();
@@ -403,7 +405,7 @@ fn a_failed_close_is_recovered_as_a_close() {
     assert_eq!(stream.block().generation_stamp, GenerationStamp(1002));
 }
 
-/// Bytes are still missing: the pipeline streams again before it closes.
+/// Some bytes are still unacknowledged, so the pipeline resumes streaming before it closes.
 #[test]
 fn a_close_with_bytes_missing_is_recovered_by_streaming() {
     let mut stream = stream();
@@ -448,7 +450,7 @@ fn a_node_that_moved_is_spared_but_not_for_ever() {
     }
     assert_eq!(stream.handle_moved(), None);
     assert_eq!(stream.nodes(), [node(1), current[0].clone()]);
-    // The node before it has opened its replica already.
+    // The upstream node has already opened its replica.
     let old = block.generation_stamp;
     assert_eq!(stream.recovery_stage(), WriteStage::AppendRecovery { old });
 }

@@ -1,4 +1,4 @@
-//! Messages about the cluster as a whole: statistics, DataNodes, safe mode, open files, upgrades.
+//! Cluster-wide messages: statistics, DataNodes, safe mode, open files and upgrades.
 
 use crate::hdfs::{
     BlockStoragePolicyProto, DatanodeInfoProto, FsServerDefaultsProto, StorageReportProto,
@@ -8,197 +8,199 @@ use crate::hdfs::{
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum DatanodeReportType {
-    /// All known ones.
+    /// All known DataNodes.
     All = 1,
-    /// Those that answer.
+    /// DataNodes that are sending heartbeats.
     Live = 2,
-    /// Those that do not answer.
+    /// DataNodes that have stopped sending heartbeats.
     Dead = 3,
-    /// Those being taken out of service.
+    /// DataNodes that are being taken out of service.
     Decommissioning = 4,
-    /// Those about to go into maintenance.
+    /// DataNodes that are about to enter maintenance.
     EnteringMaintenance = 5,
-    /// Those in maintenance.
+    /// DataNodes that are in maintenance.
     InMaintenance = 6,
 }
 
-/// A command for safe mode.
+/// A safe mode command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum SafeModeAction {
-    /// Leave it.
+    /// Leave safe mode.
     Leave = 1,
-    /// Enter it.
+    /// Enter safe mode.
     Enter = 2,
-    /// Ask for its state.
+    /// Query whether safe mode is on.
     Get = 3,
-    /// Leave it, even if that gives up data.
+    /// Leave safe mode, even if that loses data.
     ForceExit = 4,
 }
 
-/// Which open files are listed.
+/// Which open files to list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum OpenFilesType {
-    /// All.
+    /// Every file that is open for writing.
     AllOpenFiles = 1,
-    /// Those that prevent a decommission from completing.
+    /// Open files that prevent decommissioning from completing.
     BlockingDecommission = 2,
 }
 
-/// From getServerDefaults.
+/// The response to `getServerDefaults`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetServerDefaultsResponseProto {
-    /// The defaults.
+    /// The default settings for new files.
     #[prost(message, required, tag = "1")]
     pub server_defaults: FsServerDefaultsProto,
 }
 
-/// From getStoragePolicies.
+/// The response to `getStoragePolicies`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetStoragePoliciesResponseProto {
-    /// All of them.
+    /// Every storage policy that the cluster supports.
     #[prost(message, repeated, tag = "1")]
     pub policies: Vec<BlockStoragePolicyProto>,
 }
 
-/// From getFsStats.
+/// The response to `getFsStats`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct GetFsStatsResponseProto {
-    /// Bytes in all.
+    /// Total capacity, in bytes.
     #[prost(uint64, required, tag = "1")]
     pub capacity: u64,
-    /// Bytes taken.
+    /// Used space, in bytes.
     #[prost(uint64, required, tag = "2")]
     pub used: u64,
-    /// Bytes free.
+    /// Free space, in bytes.
     #[prost(uint64, required, tag = "3")]
     pub remaining: u64,
-    /// Blocks with too few copies.
+    /// Blocks with too few replicas.
     #[prost(uint64, required, tag = "4")]
     pub under_replicated: u64,
     /// Blocks with a corrupt replica.
     #[prost(uint64, required, tag = "5")]
     pub corrupt_blocks: u64,
-    /// Blocks without a good replica.
+    /// Blocks with no healthy replica.
     #[prost(uint64, required, tag = "6")]
     pub missing_blocks: u64,
-    /// Replicas newer than the metadata.
+    /// Replicas that are newer than the NameNode's metadata.
     #[prost(uint64, optional, tag = "8")]
     pub blocks_in_future: Option<u64>,
-    /// Replicas to be deleted.
+    /// Replicas waiting to be deleted.
     #[prost(uint64, optional, tag = "9")]
     pub pending_deletion_blocks: Option<u64>,
 }
 
-/// From getFsReplicatedBlockStats.
+/// The response to `getFsReplicatedBlockStats`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct GetFsReplicatedBlockStatsResponseProto {
-    /// Blocks with too few copies.
+    /// Blocks with too few replicas.
     #[prost(uint64, required, tag = "1")]
     pub low_redundancy: u64,
     /// Blocks with a corrupt replica.
     #[prost(uint64, required, tag = "2")]
     pub corrupt_blocks: u64,
-    /// Blocks without a good replica.
+    /// Blocks with no healthy replica.
     #[prost(uint64, required, tag = "3")]
     pub missing_blocks: u64,
-    /// Those of them that were wanted once only.
+    /// Missing blocks with a replication factor of 1.
     #[prost(uint64, required, tag = "4")]
     pub missing_repl_one_blocks: u64,
-    /// Replicas newer than the metadata.
+    /// Replicas that are newer than the NameNode's metadata.
     #[prost(uint64, required, tag = "5")]
     pub blocks_in_future: u64,
-    /// Replicas to be deleted.
+    /// Replicas waiting to be deleted.
     #[prost(uint64, required, tag = "6")]
     pub pending_deletion_blocks: u64,
-    /// The part of `low_redundancy` that one more failure would lose.
+    /// Blocks in `low_redundancy` that are one failure away from being lost.
     #[prost(uint64, optional, tag = "7")]
     pub highest_prio_low_redundancy_blocks: Option<u64>,
-    /// Redundant enough, but on too few racks. Hadoop 3.5 ignores the previous field without it.
+    /// Blocks that have enough replicas but span too few racks. Hadoop 3.5 ignores the previous
+    /// field unless this one is set.
     #[prost(uint64, optional, tag = "8")]
     pub badly_distributed_blocks: Option<u64>,
 }
 
-/// From getFsECBlockGroupStats.
+/// The response to `getFsECBlockGroupStats`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct GetFsEcBlockGroupStatsResponseProto {
-    /// Groups with too few blocks.
+    /// Block groups with too few blocks.
     #[prost(uint64, required, tag = "1")]
     pub low_redundancy: u64,
-    /// Groups with corrupt blocks.
+    /// Block groups with corrupt blocks.
     #[prost(uint64, required, tag = "2")]
     pub corrupt_blocks: u64,
-    /// Groups that are lost.
+    /// Block groups that are lost.
     #[prost(uint64, required, tag = "3")]
     pub missing_blocks: u64,
-    /// Groups newer than the metadata.
+    /// Block groups that are newer than the NameNode's metadata.
     #[prost(uint64, required, tag = "4")]
     pub blocks_in_future: u64,
-    /// Groups to be deleted.
+    /// Block groups waiting to be deleted.
     #[prost(uint64, required, tag = "5")]
     pub pending_deletion_blocks: u64,
-    /// The part of `low_redundancy` that one more failure would lose.
+    /// Block groups in `low_redundancy` that are one failure away from being lost.
     #[prost(uint64, optional, tag = "6")]
     pub highest_prio_low_redundancy_blocks: Option<u64>,
-    /// Redundant enough, but on too few racks. Hadoop 3.5 ignores the previous field without it.
+    /// Block groups that have enough blocks but span too few racks. Hadoop 3.5 ignores the previous
+    /// field unless this one is set.
     #[prost(uint64, optional, tag = "7")]
     pub badly_distributed_blocks: Option<u64>,
 }
 
-/// To getDatanodeReport and getDatanodeStorageReport.
+/// The request for `getDatanodeReport` and `getDatanodeStorageReport`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct GetDatanodeReportRequestProto {
-    /// Which DataNodes.
+    /// Which DataNodes to include.
     #[prost(enumeration = "DatanodeReportType", required, tag = "1")]
     pub r#type: i32,
 }
 
-/// From getDatanodeReport.
+/// The response to `getDatanodeReport`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetDatanodeReportResponseProto {
-    /// The DataNodes.
+    /// The DataNodes of the requested type.
     #[prost(message, repeated, tag = "1")]
     pub di: Vec<DatanodeInfoProto>,
 }
 
-/// A DataNode with its storages.
+/// A DataNode and its storages.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DatanodeStorageReportProto {
-    /// The DataNode.
+    /// The DataNode's identity and statistics.
     #[prost(message, required, tag = "1")]
     pub datanode_info: DatanodeInfoProto,
-    /// Its storages.
+    /// One report per storage.
     #[prost(message, repeated, tag = "2")]
     pub storage_reports: Vec<StorageReportProto>,
 }
 
-/// From getDatanodeStorageReport.
+/// The response to `getDatanodeStorageReport`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetDatanodeStorageReportResponseProto {
-    /// The DataNodes.
+    /// One report per DataNode.
     #[prost(message, repeated, tag = "1")]
     pub datanode_storage_reports: Vec<DatanodeStorageReportProto>,
 }
 
-/// To setSafeMode.
+/// The request for `setSafeMode`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct SetSafeModeRequestProto {
-    /// What to do.
+    /// The command to run.
     #[prost(enumeration = "SafeModeAction", required, tag = "1")]
     pub action: i32,
-    /// Only the active NameNode may answer.
+    /// If set, only the active NameNode may serve the request.
     #[prost(bool, optional, tag = "2")]
     pub checked: Option<bool>,
 }
 
-/// To listCorruptFileBlocks.
+/// The request for `listCorruptFileBlocks`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ListCorruptFileBlocksRequestProto {
-    /// Below what.
+    /// The root of the subtree to search.
     #[prost(string, required, tag = "1")]
     pub path: String,
-    /// From the page before.
+    /// The cookie returned with the previous page.
     #[prost(string, optional, tag = "2")]
     pub cookie: Option<String>,
 }
@@ -206,127 +208,127 @@ pub struct ListCorruptFileBlocksRequestProto {
 /// A page of files with missing blocks.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct CorruptFileBlocksProto {
-    /// Their paths.
+    /// The paths of the affected files.
     #[prost(string, repeated, tag = "1")]
     pub files: Vec<String>,
-    /// For the next page.
+    /// The cookie to send when requesting the next page.
     #[prost(string, required, tag = "2")]
     pub cookie: String,
 }
 
-/// From listCorruptFileBlocks.
+/// The response to `listCorruptFileBlocks`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ListCorruptFileBlocksResponseProto {
-    /// The page.
+    /// One page of results.
     #[prost(message, required, tag = "1")]
     pub corrupt: CorruptFileBlocksProto,
 }
 
-/// To setBalancerBandwidth.
+/// The request for `setBalancerBandwidth`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct SetBalancerBandwidthRequestProto {
-    /// Bytes per second.
+    /// The bandwidth limit, in bytes per second.
     #[prost(int64, required, tag = "1")]
     pub bandwidth: i64,
 }
 
-/// To listOpenFiles.
+/// The request for `listOpenFiles`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ListOpenFilesRequestProto {
-    /// Inode behind which to go on.
+    /// The inode ID to resume after.
     #[prost(int64, required, tag = "1")]
     pub id: i64,
-    /// Which.
+    /// Which kinds of open files to list.
     #[prost(enumeration = "OpenFilesType", repeated, packed = "false", tag = "2")]
     pub types: Vec<i32>,
-    /// Below what.
+    /// Limits the listing to files under this path.
     #[prost(string, optional, tag = "3")]
     pub path: Option<String>,
 }
 
-/// A file open for write.
+/// A file that is open for writing.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OpenFileProto {
-    /// Its inode.
+    /// The inode ID.
     #[prost(int64, required, tag = "1")]
     pub id: i64,
-    /// Its path.
+    /// The full path.
     #[prost(string, required, tag = "2")]
     pub path: String,
-    /// Who holds its lease.
+    /// The client that holds the lease.
     #[prost(string, required, tag = "3")]
     pub client_name: String,
-    /// Where that runs.
+    /// The host that the client runs on.
     #[prost(string, required, tag = "4")]
     pub client_machine: String,
 }
 
-/// From listOpenFiles.
+/// The response to `listOpenFiles`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ListOpenFilesResponseProto {
-    /// The page.
+    /// One page of results.
     #[prost(message, repeated, tag = "1")]
     pub entries: Vec<OpenFileProto>,
-    /// Whether another one follows.
+    /// Whether another page follows.
     #[prost(bool, required, tag = "2")]
     pub has_more: bool,
-    /// Which were asked for.
+    /// The kinds of open files that were requested.
     #[prost(enumeration = "OpenFilesType", repeated, packed = "false", tag = "3")]
     pub types: Vec<i32>,
 }
 
-/// What rollingUpgrade is asked for.
+/// A `rollingUpgrade` command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum RollingUpgradeAction {
-    /// How far it is.
+    /// Query the status of the upgrade.
     Query = 1,
-    /// To begin one.
+    /// Start an upgrade.
     Start = 2,
-    /// To end it.
+    /// Finalize the upgrade.
     Finalize = 3,
 }
 
-/// To rollingUpgrade.
+/// The request for `rollingUpgrade`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct RollingUpgradeRequestProto {
-    /// What to do.
+    /// The command to run.
     #[prost(enumeration = "RollingUpgradeAction", required, tag = "1")]
     pub action: i32,
 }
 
-/// Whether a rolling upgrade is over.
+/// The status of a rolling upgrade.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RollingUpgradeStatusProto {
-    /// Whose.
+    /// The block pool being upgraded.
     #[prost(string, required, tag = "1")]
     pub block_pool_id: String,
-    /// Whether it was finalized.
+    /// Whether the upgrade has been finalized.
     #[prost(bool, optional, tag = "2")]
     pub finalized: Option<bool>,
 }
 
-/// A rolling upgrade. Times are in ms since 1970.
+/// A rolling upgrade. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RollingUpgradeInfoProto {
-    /// Whether it is over.
+    /// The block pool, and whether the upgrade has been finalized.
     #[prost(message, required, tag = "1")]
     pub status: RollingUpgradeStatusProto,
-    /// When it began.
+    /// When the upgrade started.
     #[prost(uint64, required, tag = "2")]
     pub start_time: u64,
-    /// When it was finalized; 0: it was not.
+    /// When the upgrade was finalized, or 0 if it is still in progress.
     #[prost(uint64, required, tag = "3")]
     pub finalize_time: u64,
-    /// Whether there is an image for a rollback.
+    /// Whether a rollback image exists.
     #[prost(bool, required, tag = "4")]
     pub created_rollback_images: bool,
 }
 
-/// From rollingUpgrade.
+/// The response to `rollingUpgrade`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RollingUpgradeResponseProto {
-    /// Absent: there is none.
+    /// Absent if there is no rolling upgrade.
     #[prost(message, optional, tag = "1")]
     pub rolling_upgrade_info: Option<RollingUpgradeInfoProto>,
 }

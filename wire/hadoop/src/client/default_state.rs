@@ -1,21 +1,21 @@
-//! Messages about ACLs, extended attributes, quotas and policies.
+//! Messages for ACLs, extended attributes, quotas and policies.
 
 use crate::hdfs::{BlockStoragePolicyProto, FsPermissionProto};
 use hadal_proto::client::{AclEntry, AclKind, QuotaChange};
 use hadal_proto::{Fault, FaultClass};
 
-/// To setStoragePolicy and setErasureCodingPolicy.
+/// The request for `setStoragePolicy` and `setErasureCodingPolicy`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SetPolicyRequestProto {
-    /// Path.
+    /// The path to set the policy on.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// Absent for the cluster's default erasure coding policy.
+    /// The policy to set. If absent, the cluster's default erasure coding policy is used.
     #[prost(string, optional, tag = "2")]
     pub policy_name: Option<String>,
 }
 
-/// From getStoragePolicy.
+/// The response to `getStoragePolicy`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetStoragePolicyResponseProto {
     /// The path's own policy, or the one that it inherits.
@@ -23,10 +23,10 @@ pub struct GetStoragePolicyResponseProto {
     pub storage_policy: BlockStoragePolicyProto,
 }
 
-/// To setAcl, modifyAclEntries and removeAclEntries.
+/// The request for `setAcl`, `modifyAclEntries` and `removeAclEntries`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AclRequestProto {
-    /// Path.
+    /// The path whose ACL to change.
     #[prost(string, required, tag = "1")]
     pub src: String,
     /// The entries to set or remove.
@@ -43,10 +43,11 @@ pub struct AclEntryProto {
     /// 0: access, 1: default.
     #[prost(uint32, required, tag = "2")]
     pub scope: u32,
-    /// A sum of 4 (read), 2 (write) and 1 (execute).
+    /// A bit mask of 4 (read), 2 (write) and 1 (execute).
     #[prost(uint32, required, tag = "3")]
     pub permissions: u32,
-    /// Absent for the inode's own owner and group, the mask and others.
+    /// The user or group name. Absent in the entries for the owner, the owning group, the mask and
+    /// others.
     #[prost(string, optional, tag = "4")]
     pub name: Option<String>,
 }
@@ -73,13 +74,13 @@ impl TryFrom<AclEntryProto> for AclEntry {
     }
 }
 
-/// An ACL. The entries beyond the permission bits are omitted, because there are none.
+/// An ACL. The field for extended entries is omitted because Hadal has only permission bits.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AclStatusProto {
-    /// Owner's name.
+    /// The owner's user name.
     #[prost(string, required, tag = "1")]
     pub owner: String,
-    /// Group's name.
+    /// The name of the owning group.
     #[prost(string, required, tag = "2")]
     pub group: String,
     /// The sticky bit.
@@ -90,7 +91,7 @@ pub struct AclStatusProto {
     pub permission: Option<FsPermissionProto>,
 }
 
-/// From getAclStatus.
+/// The response to `getAclStatus`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetAclStatusResponseProto {
     /// The path's ACL.
@@ -98,13 +99,13 @@ pub struct GetAclStatusResponseProto {
     pub result: AclStatusProto,
 }
 
-/// To getXAttrs.
+/// The request for `getXAttrs`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetXAttrsRequestProto {
-    /// Path.
+    /// The path whose attributes to read.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// The attributes wanted; empty for all.
+    /// The attributes to return. An empty list requests all of them.
     #[prost(message, repeated, tag = "2")]
     pub x_attrs: Vec<XAttrProto>,
 }
@@ -120,11 +121,11 @@ pub struct XAttrProto {
     pub name: String,
 }
 
-/// The namespaces of extended attributes, in the order of their numbers.
+/// The extended attribute namespaces, indexed by their protocol number.
 pub const XATTR_NAMESPACES: [&str; 5] = ["user", "trusted", "security", "system", "raw"];
 
 impl XAttrProto {
-    /// The name as users write it, such as `user.color`.
+    /// Returns the name with its namespace prefix, such as `user.color`.
     #[must_use]
     pub fn prefixed_name(&self) -> String {
         let namespace = XATTR_NAMESPACES.get(self.namespace as usize);
@@ -132,24 +133,25 @@ impl XAttrProto {
     }
 }
 
-/// To setQuota. See [`quota_change`] for the values.
+/// The request for `setQuota`. See [`quota_change`] for the special values.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SetQuotaRequestProto {
-    /// Path.
+    /// The directory to set the quota on.
     #[prost(string, required, tag = "1")]
     pub path: String,
-    /// Files and directories.
+    /// The limit on the number of files and directories.
     #[prost(int64, required, tag = "2")]
     pub namespace_quota: i64,
-    /// Bytes times replication, in total or on one type of storage.
+    /// The limit on bytes stored, counting every replica, either overall or for one storage type.
     #[prost(int64, required, tag = "3")]
     pub storagespace_quota: i64,
 }
 
-/// What a quota in a request means: -1 clears the quota, and the largest `long` keeps it.
+/// Interprets a quota value from a request: -1 clears the quota, and `Long.MAX_VALUE` leaves it
+/// unchanged.
 ///
 /// # Errors
-/// `InvalidArgument` for any other negative number.
+/// Returns `InvalidArgument` for any other negative number.
 pub fn quota_change(sent: i64) -> Result<QuotaChange, Fault> {
     match (sent, u64::try_from(sent)) {
         (-1, _) => Ok(QuotaChange::Clear),
@@ -162,8 +164,8 @@ pub fn quota_change(sent: i64) -> Result<QuotaChange, Fault> {
     }
 }
 
-/// From listCachePools, listCacheDirectives, listEncryptionZones and listReencryptionStatus, without
-/// the entries.
+/// An empty response to `listCachePools`, `listCacheDirectives`, `listEncryptionZones` or
+/// `listReencryptionStatus`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct EmptyBatchProto {
     /// Whether another page follows.

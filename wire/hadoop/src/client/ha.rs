@@ -1,53 +1,55 @@
-//! Messages about the state of a NameNode: getHAServiceState of ClientProtocol, and HAServiceProtocol.
+//! Messages for a NameNode's HA state, used by HAServiceProtocol and by ClientProtocol's
+//! `getHAServiceState`.
 
 /// The role of a NameNode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum HaServiceState {
-    /// Starting, or between roles.
+    /// Starting up or changing roles.
     Initializing = 0,
     /// Serves clients.
     Active = 1,
     /// Ready to take over.
     Standby = 2,
-    /// Serves reads to those who ask for it.
+    /// Serves reads to clients that opt in.
     Observer = 3,
 }
 
-/// From getHAServiceState.
+/// The response to `getHAServiceState`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct HaServiceStateResponseProto {
-    /// The state.
+    /// The NameNode's current role.
     #[prost(enumeration = "HaServiceState", required, tag = "1")]
     pub state: i32,
 }
 
-/// From HAServiceProtocol's getServiceStatus.
+/// The response to HAServiceProtocol's `getServiceStatus`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetServiceStatusResponseProto {
-    /// The state.
+    /// The NameNode's current role.
     #[prost(enumeration = "HaServiceState", required, tag = "1")]
     pub state: i32,
-    /// Whether it can take over.
+    /// Whether the NameNode is ready to take over.
     #[prost(bool, optional, tag = "2")]
     pub ready_to_become_active: Option<bool>,
-    /// Why not.
+    /// The reason the NameNode is not ready.
     #[prost(string, optional, tag = "3")]
     pub not_ready_reason: Option<String>,
 }
 
-/// Who wants a NameNode to change its state.
+/// Identifies the source of a state change request.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct StateChangeRequestInfoProto {
-    /// 1: an operator, by force.
+    /// The source. A value of 1 means that an operator forced the change.
     #[prost(uint32, required, tag = "1")]
     pub req_source: u32,
 }
 
-/// To HAServiceProtocol's transitionToActive, -Standby and -Observer.
+/// The request for HAServiceProtocol's `transitionToActive`, `transitionToStandby` and
+/// `transitionToObserver`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct TransitionRequestProto {
-    /// Who wants it.
+    /// The source of the request.
     #[prost(message, required, tag = "1")]
     pub req_info: StateChangeRequestInfoProto,
 }

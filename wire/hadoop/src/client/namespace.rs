@@ -1,4 +1,4 @@
-//! Messages about files and directories.
+//! Messages for file and directory operations.
 
 use crate::hdfs::{
     ContentSummaryProto, FsPermissionProto, HdfsFileStatusProto, LocatedBlocksProto,
@@ -6,199 +6,200 @@ use crate::hdfs::{
 };
 use bytes::Bytes;
 
-/// To getBlockLocations.
+/// The request for `getBlockLocations`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetBlockLocationsRequestProto {
-    /// Path.
+    /// The path of the file.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// First byte.
+    /// The file offset at which the range starts.
     #[prost(uint64, required, tag = "2")]
     pub offset: u64,
-    /// How many.
+    /// The length of the range, in bytes.
     #[prost(uint64, required, tag = "3")]
     pub length: u64,
 }
 
-/// From getBlockLocations.
+/// The response to `getBlockLocations`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetBlockLocationsResponseProto {
-    /// The blocks.
+    /// The blocks in the requested range.
     #[prost(message, optional, tag = "1")]
     pub locations: Option<LocatedBlocksProto>,
 }
 
-/// To setReplication.
+/// The request for `setReplication`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SetReplicationRequestProto {
-    /// Path.
+    /// The path of the file.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// Copies.
+    /// The new replication factor.
     #[prost(uint32, required, tag = "2")]
     pub replication: u32,
 }
 
-/// To setPermission.
+/// The request for `setPermission`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SetPermissionRequestProto {
-    /// Path.
+    /// The path of the file or directory.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// Permission bits.
+    /// The new permission bits.
     #[prost(message, required, tag = "2")]
     pub permission: FsPermissionProto,
 }
 
-/// To setOwner.
+/// The request for `setOwner`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SetOwnerRequestProto {
-    /// Path.
+    /// The path of the file or directory.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// New owner.
+    /// The new owner.
     #[prost(string, optional, tag = "2")]
     pub username: Option<String>,
-    /// New group.
+    /// The new group.
     #[prost(string, optional, tag = "3")]
     pub groupname: Option<String>,
 }
 
-/// To concat.
+/// The request for `concat`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ConcatRequestProto {
-    /// What grows.
+    /// The target file.
     #[prost(string, required, tag = "1")]
     pub trg: String,
-    /// What is appended to it, and goes.
+    /// The files to append to the target. They are deleted afterward.
     #[prost(string, repeated, tag = "2")]
     pub srcs: Vec<String>,
 }
 
-/// To rename and rename2.
+/// The request for `rename` and `rename2`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RenameRequestProto {
-    /// Path.
+    /// The current path.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// New path.
+    /// The new path.
     #[prost(string, required, tag = "2")]
     pub dst: String,
-    /// Replaces what is there; of rename2 only.
+    /// Whether to replace an existing destination (`rename2` only).
     #[prost(bool, optional, tag = "3")]
     pub overwrite_dest: Option<bool>,
-    /// The rename stands in for a delete; of rename2 only.
+    /// Whether this is a move to the trash in place of a delete (`rename2` only).
     #[prost(bool, optional, tag = "4")]
     pub move_to_trash: Option<bool>,
 }
 
-/// To delete.
+/// The request for `delete`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeleteRequestProto {
-    /// Path.
+    /// The path to delete.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// With everything below it.
+    /// Whether to delete a directory's contents as well.
     #[prost(bool, required, tag = "2")]
     pub recursive: bool,
 }
 
-/// To mkdirs.
+/// The request for `mkdirs`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MkdirsRequestProto {
-    /// Path.
+    /// The directory to create.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// Permission bits.
+    /// The permission bits, with the umask applied.
     #[prost(message, required, tag = "2")]
     pub masked: FsPermissionProto,
-    /// Makes directories on the way.
+    /// Whether to create missing parent directories.
     #[prost(bool, required, tag = "3")]
     pub create_parent: bool,
 }
 
-/// To getListing.
+/// The request for `getListing`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetListingRequestProto {
-    /// Path.
+    /// The path to list.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// Name behind which to go on.
+    /// The name to resume after.
     #[prost(bytes = "bytes", required, tag = "2")]
     pub start_after: Bytes,
-    /// Whether blocks are wanted, too.
+    /// Whether to include block locations.
     #[prost(bool, required, tag = "3")]
     pub need_location: bool,
 }
 
-/// From getListing.
+/// The response to `getListing`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetListingResponseProto {
-    /// The page, from [`DirectoryListingProto::encode_page`](crate::hdfs::DirectoryListingProto::encode_page); absent
-    /// when there is nothing at the path.
+    /// The page, as encoded by
+    /// [`DirectoryListingProto::encode_page`](crate::hdfs::DirectoryListingProto::encode_page).
+    /// Absent if the path does not exist.
     #[prost(bytes = "vec", optional, tag = "1")]
     pub dir_list: Option<Vec<u8>>,
 }
 
-/// From getContentSummary.
+/// The response to `getContentSummary`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ContentSummaryResponseProto {
-    /// The sums.
+    /// The totals for the subtree.
     #[prost(message, required, tag = "1")]
     pub summary: ContentSummaryProto,
 }
 
-/// From getQuotaUsage.
+/// The response to `getQuotaUsage`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct QuotaUsageResponseProto {
-    /// The sums.
+    /// The subtree's quotas and usage.
     #[prost(message, required, tag = "1")]
     pub usage: QuotaUsageProto,
 }
 
-/// To setTimes.
+/// The request for `setTimes`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SetTimesRequestProto {
-    /// Path.
+    /// The path of the file or directory.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// Last change, ms since 1970; -1 leaves it.
+    /// The modification time in milliseconds since the Unix epoch, or -1 to leave it unchanged.
     #[prost(uint64, required, tag = "2")]
     pub mtime: u64,
-    /// Last access, ms since 1970; -1 leaves it.
+    /// The access time in milliseconds since the Unix epoch, or -1 to leave it unchanged.
     #[prost(uint64, required, tag = "3")]
     pub atime: u64,
 }
 
-/// To checkAccess.
+/// The request for `checkAccess`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct CheckAccessRequestProto {
-    /// Path.
+    /// The path to check.
     #[prost(string, required, tag = "1")]
     pub path: String,
-    /// Bits: 4 read, 2 write, 1 execute.
+    /// A bit mask of 4 (read), 2 (write) and 1 (execute).
     #[prost(uint32, required, tag = "2")]
     pub mode: u32,
 }
 
-/// To getLocatedFileInfo.
+/// The request for `getLocatedFileInfo`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetLocatedFileInfoRequestProto {
-    /// Path.
+    /// The path to look up.
     #[prost(string, optional, tag = "1")]
     pub src: Option<String>,
-    /// The client wants to read the file.
+    /// Whether the client intends to read the file.
     #[prost(bool, optional, tag = "2")]
     pub need_block_token: Option<bool>,
 }
 
-/// To getBatchedListing.
+/// The request for `getBatchedListing`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetBatchedListingRequestProto {
-    /// The same list for every page.
+    /// The paths to list. Must be the same for every page.
     #[prost(string, repeated, tag = "1")]
     pub paths: Vec<String>,
-    /// Empty at first, then the value from the previous page.
+    /// The cursor from the previous page. Empty for the first page.
     #[prost(bytes = "bytes", required, tag = "2")]
     pub start_after: Bytes,
     /// Whether to include the blocks of each file.
@@ -206,10 +207,10 @@ pub struct GetBatchedListingRequestProto {
     pub need_location: bool,
 }
 
-/// From getBatchedListing.
+/// The response to `getBatchedListing`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetBatchedListingResponseProto {
-    /// One for each path that has a part in this page.
+    /// One listing for each path that appears in this page.
     #[prost(message, repeated, tag = "1")]
     pub listings: Vec<BatchedListingProto>,
     /// Whether another page follows.
@@ -220,16 +221,16 @@ pub struct GetBatchedListingResponseProto {
     pub start_after: Bytes,
 }
 
-/// One path's part of a page of a batched listing.
+/// The results for one path within a page of a batched listing.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct BatchedListingProto {
-    /// The entries, unless there is an exception.
+    /// The directory entries. Empty if `exception` is set.
     #[prost(message, repeated, tag = "1")]
     pub partial_listing: Vec<HdfsFileStatusProto>,
     /// Index into the request's paths.
     #[prost(uint32, required, tag = "2")]
     pub parent_idx: u32,
-    /// Why the path cannot be listed.
+    /// The error, if the path could not be listed.
     #[prost(message, optional, tag = "3")]
     pub exception: Option<RemoteExceptionProto>,
 }
@@ -237,7 +238,7 @@ pub struct BatchedListingProto {
 /// An exception inside a successful response.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RemoteExceptionProto {
-    /// Full name of the Java class.
+    /// The fully qualified Java class name.
     #[prost(string, required, tag = "1")]
     pub class_name: String,
     /// The exception's message.
@@ -245,7 +246,8 @@ pub struct RemoteExceptionProto {
     pub message: Option<String>,
 }
 
-/// Where a batched listing continues. Clients do not look inside, so the format is Hadal's own.
+/// The position at which a batched listing resumes. It is opaque to clients, so Hadal uses its own
+/// format.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ListingCursorProto {
     /// A hash of the request's paths.

@@ -1,92 +1,92 @@
-//! Messages of clients that write: files, their blocks and pipelines, leases.
+//! Messages that writers use for files, blocks, pipelines and leases.
 
 use crate::hdfs::{
     DatanodeIdProto, DatanodeInfoProto, ExtendedBlockProto, FsPermissionProto, HdfsFileStatusProto,
     LocatedBlockProto,
 };
 
-/// The flags of create and append.
+/// The flags for `create` and `append`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CreateFlag(pub u32);
 
 impl CreateFlag {
-    /// The bit of [`Self::create`].
+    /// The bit that [`Self::create`] tests.
     pub const CREATE: u32 = 1;
 
-    /// A file that does not exist is created.
+    /// Whether to create the file if it does not exist.
     #[must_use]
     pub const fn create(self) -> bool {
         self.0 & Self::CREATE != 0
     }
 
-    /// One that exists is replaced.
+    /// Whether to replace an existing file.
     #[must_use]
     pub const fn overwrite(self) -> bool {
         self.0 & 2 != 0
     }
 
-    /// What is appended begins a new block.
+    /// Whether appended data starts a new block.
     #[must_use]
     pub const fn new_block(self) -> bool {
         self.0 & 32 != 0
     }
 
-    /// The file is replicated, whatever the erasure coding policy of its directory.
+    /// Whether to replicate the file regardless of its directory's erasure coding policy.
     #[must_use]
     pub const fn should_replicate(self) -> bool {
         self.0 & 128 != 0
     }
 }
 
-/// Restrictions for the placement of a new block.
+/// Placement restrictions for a new block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum AddBlockFlag {
-    /// Not to the DataNode on the writer's host.
+    /// Avoid the DataNode on the writer's host.
     NoLocalWrite = 1,
-    /// Ignore where the writer runs.
+    /// Ignore the writer's location.
     IgnoreClientLocality = 2,
 }
 
-/// To create.
+/// The request for `create`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct CreateRequestProto {
-    /// Path.
+    /// The path of the new file.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// Permission bits.
+    /// The permission bits, with the umask applied.
     #[prost(message, required, tag = "2")]
     pub masked: FsPermissionProto,
-    /// Name of the client, which holds the leases.
+    /// The client name, which identifies the lease holder.
     #[prost(string, required, tag = "3")]
     pub client_name: String,
     /// See [`CreateFlag`].
     #[prost(uint32, required, tag = "4")]
     pub create_flag: u32,
-    /// Makes directories on the way.
+    /// Whether to create missing parent directories.
     #[prost(bool, required, tag = "5")]
     pub create_parent: bool,
-    /// Copies.
+    /// The replication factor.
     #[prost(uint32, required, tag = "6")]
     pub replication: u32,
-    /// Bytes per block.
+    /// The block size, in bytes.
     #[prost(uint64, required, tag = "7")]
     pub block_size: u64,
-    /// Erasure coding policy; empty: that of the directory.
+    /// The erasure coding policy. If empty, the directory's policy applies.
     #[prost(string, optional, tag = "10")]
     pub ec_policy_name: Option<String>,
-    /// Storage policy; empty: that of the directory.
+    /// The storage policy. If empty, the directory's policy applies.
     #[prost(string, optional, tag = "11")]
     pub storage_policy: Option<String>,
 }
 
-/// To append.
+/// The request for `append`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AppendRequestProto {
-    /// Path.
+    /// The path of the file.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// Name of the client, which holds the leases.
+    /// The client name, which identifies the lease holder.
     #[prost(string, required, tag = "2")]
     pub client_name: String,
     /// See [`CreateFlag`].
@@ -94,199 +94,199 @@ pub struct AppendRequestProto {
     pub flag: Option<u32>,
 }
 
-/// From append.
+/// The response to `append`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AppendResponseProto {
-    /// The last block; absent when the writer begins with addBlock.
+    /// The last block. Absent if the writer must start by calling `addBlock`.
     #[prost(message, optional, tag = "1")]
     pub block: Option<LocatedBlockProto>,
-    /// The file as it is now.
+    /// The current status of the file.
     #[prost(message, optional, tag = "2")]
     pub stat: Option<HdfsFileStatusProto>,
 }
 
-/// To abandonBlock.
+/// The request for `abandonBlock`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AbandonBlockRequestProto {
-    /// The block.
+    /// The block to abandon.
     #[prost(message, required, tag = "1")]
     pub b: ExtendedBlockProto,
-    /// Path.
+    /// The path of the file.
     #[prost(string, required, tag = "2")]
     pub src: String,
-    /// Name of the client.
+    /// The client name, which identifies the lease holder.
     #[prost(string, required, tag = "3")]
     pub holder: String,
-    /// Inode of the file; 0 when unknown.
+    /// The file's inode ID, or 0 if unknown.
     #[prost(uint64, optional, tag = "4")]
     pub file_id: Option<u64>,
 }
 
-/// To addBlock.
+/// The request for `addBlock`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AddBlockRequestProto {
-    /// Path.
+    /// The path of the file.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// Name of the client, which holds the leases.
+    /// The client name, which identifies the lease holder.
     #[prost(string, required, tag = "2")]
     pub client_name: String,
-    /// The block before it, with its final length.
+    /// The previous block, with its final length.
     #[prost(message, optional, tag = "3")]
     pub previous: Option<ExtendedBlockProto>,
-    /// DataNodes that failed this client.
+    /// DataNodes to avoid because this client has seen them fail.
     #[prost(message, repeated, tag = "4")]
     pub exclude_nodes: Vec<DatanodeInfoProto>,
-    /// Inode of the file; 0 when unknown.
+    /// The file's inode ID, or 0 if unknown.
     #[prost(uint64, optional, tag = "5")]
     pub file_id: Option<u64>,
     /// DataNodes that the client prefers, as `host:port`.
     #[prost(string, repeated, tag = "6")]
     pub favored_nodes: Vec<String>,
-    /// Where not to put it.
+    /// Placement restrictions for the new block.
     #[prost(enumeration = "AddBlockFlag", repeated, packed = "false", tag = "7")]
     pub flags: Vec<i32>,
 }
 
-/// From addBlock, getAdditionalDatanode and updateBlockForPipeline.
+/// The response to `addBlock`, `getAdditionalDatanode` and `updateBlockForPipeline`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct LocatedBlockResponseProto {
-    /// The block.
+    /// The block, with its locations and access token.
     #[prost(message, required, tag = "1")]
     pub block: LocatedBlockProto,
 }
 
-/// To getAdditionalDatanode.
+/// The request for `getAdditionalDatanode`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GetAdditionalDatanodeRequestProto {
-    /// Path.
+    /// The path of the file.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// The block.
+    /// The block being written.
     #[prost(message, required, tag = "2")]
     pub blk: ExtendedBlockProto,
-    /// Its DataNodes.
+    /// The DataNodes already in the pipeline.
     #[prost(message, repeated, tag = "3")]
     pub existings: Vec<DatanodeInfoProto>,
-    /// DataNodes that failed this client.
+    /// DataNodes to avoid because this client has seen them fail.
     #[prost(message, repeated, tag = "4")]
     pub excludes: Vec<DatanodeInfoProto>,
-    /// How many more.
+    /// The number of DataNodes to add.
     #[prost(uint32, required, tag = "5")]
     pub num_additional_nodes: u32,
-    /// Name of the client, which holds the leases.
+    /// The client name, which identifies the lease holder.
     #[prost(string, required, tag = "6")]
     pub client_name: String,
-    /// Storages, in the order of `existings`.
+    /// Storage IDs, in the same order as `existings`.
     #[prost(string, repeated, tag = "7")]
     pub existing_storage_uuids: Vec<String>,
-    /// Inode of the file; 0 when unknown.
+    /// The file's inode ID, or 0 if unknown.
     #[prost(uint64, optional, tag = "8")]
     pub file_id: Option<u64>,
 }
 
-/// To complete.
+/// The request for `complete`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct CompleteRequestProto {
-    /// Path.
+    /// The path of the file.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// Name of the client, which holds the leases.
+    /// The client name, which identifies the lease holder.
     #[prost(string, required, tag = "2")]
     pub client_name: String,
-    /// The last block with its final length.
+    /// The last block, with its final length.
     #[prost(message, optional, tag = "3")]
     pub last: Option<ExtendedBlockProto>,
-    /// Inode of the file; 0 when unknown.
+    /// The file's inode ID, or 0 if unknown.
     #[prost(uint64, optional, tag = "4")]
     pub file_id: Option<u64>,
 }
 
-/// To reportBadBlocks.
+/// The request for `reportBadBlocks`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ReportBadBlocksRequestProto {
-    /// Corrupt replicas and where they are.
+    /// The blocks and the locations of their corrupt replicas.
     #[prost(message, repeated, tag = "1")]
     pub blocks: Vec<LocatedBlockProto>,
 }
 
-/// To truncate.
+/// The request for `truncate`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct TruncateRequestProto {
-    /// Path.
+    /// The path of the file.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// Bytes that stay.
+    /// The number of bytes to keep.
     #[prost(uint64, required, tag = "2")]
     pub new_length: u64,
-    /// Name of the client, which holds the leases.
+    /// The client name, which identifies the lease holder.
     #[prost(string, required, tag = "3")]
     pub client_name: String,
 }
 
-/// To renewLease.
+/// The request for `renewLease`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RenewLeaseRequestProto {
-    /// Name of the client, which holds the leases.
+    /// The client name, which identifies the lease holder.
     #[prost(string, required, tag = "1")]
     pub client_name: String,
 }
 
-/// To recoverLease.
+/// The request for `recoverLease`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RecoverLeaseRequestProto {
-    /// Path.
+    /// The path of the file.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// Name of the client, which holds the leases.
+    /// The name of the calling client.
     #[prost(string, required, tag = "2")]
     pub client_name: String,
 }
 
-/// To fsync.
+/// The request for `fsync`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct FsyncRequestProto {
-    /// Path.
+    /// The path of the file.
     #[prost(string, required, tag = "1")]
     pub src: String,
-    /// Name of the client.
+    /// The client name, which identifies the lease holder.
     #[prost(string, required, tag = "2")]
     pub client: String,
-    /// Length of the last block; -1: do not record it.
+    /// The length of the last block, or -1 to leave the recorded length unchanged.
     #[prost(sint64, optional, tag = "3")]
     pub last_block_length: Option<i64>,
-    /// Inode of the file; 0 when unknown.
+    /// The file's inode ID, or 0 if unknown.
     #[prost(uint64, optional, tag = "4")]
     pub file_id: Option<u64>,
 }
 
-/// To updateBlockForPipeline.
+/// The request for `updateBlockForPipeline`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct UpdateBlockForPipelineRequestProto {
-    /// The block.
+    /// The block that needs a new generation stamp.
     #[prost(message, required, tag = "1")]
     pub block: ExtendedBlockProto,
-    /// Name of the client, which holds the leases.
+    /// The client name, which identifies the lease holder.
     #[prost(string, required, tag = "2")]
     pub client_name: String,
 }
 
-/// To updatePipeline.
+/// The request for `updatePipeline`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct UpdatePipelineRequestProto {
-    /// Name of the client, which holds the leases.
+    /// The client name, which identifies the lease holder.
     #[prost(string, required, tag = "1")]
     pub client_name: String,
-    /// As it was.
+    /// The block before the update.
     #[prost(message, required, tag = "2")]
     pub old_block: ExtendedBlockProto,
-    /// As it is.
+    /// The block with its new generation stamp and length.
     #[prost(message, required, tag = "3")]
     pub new_block: ExtendedBlockProto,
-    /// Its DataNodes.
+    /// The DataNodes in the new pipeline.
     #[prost(message, repeated, tag = "4")]
     pub new_nodes: Vec<DatanodeIdProto>,
-    /// Storages, in the order of `new_nodes`.
+    /// Storage IDs, in the same order as `new_nodes`.
     #[prost(string, repeated, tag = "5")]
     pub storage_ids: Vec<String>,
 }

@@ -1,7 +1,8 @@
 //! Converts Hadal's types to Hadoop's messages and back.
 //!
-//! Clients send DataNodes and blocks back as they received them: to the NameNode for a new pipeline, and to a DataNode
-//! as the targets after it. So everything that Hadal needs again must be in fields that clients preserve.
+//! Clients echo the DataNodes and blocks they receive: to the NameNode when they set up a new
+//! pipeline, and to a DataNode as its downstream targets. Anything that Hadal needs to get back
+//! must therefore be stored in a field that clients preserve.
 
 use super::{
     BlockStoragePolicyProto, ChecksumTypeProto, ContentSummaryProto, DatanodeIdProto,
@@ -20,20 +21,20 @@ use hadal_types::{
 use std::fmt;
 use std::net::IpAddr;
 
-/// The kind of Hadoop's own block tokens.
+/// The token kind that Hadoop uses for block tokens.
 const BLOCK_TOKEN_KIND: &str = "HDFS_BLOCK_TOKEN";
-/// HDFS's default, not Hadal's. The checksum of a file depends on it, and users compare checksums with those of files
-/// in HDFS.
+/// HDFS's default, which differs from Hadal's. File checksums depend on this value, and users
+/// compare them with the checksums of files in HDFS.
 pub const BYTES_PER_CHECKSUM: u32 = 512;
-/// HDFS's id for the storage policy `HOT`.
+/// HDFS's ID for the `HOT` storage policy.
 pub const HOT_POLICY_ID: u32 = 7;
 
-/// HDFS's sizes for packets and buffers. Hadal's own packets are larger than Hadoop's clients expect.
+/// HDFS's packet and buffer sizes. Hadal's own packets are larger than Hadoop clients expect.
 const WRITE_PACKET_SIZE: u32 = 64 << 10;
 const FILE_BUFFER_SIZE: u32 = 4 << 10;
 
 impl ExtendedBlockProto {
-    /// A block of this pool.
+    /// Qualifies `block` with its pool.
     #[must_use]
     pub fn new(pool: &BlockPoolId, block: &Block) -> Self {
         Self {
@@ -54,14 +55,14 @@ impl ExtendedBlockProto {
         }
     }
 
-    /// Its pool.
+    /// The block pool ID.
     #[must_use]
     pub fn pool(&self) -> BlockPoolId {
         BlockPoolId(self.pool_id.clone())
     }
 }
 
-/// As HDFS's `ExtendedBlock.toString`.
+/// Matches HDFS's `ExtendedBlock.toString`.
 impl fmt::Display for ExtendedBlockProto {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -73,7 +74,7 @@ impl fmt::Display for ExtendedBlockProto {
 }
 
 impl TokenProto {
-    /// Hadal's token, in the form that Hadoop's clients carry.
+    /// Wraps a Hadal block token in the format that Hadoop clients expect.
     #[must_use]
     pub fn from_block_token(token: &BlockToken) -> Self {
         Self {
@@ -84,7 +85,7 @@ impl TokenProto {
         }
     }
 
-    /// The token that was converted by [`Self::from_block_token`].
+    /// Extracts the token wrapped by [`Self::from_block_token`].
     #[must_use]
     pub fn block_token(&self) -> BlockToken {
         BlockToken {
@@ -94,12 +95,14 @@ impl TokenProto {
 }
 
 impl DatanodeIdProto {
-    /// The addresses of a DataNode for clients.
+    /// Describes a DataNode to clients.
     ///
-    /// * The DataNode's first shard has a UDP address. The same address on TCP serves both DataTransferProtocol and
-    ///   ClientDatanodeProtocol. The first bytes tell them apart: Hadoop RPC starts with `hrpc`.
-    /// * `datanodeUuid` means nothing to clients. It contains Hadal's id, followed by the number of shards if that is
-    ///   not 1 (`dn-0123...cdef/4`). So a server that gets it back can dial the shard that has a block.
+    /// * The DataNode's first shard has a UDP address. The same address serves both
+    ///   DataTransferProtocol and ClientDatanodeProtocol over TCP. The first bytes distinguish the
+    ///   two: Hadoop RPC starts with `hrpc`.
+    /// * `datanodeUuid` is opaque to clients. It holds Hadal's ID, followed by the shard count if
+    ///   that is not 1 (`dn-0123...cdef/4`). A server that receives it from a client can then dial
+    ///   the shard that owns a block.
     #[must_use]
     pub fn from_target(target: &ReplicaTarget) -> Self {
         let ip = host_of(target.address.ip());
@@ -118,7 +121,7 @@ impl DatanodeIdProto {
         }
     }
 
-    /// Its id; `None` when it is not a DataNode of Hadal.
+    /// Returns the DataNode's UUID, or `None` if this is not a Hadal DataNode.
     #[must_use]
     pub fn uuid(&self) -> Option<DatanodeUuid> {
         self.uuid_and_shards().map(|(uuid, _)| uuid)
@@ -132,8 +135,8 @@ impl DatanodeIdProto {
         Some((DatanodeUuid(hex_after("dn-", uuid)?), shards))
     }
 
-    /// The target that was converted by [`Self::from_target`], with this storage but without name and rack. `None` when
-    /// it is not a DataNode of Hadal.
+    /// Reverses [`Self::from_target`]. The result has the given storage, but no name or rack.
+    /// Returns `None` if this is not a Hadal DataNode.
     #[must_use]
     pub fn target(&self, storage: StorageUuid) -> Option<ReplicaTarget> {
         let (datanode, shards) = self.uuid_and_shards()?;
@@ -152,7 +155,7 @@ impl DatanodeIdProto {
 }
 
 impl DatanodeInfoProto {
-    /// A DataNode with its rack, but without statistics.
+    /// Describes a DataNode, including its rack but not its statistics.
     #[must_use]
     pub fn from_target(target: &ReplicaTarget) -> Self {
         Self {
@@ -162,7 +165,7 @@ impl DatanodeInfoProto {
         }
     }
 
-    /// As [`DatanodeIdProto::target`], with its rack.
+    /// Like [`DatanodeIdProto::target`], but also fills in the rack.
     #[must_use]
     pub fn target(&self, storage: StorageUuid) -> Option<ReplicaTarget> {
         let mut target = self.id.target(storage)?;
@@ -172,7 +175,7 @@ impl DatanodeInfoProto {
 }
 
 impl LocatedBlockProto {
-    /// A block with its replicas.
+    /// Converts a block and its replica locations.
     #[must_use]
     pub fn new(pool: &BlockPoolId, block: &LocatedBlock) -> Self {
         let replicas = || block.locations.iter();
@@ -193,7 +196,8 @@ impl LocatedBlockProto {
 }
 
 impl LocatedBlocksProto {
-    /// The blocks of a file. The length excludes the last block of an open file, so readers ask a DataNode for it.
+    /// Converts a file's blocks. The length excludes the last block of an open file, so readers get
+    /// that block's length from a DataNode.
     #[must_use]
     pub fn new(file: &LocatedBlocks) -> Self {
         let last = file.last_block();
@@ -203,8 +207,9 @@ impl LocatedBlocksProto {
         if let Some(last) = &mut last_block
             && open.is_some_and(|open| !open.may_be_unwritten())
         {
-            // If no DataNode can tell the length, `DFSInputStream` must throw. With a length of zero
-            // here it would treat the block as empty, although not every writer records a length.
+            // `DFSInputStream` must throw if no DataNode can report the length. Given a length of
+            // zero, it would treat the block as empty instead, even though not every writer records
+            // a length.
             last.b.num_bytes = last.b.num_bytes.max(Some(1));
         }
         Self {
@@ -218,7 +223,8 @@ impl LocatedBlocksProto {
 }
 
 impl HdfsFileStatusProto {
-    /// The status of the requested path. It has no name, as clients would append that to the path.
+    /// Converts the status of the requested path itself. The name is left empty because clients
+    /// would append it to the path.
     #[must_use]
     pub fn unnamed(status: FileStatus) -> Self {
         let file_type = if status.is_dir {
@@ -248,7 +254,7 @@ impl HdfsFileStatusProto {
         }
     }
 
-    /// The status of an entry in a directory.
+    /// Converts the status of a directory entry.
     #[must_use]
     pub fn named(mut status: FileStatus) -> Self {
         Self {
@@ -259,7 +265,7 @@ impl HdfsFileStatusProto {
 }
 
 impl DirectoryListingProto {
-    /// The entries of one page of a directory, or a file by itself.
+    /// Converts the entries in one page of a listing. Listing a file yields only that file.
     pub fn entries(listing: Listing) -> impl Iterator<Item = HdfsFileStatusProto> {
         let convert = match listing.is_file {
             true => HdfsFileStatusProto::unnamed,
@@ -268,10 +274,11 @@ impl DirectoryListingProto {
         listing.entries.into_iter().map(convert)
     }
 
-    /// Encodes a page entry by entry. Encoding it as a whole would measure every entry four times.
+    /// Encodes a page one entry at a time. Encoding it as a whole would compute each entry's length
+    /// four times.
     #[must_use]
     pub fn encode_page(listing: Listing) -> Vec<u8> {
-        /// A little more than a typical entry takes.
+        /// Slightly larger than a typical encoded entry.
         const ENTRY_BYTES: usize = 96;
         let mut out = Vec::with_capacity(ENTRY_BYTES * listing.entries.len());
         let rest = Self {
@@ -288,7 +295,7 @@ impl DirectoryListingProto {
 }
 
 impl BlockStoragePolicyProto {
-    /// The only storage policy.
+    /// Returns `HOT`, the only storage policy that Hadal supports.
     #[must_use]
     pub fn hot() -> Self {
         let types = |types: &[StorageTypeProto]| StorageTypesProto {
@@ -304,8 +311,8 @@ impl BlockStoragePolicyProto {
     }
 }
 
-/// The default bytes per checksum for Hadoop's clients. `FileContext` refuses to create files unless
-/// this divides the default block size.
+/// Returns the default number of bytes per checksum for Hadoop clients. `FileContext` refuses to
+/// create files unless this divides the default block size.
 #[must_use]
 pub fn bytes_per_checksum(defaults: &ServerDefaults) -> u32 {
     let zeros = defaults.block_size.trailing_zeros();
@@ -313,7 +320,8 @@ pub fn bytes_per_checksum(defaults: &ServerDefaults) -> u32 {
 }
 
 impl FsServerDefaultsProto {
-    /// The defaults. Where Hadal has no setting, they say that there is no such feature: no trash, no encryption.
+    /// Converts the server defaults. Features that Hadal has no setting for (trash and encryption)
+    /// are reported as disabled.
     #[must_use]
     pub fn new(defaults: &ServerDefaults) -> Self {
         Self {
@@ -342,7 +350,7 @@ impl From<CrcType> for ChecksumTypeProto {
 }
 
 impl ContentSummaryProto {
-    /// The sums.
+    /// Converts a content summary.
     #[must_use]
     pub fn new(summary: &ContentSummary) -> Self {
         Self {
@@ -357,7 +365,7 @@ impl ContentSummaryProto {
     }
 }
 
-/// What `count -e` shows for the path of a summary.
+/// Returns the policy name that `count -e` shows for the summarized path.
 #[must_use]
 pub fn erasure_coding_label(summary: &ContentSummary) -> &'static str {
     let is_file = summary.directories == 0;
@@ -365,7 +373,7 @@ pub fn erasure_coding_label(summary: &ContentSummary) -> &'static str {
 }
 
 impl QuotaUsageProto {
-    /// The sums that quotas limit.
+    /// Extracts the quotas and their usage from a content summary.
     #[must_use]
     pub fn new(summary: &ContentSummary) -> Self {
         Self {
@@ -377,13 +385,13 @@ impl QuotaUsageProto {
     }
 }
 
-/// Hadoop writes -1 for no quota, into a field without a sign.
+/// Encodes a quota. Hadoop represents "no quota" as -1, even though the field is unsigned.
 fn quota(quota: Option<u64>) -> u64 {
     quota.unwrap_or(u64::MAX)
 }
 
-/// An IP address as a host for Hadoop's clients. They append `:port` to it, so an IPv6 address
-/// needs its brackets.
+/// Formats an IP address as a host for Hadoop clients. They append `:port` to it, so an IPv6
+/// address needs brackets.
 #[must_use]
 pub fn host_of(ip: IpAddr) -> String {
     match ip {
@@ -392,7 +400,8 @@ pub fn host_of(ip: IpAddr) -> String {
     }
 }
 
-/// The storage id that [`StorageUuid`] displays as `text`. `None` when it is not one of Hadal's.
+/// Parses a storage ID in the display format of [`StorageUuid`]. Returns `None` if it is not a
+/// Hadal storage ID.
 #[must_use]
 pub fn parse_storage(text: &str) -> Option<StorageUuid> {
     hex_after("DS-", text).map(StorageUuid)
@@ -419,7 +428,7 @@ mod tests {
         }
     }
 
-    /// Clients send DataNodes and storages back, and Hadal must recognise them.
+    /// Clients send DataNodes and storages back, and Hadal must recognize them.
     #[test]
     fn a_datanode_comes_back_as_it_went() {
         for shards in [1, 4] {

@@ -1,5 +1,5 @@
-//! The messages of Hadoop RPC, with the names and field numbers of `RpcHeader.proto`, `IpcConnectionContext.proto` and
-//! `ProtobufRpcEngine.proto`.
+//! Hadoop RPC messages. Names and field numbers match `RpcHeader.proto`,
+//! `IpcConnectionContext.proto` and `ProtobufRpcEngine.proto`.
 
 use bytes::Bytes;
 
@@ -9,19 +9,20 @@ pub struct RpcRequestHeaderProto {
     /// How the body is encoded.
     #[prost(int32, optional, tag = "1")]
     pub rpc_kind: Option<i32>,
-    /// 0: the message is complete.
+    /// Set to 0 for a complete message.
     #[prost(int32, optional, tag = "2")]
     pub rpc_op: Option<i32>,
-    /// Identifies the call within its client. Negative ids are for messages about the connection.
+    /// Identifies the call among those from the same client. Negative IDs are reserved for
+    /// connection-level messages.
     #[prost(sint32, required, tag = "3")]
     pub call_id: i32,
-    /// Identifies the client, in 16 bytes.
+    /// The 16-byte client ID.
     #[prost(bytes = "bytes", required, tag = "4")]
     pub client_id: Bytes,
-    /// The number of the attempt, from 0; -1 when the client does not send it.
+    /// The attempt number, starting at 0. Defaults to -1 if the client omits it.
     #[prost(sint32, optional, tag = "5")]
     pub retry_count: Option<i32>,
-    /// The newest state that the client has seen, if it reads from standbys.
+    /// The latest state ID that the client has seen. Set only if it reads from standbys.
     #[prost(int64, optional, tag = "8")]
     pub state_id: Option<i64>,
 }
@@ -30,15 +31,15 @@ pub struct RpcRequestHeaderProto {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum RpcStatus {
-    /// It succeeded.
+    /// The call succeeded.
     Success = 0,
-    /// It failed.
+    /// The call failed.
     Error = 1,
-    /// It failed, and the connection ends.
+    /// The call failed, and the server is closing the connection.
     Fatal = 2,
 }
 
-/// The kind of a failure.
+/// The kind of failure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum RpcErrorCode {
@@ -48,68 +49,68 @@ pub enum RpcErrorCode {
     ErrorNoSuchMethod = 2,
     /// The server has no such protocol.
     ErrorNoSuchProtocol = 3,
-    /// The server could not begin the call.
+    /// The server could not start the call.
     ErrorRpcServer = 4,
-    /// The header of the frame is invalid.
+    /// The frame header is invalid.
     FatalInvalidRpcHeader = 12,
     /// A message cannot be decoded.
     FatalDeserializingRequest = 13,
-    /// Another version of Hadoop RPC.
+    /// The client uses an unsupported version of Hadoop RPC.
     FatalVersionMismatch = 14,
-    /// The client may not connect.
+    /// The client is not allowed to connect.
     FatalUnauthorized = 15,
 }
 
-/// The header of every answer.
+/// The header of every response.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RpcResponseHeaderProto {
-    /// The id of the call.
+    /// The call ID, copied from the request.
     #[prost(uint32, required, tag = "1")]
     pub call_id: u32,
-    /// The outcome.
+    /// Whether the call succeeded.
     #[prost(enumeration = "RpcStatus", required, tag = "2")]
     pub status: i32,
-    /// Version of Hadoop RPC.
+    /// The server's Hadoop RPC version.
     #[prost(uint32, optional, tag = "3")]
     pub server_ipc_version_num: Option<u32>,
-    /// Java class of the exception.
+    /// The Java class name of the exception.
     #[prost(string, optional, tag = "4")]
     pub exception_class_name: Option<String>,
-    /// Its message.
+    /// The exception's message.
     #[prost(string, optional, tag = "5")]
     pub error_msg: Option<String>,
     /// The kind of failure.
     #[prost(enumeration = "RpcErrorCode", optional, tag = "6")]
     pub error_detail: Option<i32>,
-    /// The id of the client.
+    /// The client ID, copied from the request.
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub client_id: Option<Bytes>,
-    /// The number of the attempt.
+    /// The attempt number, copied from the request.
     #[prost(sint32, optional, tag = "8")]
     pub retry_count: Option<i32>,
-    /// The state that the answer reflects.
+    /// The state ID that the response reflects.
     #[prost(int64, optional, tag = "9")]
     pub state_id: Option<i64>,
 }
 
-/// The method that is called.
+/// Identifies the method being called.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RequestHeaderProto {
-    /// Its name.
+    /// The method name, such as `getFileInfo`.
     #[prost(string, required, tag = "1")]
     pub method_name: String,
-    /// Java name of the protocol.
+    /// The Java name of the protocol.
     #[prost(string, required, tag = "2")]
     pub declaring_class_protocol_name: String,
-    /// Version of the protocol.
+    /// The protocol version that the client speaks.
     #[prost(uint64, required, tag = "3")]
     pub client_protocol_version: u64,
 }
 
-/// The user of a client.
+/// The user that a client runs as.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct UserInformationProto {
-    /// The user for whom it calls.
+    /// The user on whose behalf the client makes its calls.
     #[prost(string, optional, tag = "1")]
     pub effective_user: Option<String>,
     /// The authenticated user, if different.
@@ -117,13 +118,13 @@ pub struct UserInformationProto {
     pub real_user: Option<String>,
 }
 
-/// The user of a client, and the protocol that it will use.
+/// The client's user and the protocol that it will use.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct IpcConnectionContextProto {
-    /// The user.
+    /// The effective and real user names.
     #[prost(message, optional, tag = "2")]
     pub user_info: Option<UserInformationProto>,
-    /// Java name of the protocol.
+    /// The Java name of the protocol.
     #[prost(string, optional, tag = "3")]
     pub protocol: Option<String>,
 }
@@ -134,25 +135,25 @@ pub struct IpcConnectionContextProto {
 pub enum SaslState {
     /// The handshake is complete.
     Success = 0,
-    /// The client asks for the available methods.
+    /// The client requests the available mechanisms.
     Negotiate = 1,
-    /// The client has chosen a method.
+    /// The client has chosen a mechanism.
     Initiate = 2,
     /// The server sends a challenge.
     Challenge = 3,
-    /// The client answers the challenge.
+    /// The client responds to the challenge.
     Response = 4,
-    /// Data after the handshake.
+    /// Data sent after the handshake.
     Wrap = 5,
 }
 
 /// One step of a SASL handshake.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RpcSaslProto {
-    /// Version of the handshake.
+    /// The handshake version.
     #[prost(uint32, optional, tag = "1")]
     pub version: Option<u32>,
-    /// The step.
+    /// The current step.
     #[prost(enumeration = "SaslState", required, tag = "2")]
     pub state: i32,
 }

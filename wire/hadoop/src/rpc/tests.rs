@@ -1,10 +1,11 @@
-//! Messages as real clients send them, and malformed ones.
+//! Decoding tests that use both captured client traffic and malformed input.
 
 use super::*;
 use crate::client::TextProto;
 use proptest::prelude::*;
 
-/// What Hadoop 3.5.0 sent for `hdfs dfs -ls /data` as ann: preamble, context, getFileInfo.
+/// Captured from Hadoop 3.5.0 running `hdfs dfs -ls /data` as user `ann`: the preamble, the context
+/// and a `getFileInfo` call.
 const LS: &str = "687270630900000000005a21080210001805221069423fa51d494aa082c85768db531a6c28013a050a03434c49\
     3712050a03616e6e1a2e6f72672e6170616368652e6861646f6f702e686466732e70726f746f636f6c2e436c69656e7450726f746f636f6c\
     0000006a21080210001800221069423fa51d494aa082c85768db531a6c28003a050a03434c49\
@@ -23,7 +24,7 @@ fn bytes(hex: &str) -> BytesMut {
         .collect()
 }
 
-/// The bytes arrive one at a time. Nothing may be decoded before it is complete.
+/// Feeds the input one byte at a time. No item may be decoded until it is complete.
 #[test]
 fn java_says_who_it_is_and_asks() {
     let mut buffer = BytesMut::new();
@@ -55,7 +56,7 @@ fn strangers_are_told_what_this_is() {
     };
     assert!(last_words(b"GET / HTTP/1.1\r\n").starts_with("HTTP/1.1 404 Not Found\r\n"));
     assert!(last_words(b"hrpc\x0a\0\0").contains("cannot communicate with client version 10"));
-    // Hadoop 1 reads the id of the call, the status, and two texts, each preceded by its length.
+    // Hadoop 1 expects the call ID, the status and two length-prefixed strings.
     let old = last_words(b"hrpc\x04\0\0");
     assert!(old.contains("org.apache.hadoop.ipc.RPC$VersionMismatch"));
     assert!(last_words(b"hrpc\x09\0\x07").contains("Unknown auth protocol:7"));
@@ -72,7 +73,8 @@ fn a_call_has_a_limit() {
     );
 }
 
-/// The length of an answer must include everything after it: Java closes a connection when bytes are left over.
+/// A response's length prefix must match its contents exactly, because the Java client closes the
+/// connection if any bytes are left over.
 #[test]
 fn answers_are_as_long_as_they_say() {
     let call = RpcRequestHeaderProto {
@@ -129,7 +131,7 @@ proptest! {
         let _ = take_frame(&mut BytesMut::from(&said[..]));
     }
 
-    /// The same, but with a valid length in front.
+    /// Corrupts one byte of real traffic, so that the length prefix is usually valid.
     #[test]
     fn no_frame_breaks_a_decoder(at in 0usize..400, byte: u8) {
         let mut said = bytes(LS);

@@ -1,4 +1,4 @@
-//! The checksums that accompany data.
+//! Per-chunk checksums for block data.
 
 use super::{ChecksumProto, TransferError};
 use crate::hdfs::ChecksumTypeProto;
@@ -8,7 +8,7 @@ use hadal_types::{CrcType, WriterCrc};
 /// The largest chunk size. HDFS reads the field as a Java `int`.
 const CHUNK_MAX: u32 = i32::MAX as u32;
 
-/// A checksum function and its chunk size.
+/// A checksum algorithm and its chunk size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DataChecksum {
     kind: ChecksumTypeProto,
@@ -16,7 +16,7 @@ pub struct DataChecksum {
 }
 
 impl DataChecksum {
-    /// CRC32C with this chunk size.
+    /// Selects CRC32C with the given chunk size.
     #[must_use]
     pub const fn crc32c(chunk: u32) -> Self {
         Self {
@@ -25,7 +25,7 @@ impl DataChecksum {
         }
     }
 
-    /// No checksums. Data is still sent in whole chunks.
+    /// Disables checksums. Data is still sent in whole chunks.
     #[must_use]
     pub const fn none(chunk: u32) -> Self {
         Self {
@@ -34,10 +34,10 @@ impl DataChecksum {
         }
     }
 
-    /// Parses the checksum that a client requests.
+    /// Parses the checksum settings that a client requests.
     ///
     /// # Errors
-    /// [`TransferError::Checksum`].
+    /// Returns [`TransferError::Checksum`] if the type or chunk size is invalid.
     pub fn parse(wanted: &ChecksumProto) -> Result<Self, TransferError> {
         let chunk = wanted.bytes_per_checksum;
         match ChecksumTypeProto::try_from(wanted.r#type) {
@@ -49,7 +49,7 @@ impl DataChecksum {
         }
     }
 
-    /// The form used in messages.
+    /// Converts to the protobuf representation.
     #[must_use]
     pub fn to_proto(self) -> ChecksumProto {
         ChecksumProto {
@@ -64,13 +64,13 @@ impl DataChecksum {
         self.chunk
     }
 
-    /// Whether this is the function that Hadal stores.
+    /// Whether this is CRC32C, the algorithm that Hadal uses on disk.
     #[must_use]
     pub fn is_crc32c(self) -> bool {
         self.kind == ChecksumTypeProto::ChecksumCrc32c
     }
 
-    /// The form in which replicas record it.
+    /// Converts to the representation that is stored with a replica.
     #[must_use]
     pub const fn writer_crc(self) -> WriterCrc {
         WriterCrc {
@@ -83,7 +83,8 @@ impl DataChecksum {
         }
     }
 
-    /// The checksums of data that starts at a chunk boundary, in big-endian order.
+    /// Computes a big-endian checksum for each chunk of `data`, which must start at a chunk
+    /// boundary.
     #[must_use]
     pub fn compute(self, data: &[u8]) -> Bytes {
         let chunks = data.chunks(self.chunk as usize);
@@ -94,11 +95,10 @@ impl DataChecksum {
         out.freeze()
     }
 
-    /// Compares data that starts at a chunk boundary with its checksums. With a wrong number of checksums, chunk 0
-    /// counts as bad.
+    /// Verifies `data`, which must start at a chunk boundary, against its checksums.
     ///
     /// # Errors
-    /// The index of the first bad chunk.
+    /// Returns the index of the first bad chunk, or 0 if the number of checksums is wrong.
     pub fn verify(self, data: &[u8], checksums: &[u8]) -> Result<(), usize> {
         if self.kind == ChecksumTypeProto::ChecksumNull {
             return Ok(());

@@ -1,28 +1,28 @@
-//! Errors for bytes that no client of Hadoop sends.
+//! Errors for input that violates DataTransferProtocol.
 
 use thiserror::Error;
 
-/// Why a connection cannot be continued.
+/// An error that makes the connection unusable.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum TransferError {
-    /// The client starts a SASL handshake.
+    /// The client started a SASL handshake.
     #[error(
         "the client wants an encrypted or signed connection, which this version does not offer: unset dfs.data.transfer.protection and dfs.encrypt.data.transfer"
     )]
     Sasl,
-    /// Another protocol, or another version of this one.
+    /// A different protocol, or an unsupported version of this one.
     #[error(
         "DataTransferProtocol version {found} was asked for; this node speaks {}",
         super::VERSION
     )]
     Version {
-        /// The version named.
+        /// The version that the client sent.
         found: u16,
     },
     /// An unknown operation.
     #[error("operation {opcode} of DataTransferProtocol does not exist")]
     Opcode {
-        /// Its number.
+        /// The opcode that the client sent.
         opcode: u8,
     },
     /// A length that is out of range.
@@ -37,26 +37,26 @@ pub enum TransferError {
         /// The largest accepted value.
         max: u64,
     },
-    /// Protobuf does not accept the bytes.
+    /// A protobuf message failed to decode.
     #[error("malformed {what}: {detail}")]
     Malformed {
-        /// Which message.
+        /// The name of the message.
         what: &'static str,
-        /// What protobuf said.
+        /// The decoder's error message.
         detail: String,
     },
-    /// The lengths inside a packet contradict each other.
+    /// A packet's length fields are inconsistent.
     #[error("a packet of {payload} bytes cannot hold {data} bytes of data")]
     Packet {
-        /// Bytes of checksums and data.
+        /// The combined size of the checksums and data, in bytes.
         payload: u64,
-        /// Bytes of data, as its header says.
+        /// The data length declared in the header, in bytes.
         data: i64,
     },
     /// An unknown checksum type, or a chunk size that is not a positive Java `int`.
     #[error("Could not create DataChecksum of type {kind} with bytesPerChecksum {chunk}")]
     Checksum {
-        /// Number of the type.
+        /// The checksum type that the client sent.
         kind: i32,
         /// Bytes per checksum.
         chunk: u32,

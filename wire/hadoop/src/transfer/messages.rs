@@ -1,23 +1,23 @@
-//! The messages of DataTransferProtocol, with the names and field numbers of `datatransfer.proto`. Fields that Hadal
-//! does not need are missing, and protobuf skips them.
+//! DataTransferProtocol messages. Names and field numbers match `datatransfer.proto`. Fields that
+//! Hadal does not need are omitted, and protobuf skips them when decoding.
 
 use crate::hdfs::{ChecksumTypeProto, DatanodeInfoProto, ExtendedBlockProto, TokenProto};
 use bytes::Bytes;
 use hadal_proto::client::BlockToken;
 
-/// A block, and a token for it.
+/// A block and its access token.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct BaseHeaderProto {
-    /// The block.
+    /// The block to operate on.
     #[prost(message, required, tag = "1")]
     pub block: ExtendedBlockProto,
-    /// The token from the NameNode.
+    /// The token issued by the NameNode.
     #[prost(message, optional, tag = "2")]
     pub token: Option<TokenProto>,
 }
 
 impl BaseHeaderProto {
-    /// The client's block token; an empty one if it sent none.
+    /// Returns the client's block token, or an empty token if it sent none.
     #[must_use]
     pub fn block_token(&self) -> BlockToken {
         let token = self.token.as_ref();
@@ -25,27 +25,27 @@ impl BaseHeaderProto {
     }
 }
 
-/// A block, and the client that uses it.
+/// A block and the client that is accessing it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ClientOperationHeaderProto {
-    /// The block.
+    /// The block and its access token.
     #[prost(message, required, tag = "1")]
     pub base_header: BaseHeaderProto,
-    /// Name of the client; empty for a DataNode.
+    /// The client name. Empty if the caller is a DataNode.
     #[prost(string, required, tag = "2")]
     pub client_name: String,
 }
 
-/// READ_BLOCK.
+/// A `READ_BLOCK` request.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OpReadBlockProto {
     /// The block and the client.
     #[prost(message, required, tag = "1")]
     pub header: ClientOperationHeaderProto,
-    /// The first requested byte.
+    /// The block offset of the first byte to read.
     #[prost(uint64, required, tag = "2")]
     pub offset: u64,
-    /// The number of bytes.
+    /// The number of bytes to read.
     #[prost(uint64, required, tag = "3")]
     pub len: u64,
     /// Whether to send checksums with the data.
@@ -53,10 +53,10 @@ pub struct OpReadBlockProto {
     pub send_checksums: Option<bool>,
 }
 
-/// The checksums of data.
+/// Describes how data is checksummed.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct ChecksumProto {
-    /// The function.
+    /// The checksum algorithm.
     #[prost(enumeration = "ChecksumTypeProto", required, tag = "1")]
     pub r#type: i32,
     /// Data bytes per checksum.
@@ -64,41 +64,41 @@ pub struct ChecksumProto {
     pub bytes_per_checksum: u32,
 }
 
-/// The purpose of a pipeline that is set up.
+/// The reason for setting up a pipeline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum BlockConstructionStage {
-    /// A finished block is opened for append.
+    /// Reopening a finalized block for append.
     PipelineSetupAppend = 0,
-    /// Setting up for append failed and is repeated.
+    /// Retrying a failed append setup.
     PipelineSetupAppendRecovery = 1,
-    /// No set-up: data flow.
+    /// Streaming data. Not a setup stage.
     DataStreaming = 2,
-    /// A pipeline is continued after a failure.
+    /// Resuming a pipeline after a failure.
     PipelineSetupStreamingRecovery = 3,
-    /// No set-up: the block is being closed.
+    /// Closing the block. Not a setup stage.
     PipelineClose = 4,
-    /// Closing failed and is repeated.
+    /// Retrying a failed close.
     PipelineCloseRecovery = 5,
-    /// A new block.
+    /// Creating a new block.
     PipelineSetupCreate = 6,
-    /// Between HDFS's DataNodes: a copy of an open replica.
+    /// Transferring an open replica between HDFS DataNodes.
     TransferRbw = 7,
-    /// Between HDFS's DataNodes: a copy of a finished replica.
+    /// Transferring a finalized replica between HDFS DataNodes.
     TransferFinalized = 8,
 }
 
-/// WRITE_BLOCK.
+/// A `WRITE_BLOCK` request.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OpWriteBlockProto {
-    /// The block with its current generation stamp, and the writer. In Java's requests `numBytes` is the file's block
-    /// size.
+    /// The block, with its current generation stamp, and the writer. Java clients set `numBytes` to
+    /// the file's block size.
     #[prost(message, required, tag = "1")]
     pub header: ClientOperationHeaderProto,
-    /// The DataNodes after this one.
+    /// The downstream DataNodes.
     #[prost(message, repeated, tag = "2")]
     pub targets: Vec<DatanodeInfoProto>,
-    /// The purpose.
+    /// The reason for setting up the pipeline.
     #[prost(enumeration = "BlockConstructionStage", required, tag = "4")]
     pub stage: i32,
     /// The number of DataNodes in the pipeline.
@@ -110,48 +110,49 @@ pub struct OpWriteBlockProto {
     /// The number of bytes that the client has sent.
     #[prost(uint64, required, tag = "7")]
     pub max_bytes_rcvd: u64,
-    /// The new generation stamp of the block; 0 for a new block.
+    /// The block's new generation stamp, or 0 for a new block.
     #[prost(uint64, required, tag = "8")]
     pub latest_generation_stamp: u64,
-    /// The checksums that come with the data.
+    /// The algorithm and chunk size of the checksums that accompany the data.
     #[prost(message, required, tag = "9")]
     pub requested_checksum: ChecksumProto,
-    /// The storage on this DataNode.
+    /// The storage to use on this DataNode.
     #[prost(string, optional, tag = "16")]
     pub storage_id: Option<String>,
-    /// The storages of the targets, in the same order.
+    /// Storage IDs, in the same order as `targets`.
     #[prost(string, repeated, tag = "17")]
     pub target_storage_ids: Vec<String>,
 }
 
-/// TRANSFER_BLOCK: the DataNode copies its replica to nodes that join a pipeline.
+/// A `TRANSFER_BLOCK` request, which makes the DataNode copy its replica to nodes that are joining
+/// a pipeline.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OpTransferBlockProto {
     /// The block and the client.
     #[prost(message, required, tag = "1")]
     pub header: ClientOperationHeaderProto,
-    /// The nodes that get a copy.
+    /// The nodes that receive the replica.
     #[prost(message, repeated, tag = "2")]
     pub targets: Vec<DatanodeInfoProto>,
-    /// Their storages, in the same order.
+    /// Storage IDs, in the same order as `targets`.
     #[prost(string, repeated, tag = "4")]
     pub target_storage_ids: Vec<String>,
 }
 
-/// The kind of a block checksum.
+/// How a block checksum is computed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum BlockChecksumTypeProto {
-    /// MD5 of the checksums of all chunks.
+    /// The MD5 of all chunk checksums.
     Md5crc = 1,
-    /// One CRC over the data, whatever the chunk size.
+    /// A single CRC over the data, independent of the chunk size.
     CompositeCrc = 2,
 }
 
-/// The kind of a block checksum, with its parameter.
+/// Options for computing a block checksum.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct BlockChecksumOptionsProto {
-    /// The kind.
+    /// How to compute the checksum.
     #[prost(
         enumeration = "BlockChecksumTypeProto",
         optional,
@@ -159,38 +160,39 @@ pub struct BlockChecksumOptionsProto {
         default = "Md5crc"
     )]
     pub block_checksum_type: Option<i32>,
-    /// For a composite CRC: the number of bytes under each one. 0: one for the whole block.
+    /// The number of bytes that each composite CRC covers, or 0 for a single CRC over the whole
+    /// block.
     #[prost(uint64, optional, tag = "2")]
     pub stripe_length: Option<u64>,
 }
 
-/// BLOCK_CHECKSUM.
+/// A `BLOCK_CHECKSUM` request.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OpBlockChecksumProto {
     /// The block. The checksum covers its first `numBytes` bytes.
     #[prost(message, required, tag = "1")]
     pub header: BaseHeaderProto,
-    /// The kind of checksum.
+    /// How to compute the checksum.
     #[prost(message, optional, tag = "2")]
     pub block_checksum_options: Option<BlockChecksumOptionsProto>,
 }
 
-/// The answer to BLOCK_CHECKSUM.
+/// The response to `BLOCK_CHECKSUM`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OpBlockChecksumResponseProto {
     /// Data bytes per CRC.
     #[prost(uint32, required, tag = "1")]
     pub bytes_per_crc: u32,
-    /// The number of CRCs in a whole block.
+    /// The number of CRCs in a full block.
     #[prost(uint64, required, tag = "2")]
     pub crc_per_block: u64,
-    /// The checksum.
+    /// The MD5 digest or composite CRC.
     #[prost(bytes = "bytes", required, tag = "3")]
     pub block_checksum: Bytes,
-    /// The CRC function.
+    /// The CRC algorithm.
     #[prost(enumeration = "ChecksumTypeProto", optional, tag = "4")]
     pub crc_type: Option<i32>,
-    /// The kind of checksum.
+    /// How the checksum was computed.
     #[prost(message, optional, tag = "5")]
     pub block_checksum_options: Option<BlockChecksumOptionsProto>,
 }
@@ -199,23 +201,23 @@ pub struct OpBlockChecksumResponseProto {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum Status {
-    /// Success.
+    /// The operation succeeded.
     Success = 0,
-    /// Failed.
+    /// The operation failed.
     Error = 1,
-    /// Data do not match their checksums.
+    /// The data does not match its checksums.
     ErrorChecksum = 2,
     /// The request is invalid.
     ErrorInvalid = 3,
     /// The replica already exists.
     ErrorExists = 4,
-    /// The block token does not allow it.
+    /// The block token does not permit the operation.
     ErrorAccessToken = 5,
-    /// From a reader: all checksums matched.
+    /// Sent by a reader when all checksums matched.
     ChecksumOk = 6,
-    /// Not supported.
+    /// The operation is not supported.
     ErrorUnsupported = 7,
-    /// The node restarts and will be back soon.
+    /// The node is restarting and will be back soon.
     OobRestart = 8,
     /// Not used by HDFS.
     OobReserved1 = 9,
@@ -223,7 +225,7 @@ pub enum Status {
     OobReserved2 = 10,
     /// Not used by HDFS.
     OobReserved3 = 11,
-    /// Still in progress.
+    /// The operation is still in progress.
     InProgress = 12,
     /// The replica must not be moved.
     ErrorBlockPinned = 13,
@@ -232,41 +234,44 @@ pub enum Status {
 /// What a client needs to read the packets that follow.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct ReadOpChecksumInfoProto {
-    /// The checksums in the packets.
+    /// The algorithm and chunk size of the checksums in the packets.
     #[prost(message, required, tag = "1")]
     pub checksum: ChecksumProto,
-    /// The position of the first packet in the block: the chunk boundary at or before the requested offset.
+    /// The block offset of the first packet, which is the chunk boundary at or before the requested
+    /// offset.
     #[prost(uint64, required, tag = "2")]
     pub chunk_offset: u64,
 }
 
-/// The answer to an operation.
+/// The response to an operation.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct BlockOpResponseProto {
-    /// The outcome.
+    /// Whether the operation succeeded.
     #[prost(enumeration = "Status", required, tag = "1")]
     pub status: i32,
-    /// `ip:port` of the target that could not be set up. Empty when none failed, or this node itself.
+    /// The `ip:port` of the target that failed during setup. Empty if nothing failed or if the
+    /// failure was on this node.
     #[prost(string, optional, tag = "2")]
     pub first_bad_link: Option<String>,
-    /// For BLOCK_CHECKSUM.
+    /// Set in the response to `BLOCK_CHECKSUM`.
     #[prost(message, optional, tag = "3")]
     pub checksum_response: Option<OpBlockChecksumResponseProto>,
-    /// For READ_BLOCK.
+    /// Set in the response to `READ_BLOCK`.
     #[prost(message, optional, tag = "4")]
     pub read_op_checksum_info: Option<ReadOpChecksumInfoProto>,
-    /// The reason, for people.
+    /// A human-readable error message.
     #[prost(string, optional, tag = "5")]
     pub message: Option<String>,
-    /// For REQUEST_SHORT_CIRCUIT_FDS: the format of the files. A refusal without it makes Java stop
-    /// asking this DataNode.
+    /// The file format version, in the response to `REQUEST_SHORT_CIRCUIT_FDS`. If a rejection
+    /// omits it, the Java client stops requesting short-circuit reads from this DataNode.
     #[prost(uint32, optional, tag = "6")]
     pub short_circuit_access_version: Option<u32>,
 }
 
 impl BlockOpResponseProto {
-    /// An answer with this status. As in HDFS it has either a message or an empty `firstBadLink`.
-    /// With neither, it would be shorter than what the Go client reads at first.
+    /// Creates a response with the given status. As in HDFS, it carries either a message or an
+    /// empty `firstBadLink`. Without one of them, it would be shorter than the Go client's initial
+    /// read.
     #[must_use]
     pub fn new(status: Status, message: impl Into<String>) -> Self {
         let message = Some(message.into()).filter(|message| !message.is_empty());
@@ -279,65 +284,68 @@ impl BlockOpResponseProto {
     }
 }
 
-/// A reader's result after checking the data.
+/// The status that a reader sends after verifying the data.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct ClientReadStatusProto {
-    /// [`Status::ChecksumOk`], [`Status::Success`] when nothing was checked, or an error.
+    /// [`Status::ChecksumOk`], [`Status::Success`] if nothing was verified, or an error.
     #[prost(enumeration = "Status", required, tag = "1")]
     pub status: i32,
 }
 
-/// The header of a packet. All fields have a fixed length.
+/// A packet header. All fields have a fixed length.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct PacketHeaderProto {
-    /// The position of the data in the block.
+    /// The block offset of the data.
     #[prost(sfixed64, required, tag = "1")]
     pub offset_in_block: i64,
-    /// The number of the packet; negative for packets without data.
+    /// The sequence number. Negative for packets that carry no data.
     #[prost(sfixed64, required, tag = "2")]
     pub seqno: i64,
-    /// This is the last packet.
+    /// Whether this is the last packet in the block.
     #[prost(bool, required, tag = "3")]
     pub last_packet_in_block: bool,
     /// The number of data bytes.
     #[prost(sfixed32, required, tag = "4")]
     pub data_len: i32,
-    /// The data must be on the device before it is acknowledged (hsync).
+    /// Whether the data must be synced to disk before it is acknowledged (hsync).
     #[prost(bool, optional, tag = "5")]
     pub sync_block: Option<bool>,
 }
 
-/// The acknowledgement of one packet.
+/// The acknowledgment for one packet.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PipelineAckProto {
-    /// The number of the packet.
+    /// The packet's sequence number.
     #[prost(sint64, required, tag = "1")]
     pub seqno: i64,
-    /// The status of each node, starting with the one that answers. As in Hadoop, the field is not packed.
+    /// The status of each node, starting with the sender of this acknowledgment. As in Hadoop, the
+    /// field is not packed.
     #[prost(enumeration = "Status", repeated, packed = "false", tag = "2")]
     pub reply: Vec<i32>,
-    /// How long the nodes after this one took.
+    /// How long the downstream nodes took to acknowledge the packet.
     #[prost(uint64, optional, tag = "3")]
     pub downstream_ack_time_nanos: Option<u64>,
-    /// The status of each node again. The higher bits, for congestion and slowness, stay zero.
+    /// Repeats the status of each node. The upper bits, which signal congestion and slow nodes, are
+    /// always zero.
     #[prost(uint32, repeated, packed = "true", tag = "4")]
     pub flag: Vec<u32>,
 }
 
 impl PipelineAckProto {
-    /// The packet has been stored by all `nodes`.
+    /// Acknowledges that all `nodes` have stored the packet.
     #[must_use]
     pub fn new(seqno: i64, nodes: usize) -> Self {
         Self {
             seqno,
             reply: vec![Status::Success.into(); nodes],
-            // Without this field the answer would be shorter than what the Go client reads at first.
+            // Without this field, the response would be shorter than the Go client's initial read.
             downstream_ack_time_nanos: Some(0),
             flag: vec![Status::Success as u32; nodes],
         }
     }
 
-    /// The node with this index failed. Java removes the last one in the list whose status is not success.
+    /// Reports that the node at index `node` failed. The Java client removes the last node in the
+    /// list that did not report success.
     #[must_use]
     pub fn failed(seqno: i64, node: usize, status: Status) -> Self {
         let mut ack = Self::new(seqno, node);

@@ -1,4 +1,4 @@
-//! Operations, and messages preceded by their length.
+//! Encoding and decoding of operations and length-prefixed messages.
 
 use super::messages::{
     OpBlockChecksumProto, OpReadBlockProto, OpTransferBlockProto, OpWriteBlockProto,
@@ -10,38 +10,39 @@ use super::{BaseHeaderProto, TransferError, packet::be_u16};
 use bytes::{Buf, BufMut, BytesMut};
 use prost::Message;
 
-/// The version that all clients since Hadoop 2 use.
+/// The version used by all clients since Hadoop 2.
 pub const VERSION: u16 = 28;
 
-/// The largest request of an operation. One with two targets and their tokens takes 500 bytes.
+/// The maximum length of an operation's request. A request with two targets and their tokens takes
+/// 500 bytes.
 pub const OPERATION_LEN_MAX: usize = 64 << 10;
 
-/// First bytes of a SASL handshake (0xDEADBEEF), read as a version.
+/// The first two bytes of a SASL handshake (0xDEADBEEF), when parsed as a version.
 const SASL_MAGIC: u16 = 0xdead;
 
-/// A request of a client to a DataNode.
+/// A request from a client to a DataNode.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Operation {
-    /// Write a new block, or continue one.
+    /// Write a new block or resume writing an existing one.
     WriteBlock(Box<OpWriteBlockProto>),
     /// Read a range of a block.
     ReadBlock(Box<OpReadBlockProto>),
     /// Get the checksum of a block.
     BlockChecksum(Box<OpBlockChecksumProto>),
-    /// Copy a replica to nodes that join its pipeline.
+    /// Copy a replica to nodes that are joining its pipeline.
     TransferBlock(Box<OpTransferBlockProto>),
-    /// Get file descriptors for the files of a replica.
+    /// Get file descriptors for a replica's files.
     RequestShortCircuitFds(Box<OpRequestShortCircuitAccessProto>),
-    /// Release a slot in the shared memory.
+    /// Release a shared memory slot.
     ReleaseShortCircuitFds(ReleaseShortCircuitAccessRequestProto),
-    /// Get shared memory that shows whether descriptors are still valid.
+    /// Get a shared memory segment that tracks which descriptors are still valid.
     RequestShortCircuitShm,
-    /// An operation of HDFS that is not supported, with its name there.
+    /// An HDFS operation that Hadal does not support. Holds the operation's HDFS name.
     Unsupported(&'static str),
 }
 
 impl Operation {
-    /// The block that the operation is about, and its token.
+    /// Returns the block and token, if the operation has them.
     #[must_use]
     pub fn header(&self) -> Option<&BaseHeaderProto> {
         match self {
@@ -56,7 +57,7 @@ impl Operation {
         }
     }
 
-    /// The opcode, for supported operations.
+    /// Returns the opcode. Only meaningful for supported operations.
     fn opcode(&self) -> u8 {
         match self {
             Self::WriteBlock(_) => 80,
@@ -74,7 +75,7 @@ impl Operation {
 /// Reads the next operation from the buffer.
 ///
 /// # Errors
-/// [`TransferError`]: the connection cannot be used any more.
+/// After a [`TransferError`], the connection is unusable.
 pub fn take_operation(buffer: &mut BytesMut) -> Result<Option<Operation>, TransferError> {
     let Some(version) = be_u16(buffer, 0) else {
         return Ok(None);
@@ -115,7 +116,7 @@ pub fn take_operation(buffer: &mut BytesMut) -> Result<Option<Operation>, Transf
     Ok(Some(operation))
 }
 
-/// Appends an operation in the form that clients send.
+/// Appends an operation, encoded the way a client would send it.
 pub fn put_operation(out: &mut BytesMut, operation: &Operation) {
     out.put_u16(VERSION);
     out.put_u8(operation.opcode());
@@ -130,10 +131,10 @@ pub fn put_operation(out: &mut BytesMut, operation: &Operation) {
     }
 }
 
-/// Reads the next message from the buffer. `what` is its name in errors.
+/// Reads the next message from the buffer. `what` names the message in errors.
 ///
 /// # Errors
-/// [`TransferError::Length`] or [`TransferError::Malformed`].
+/// Returns [`TransferError::Length`] or [`TransferError::Malformed`].
 pub fn take_message<M: Message + Default>(
     buffer: &mut BytesMut,
     what: &'static str,
@@ -145,7 +146,7 @@ pub fn take_message<M: Message + Default>(
     decode(what, buffer.split_to(end - start).freeze()).map(Some)
 }
 
-/// Appends a message, preceded by its length.
+/// Appends a length-prefixed message.
 pub fn put_message<M: Message>(out: &mut BytesMut, message: &M) {
     out.reserve(message.encoded_len() + 10);
     message
@@ -163,7 +164,8 @@ fn decode<M: Message + Default>(
     })
 }
 
-/// Where a message that is preceded by its length starts and ends, once it has arrived completely.
+/// Returns the start and end offsets of a length-prefixed message, or `None` until all of it has
+/// arrived.
 fn delimited(
     bytes: &[u8],
     what: &'static str,

@@ -1,38 +1,38 @@
-//! Packets: `{payload length u32, header length u16, header, checksums, data}`. The payload length includes itself, the
-//! checksums and the data.
+//! Data packets, laid out as `{payload length u32, header length u16, header, checksums, data}`.
+//! The payload length covers its own field, the checksums and the data.
 
 use super::{PacketHeaderProto, TransferError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 
-/// The sequence number of packets that only show that the client is alive.
+/// The sequence number of a client's heartbeat packets.
 pub const HEARTBEAT: i64 = -1;
-/// The sequence number of an acknowledgement that belongs to no packet.
+/// The sequence number of an acknowledgment that does not refer to any packet.
 pub const UNKNOWN_SEQNO: i64 = -2;
 
-/// The largest packet (HDFS: `PacketReceiver.MAX_PACKET_SIZE`).
+/// The maximum packet length (HDFS: `PacketReceiver.MAX_PACKET_SIZE`).
 pub const PACKET_LEN_MAX: usize = 16 << 20;
-/// The largest header of a packet. Hadoop's have up to 27 bytes.
+/// The maximum length of a packet header. Hadoop's headers take at most 27 bytes.
 const HEADER_LEN_MAX: usize = 1024;
-/// The size of the two length fields.
+/// The combined size of the two length fields.
 const LENGTHS: usize = 6;
 
 /// One packet of data.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Packet {
-    /// Its head.
+    /// The offset, sequence number, length and flags.
     pub header: PacketHeaderProto,
-    /// The checksums of its chunks, 4 bytes each, big-endian. Empty when none were requested.
+    /// One 4-byte big-endian checksum per chunk. Empty if checksums were not requested.
     pub checksums: Bytes,
-    /// `header.data_len` bytes.
+    /// The block data, which is `header.data_len` bytes long.
     pub data: Bytes,
 }
 
 impl Packet {
-    /// The position of its data in the block.
+    /// The block offset of the packet's data.
     ///
     /// # Panics
-    /// Never for a packet from [`take_packet`].
+    /// Panics if the offset is negative, which [`take_packet`] rules out.
     #[must_use]
     pub fn offset(&self) -> u64 {
         u64::try_from(self.header.offset_in_block)
@@ -45,10 +45,11 @@ pub(super) fn be_u16(bytes: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_be_bytes(bytes.try_into().expect("two bytes")))
 }
 
-/// The length of the packet at the start of the buffer, once its length fields have arrived.
+/// Returns the length of the first packet in the buffer, or `None` if its length fields have not
+/// arrived yet.
 ///
 /// # Errors
-/// [`TransferError::Length`].
+/// Returns [`TransferError::Length`] if either length is out of range.
 pub fn packet_length(buffer: &[u8]) -> Result<Option<usize>, TransferError> {
     let (Some(payload), Some(header)) = (buffer.get(..4), be_u16(buffer, 4)) else {
         return Ok(None);
@@ -77,7 +78,7 @@ pub fn packet_length(buffer: &[u8]) -> Result<Option<usize>, TransferError> {
 /// Reads the next packet from the buffer.
 ///
 /// # Errors
-/// [`TransferError`]: the connection cannot be used any more.
+/// After a [`TransferError`], the connection is unusable.
 pub fn take_packet(buffer: &mut BytesMut) -> Result<Option<Packet>, TransferError> {
     let Some(length) = packet_length(buffer)?.filter(|length| *length <= buffer.len()) else {
         return Ok(None);
@@ -100,7 +101,7 @@ pub fn take_packet(buffer: &mut BytesMut) -> Result<Option<Packet>, TransferErro
             data: header.data_len.into(),
         });
     };
-    // The limit keeps later additions from overflowing.
+    // The upper bound keeps later offset arithmetic from overflowing.
     if !(0..=i64::MAX / 2).contains(&header.offset_in_block) {
         return Err(TransferError::Malformed {
             what: "packet header",
@@ -115,10 +116,10 @@ pub fn take_packet(buffer: &mut BytesMut) -> Result<Option<Packet>, TransferErro
     }))
 }
 
-/// Appends everything of a packet except its data.
+/// Appends everything in a packet except the data.
 ///
 /// # Panics
-/// When checksums and data together have 4 GiB or more.
+/// Panics if the checksums and data add up to 4 GiB or more.
 pub fn put_packet_head(out: &mut BytesMut, header: &PacketHeaderProto, checksums: &[u8]) {
     let data = usize::try_from(header.data_len).expect("data have a length");
     let payload = u32::try_from(4 + checksums.len() + data).expect("packets are small");

@@ -24,7 +24,7 @@ fn read(offset: u64, len: u64) -> Operation {
     }))
 }
 
-/// Operations as the `Sender` of Hadoop 3.3.6 writes them.
+/// Operations captured from Hadoop 3.3.6's `Sender`.
 const WRITE: &str = "001c50e5010a420a330a140a0442502d3110818080800418e9072080808040121b0a0301020312001a10484446535f424c4f434b5f544f4b454e\
     2200120b444653436c69656e745f3112740a450a093132372e302e302e3112096c6f63616c686f73741a23646e2d3030303030303030303030303030\
     303030303030303030303030303030303031208b4d2800308b4d3800100018002000280030003800420d2f64656661756c742d7261636b4800500058\
@@ -47,7 +47,8 @@ fn from_hex(text: &str) -> BytesMut {
     digits.chunks(2).map(byte).collect()
 }
 
-/// Takes an operation that arrives byte by byte, with something behind it.
+/// Decodes an operation, checking that every proper prefix is incomplete and that trailing bytes
+/// are left in the buffer.
 fn take_slowly(text: &str) -> Operation {
     let mut bytes = from_hex(text);
     for cut in 0..bytes.len() {
@@ -138,7 +139,7 @@ fn no_answer_is_shorter_than_what_the_go_client_reads() {
     put_message(&mut out, &PipelineAckProto::new(0, 1));
     assert_eq!(&out[..], [9, 0x08, 0, 0x10, 0, 0x18, 0, 0x22, 1, 0]);
     out.clear();
-    // seqno is zigzag. The flags are packed, but the statuses are not.
+    // `seqno` is zigzag-encoded. The flags are packed, but the statuses are not.
     put_message(
         &mut out,
         &PipelineAckProto::failed(3, 1, Status::ErrorChecksum),
@@ -149,11 +150,11 @@ fn no_answer_is_shorter_than_what_the_go_client_reads() {
     );
 }
 
-/// As Java's `PacketHeader` writes it.
+/// The expected bytes match the output of Java's `PacketHeader`.
 #[test]
 fn a_packet_is_lengths_header_checksums_and_data() {
     let bytes: &[u8] = &[
-        0, 0, 0, 13, 0, 25, // 4 + 4 + 5, header
+        0, 0, 0, 13, 0, 25, // payload length (4 + 4 + 5), header length
         0x09, 0, 2, 0, 0, 0, 0, 0, 0, // offsetInBlock 512
         0x11, 7, 0, 0, 0, 0, 0, 0, 0, // seqno
         0x18, 0, // lastPacketInBlock
@@ -173,7 +174,8 @@ fn a_packet_is_lengths_header_checksums_and_data() {
     put_packet_head(&mut out, &packet.header, &packet.checksums);
     out.put_slice(&packet.data);
     assert_eq!(&out[..], bytes);
-    // `new PacketHeader(9, 512, 7, false, 5, true)`: the lengths and the header alone.
+    // The output of `new PacketHeader(9, 512, 7, false, 5, true)`, which is only the lengths and
+    // the header.
     let mut synced = BytesMut::new();
     let header = PacketHeaderProto {
         sync_block: Some(true),
@@ -194,7 +196,7 @@ fn packets_that_contradict_themselves_are_refused() {
     let mut out = BytesMut::new();
     put_packet_head(&mut out, &header(0, 0), &[]);
     let good = out.clone();
-    // Says more data than there are.
+    // Make the header claim more data than the packet holds.
     out[6 + 9 + 9 + 2 + 1] = 1;
     assert!(matches!(
         take_packet(&mut out),
@@ -252,7 +254,7 @@ proptest! {
             drop(take_message::<BlockOpResponseProto>(&mut BytesMut::from(bytes), "answer"));
         };
         take(&bytes);
-        // With lengths that fit, so that the rest is looked at.
+        // Try again with valid length fields, so that the decoder parses the rest.
         let length = bytes.len() as u8 & 0x7f;
         let operation = [&[0, 28, opcode, length], &bytes[..]].concat();
         take(&operation);

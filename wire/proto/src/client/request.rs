@@ -1,5 +1,5 @@
-//! The call table: every request of ClientProtocol, with everything that drivers need to know
-//! about it. [`super::table`] explains the columns.
+//! The call table, which lists every ClientProtocol request along with everything that drivers need
+//! to know about it. [`super::table`] explains the columns.
 
 use super::table::Cost::{Listing, LongAnswer, Small, Walk};
 use super::table::Kind::{ActiveOnly, Read};
@@ -19,83 +19,88 @@ const fn mutation(refusal: &'static str, retry: Retry) -> Kind {
 calls! {
     // Reading the namespace.
 
-    /// The status of a path, or `None` if it does not exist.
+    /// Returns the status of a path, or `None` if it does not exist.
     0 => GetFileInfo { path: String }
     where kind = Read, paths = [path], audit = Audit::always("getfileinfo"), cost = Small;
 
-    /// As GetFileInfo, with all blocks of a file.
+    /// Like `GetFileInfo`, but also returns all of a file's blocks.
     36 => GetLocatedFileInfo {
         path: String,
-        /// Also asks for block tokens, which requires permission to read the file.
+        /// Also requests block tokens, which requires permission to read the file.
         for_reading: bool,
-        /// As in GetBlockLocations.
+        /// See `GetBlockLocations`.
         reader_host: Option<IpAddr>,
     }
     where kind = Read, paths = [path],
         audit = Audit::always(if *for_reading { "open" } else { "getfileinfo" }),
         cost = LongAnswer;
 
-    /// One page of a directory in name order, or the file itself. `None` if the path does not exist.
+    /// Returns one page of a directory listing, sorted by name. If the path is a file, returns that
+    /// file. Returns `None` if the path does not exist.
     1 => GetListing {
         path: String,
-        /// The name after which the page starts; empty for the first page.
+        /// The name to resume after. Empty for the first page.
         start_after: String,
-        /// The most entries to return, or 0 for as many as the NameNode allows.
+        /// The maximum number of entries to return, or 0 for as many as the NameNode allows.
         limit: u32,
         /// Includes the blocks of each file, without block tokens.
         locations: bool,
     }
     where kind = Read, paths = [path], audit = Audit::always("listStatus"), cost = Listing;
 
-    /// One page of the listings of several paths. A path that cannot be listed has its own error.
+    /// Returns one page of a listing that spans several paths. Errors are reported separately for
+    /// each path.
     37 => GetBatchedListing {
         paths: Vec<String>,
-        /// Where the page starts: the default at first, then the cursor from the previous answer.
+        /// Where the page starts. Use the default for the first page, and then the cursor from the
+        /// previous response.
         from: ListingCursor,
-        /// As in GetListing.
+        /// See `GetListing`.
         locations: bool,
     }
     where kind = Read, paths = [paths], audit = Audit::always("listStatus"), cost = Listing;
 
-    /// Counts and sizes below a path.
+    /// Returns the counts and sizes for a subtree.
     2 => GetContentSummary { path: String }
     where kind = Read, paths = [path], audit = Audit::always("contentSummary"), cost = Walk;
 
-    /// The quotas of a path and what counts against them, as a content summary.
+    /// Returns a path's quotas and usage as a content summary.
     38 => GetQuotaUsage { path: String }
     where kind = Read, paths = [path], audit = Audit::always("quotaUsage"), cost = Walk;
 
-    /// The blocks that overlap a range of a file, each with its replicas.
+    /// Returns the blocks that overlap a range of a file, along with their replica locations.
     12 => GetBlockLocations {
         path: String,
         offset: u64,
         length: u64,
-        /// The answer ends after this many blocks.
+        /// The maximum number of blocks to return.
         limit: u32,
-        /// The caller opens the file, which may update its access time. Tools such as `fsck` do not.
+        /// Whether the caller is opening the file, which may update its access time. Tools such as
+        /// `fsck` leave this unset.
         opens: bool,
         /// Replicas are sorted by their distance from this host.
         reader_host: Option<IpAddr>,
     }
     where kind = Read, paths = [path], audit = Audit::always("open"), cost = LongAnswer;
 
-    /// The status of a file, for its block size. Unlike GetFileInfo, fails for anything else.
+    /// Returns a file's status, which includes its block size. Unlike `GetFileInfo`, this fails if
+    /// the path is not a file.
     39 => GetPreferredBlockSize { path: String }
     where kind = Read, paths = [path], audit = Audit::denials("getPreferredBlockSize"),
         cost = Small;
 
-    /// Whether no client has the file open for writing.
+    /// Returns `true` if no client has the file open for writing.
     29 => IsFileClosed { path: String }
     where kind = Read, paths = [path], audit = Audit::unless_false("isFileClosed"), cost = Small;
 
-    /// Succeeds if the caller has this access to the path: a sum of 4 (read), 2 (write) and
-    /// 1 (execute).
+    /// Succeeds if the caller has the given access to the path. `access` is a bit mask of 4 (read),
+    /// 2 (write) and 1 (execute).
     40 => CheckAccess { path: String, access: u8 }
     where kind = Read, paths = [path], audit = Audit::always("checkAccess"), cost = Small;
 
     // Changing the namespace.
 
-    /// Creates a directory. Also answers `true` if the directory already exists.
+    /// Creates a directory. Returns `true` even if the directory already exists.
     3 => Mkdirs { path: String, permission: u16, create_parent: bool }
     where kind = mutation("Cannot create directory ", Retry::True), paths = [path],
         audit = Audit::always("mkdirs").with_ownership(), cost = Small;
@@ -106,7 +111,7 @@ calls! {
         to: String,
         /// Replaces an existing file or empty directory.
         overwrite: bool,
-        /// The rename stands in for a delete, so the caller must be allowed to delete `from`.
+        /// Marks a move to the trash, which requires permission to delete `from`.
         to_trash: bool,
     }
     where kind = mutation("Cannot rename ", Retry::Done), paths = [from, to],
@@ -119,12 +124,12 @@ calls! {
         cost = if *to_trash { Walk } else { Small };
 
     /// Renames a path to `to`, or moves it into `to` if that is a directory (HDFS's original
-    /// `rename`). Answers `false` if the source is missing or the destination is unusable.
+    /// `rename`). Returns `false` if the source is missing or the destination is unusable.
     41 => Move { from: String, to: String }
     where kind = mutation("Cannot rename ", Retry::True), paths = [from, to],
         audit = Audit::unless_false("rename").with_ownership(), cost = Small;
 
-    /// Removes a path. Answers `false` for the root and for a path that does not exist.
+    /// Deletes a path. Returns `false` if the path is the root or does not exist.
     14 => Delete { path: String, recursive: bool }
     where kind = mutation("Cannot delete ", Retry::True), paths = [path],
         audit = Audit::false_as_denied("delete"), cost = if *recursive { Walk } else { Small };
@@ -139,32 +144,34 @@ calls! {
     where kind = mutation("Cannot set owner for ", Retry::Done), paths = [path],
         audit = Audit::always("setOwner").with_ownership(), cost = Small;
 
-    /// Sets the times, in ms since 1970. `None` keeps the current one.
+    /// Sets the modification and access times, in milliseconds since the Unix epoch. `None` leaves
+    /// a time unchanged.
     17 => SetTimes { path: String, modified_ms: Option<u64>, accessed_ms: Option<u64> }
     where kind = mutation("Cannot set times ", Retry::Done), paths = [path],
         audit = Audit::always("setTimes").with_ownership(), cost = Small;
 
-    /// Sets a file's replication. Answers `false` if there is no file at the path.
+    /// Sets a file's replication factor. Returns `false` if there is no file at the path.
     18 => SetReplication { path: String, replication: u16 }
     where kind = mutation("Cannot set replication for ", Retry::True), paths = [path],
         audit = Audit::unless_false("setReplication"), cost = Small;
 
-    /// Cuts a file to `length` bytes. Answers `false` if the last block must first be recovered to
-    /// its new length; the file is open until then (see IsFileClosed). A second call with the same
-    /// length also answers `false` while the recovery runs.
+    /// Truncates a file to `length` bytes. Returns `false` if the last block must first be
+    /// recovered to its new length, in which case the file stays open until recovery completes (see
+    /// `IsFileClosed`). While recovery is running, a second call with the same length also returns
+    /// `false`.
     26 => Truncate { path: String, length: u64 }
     where kind = mutation("Cannot truncate for ", Retry::Truncated), paths = [path],
         audit = Audit::always("truncate").with_ownership(), cost = Small;
 
-    /// Appends the blocks of `sources` to `target`, in order, and removes the sources. They must be
-    /// closed files in the target's directory.
+    /// Appends the blocks of `sources` to `target`, in order, and deletes the sources. The sources
+    /// must be closed files in the same directory as the target.
     27 => Concat { target: String, sources: Vec<String> }
     where kind = mutation("Cannot concat ", Retry::Done), paths = [sources, target],
         audit = Audit::always("concat").with_ownership(), cost = Small;
 
     // Writing files.
 
-    /// Creates a file and takes its lease.
+    /// Creates a file and acquires its lease.
     4 => Create {
         path: String,
         permission: u16,
@@ -174,24 +181,24 @@ calls! {
         must_exist: bool,
         create_parent: bool,
         replication: u16,
-        /// Bytes per block.
+        /// The block size, in bytes.
         block_size: u64,
-        /// Also allocates the first block, which saves an AddBlock. Only for writers whose data
-        /// follows at once: a block that was allocated but never written must be recovered if its
-        /// writer dies.
+        /// Also allocates the first block, which saves an `AddBlock` call. Set this only when data
+        /// will follow immediately: if the writer dies, a block that was allocated but never
+        /// written has to be recovered.
         first_block: bool,
-        /// As in AddBlock.
+        /// See `AddBlock`.
         writer_host: Option<IpAddr>,
     }
     where kind = mutation("Cannot create file", Retry::Created), paths = [path],
         audit = Audit::always("create").with_ownership(), cost = Small;
 
-    /// Reopens a closed file for appending and takes its lease.
+    /// Reopens a closed file for appending and acquires its lease.
     25 => Append {
         path: String,
         /// Starts a new block even if the last one is not full (HDFS's `CreateFlag.NEW_BLOCK`).
         new_block: bool,
-        /// As in AddBlock.
+        /// See `AddBlock`.
         writer_host: Option<IpAddr>,
     }
     where kind = mutation("Cannot append to file", Retry::Appended), paths = [path],
@@ -203,11 +210,12 @@ calls! {
         inode: InodeId,
         /// The file's last block, with its final length.
         previous: Option<Block>,
-        /// DataNodes that recently failed this client.
+        /// DataNodes to avoid because this client recently saw them fail.
         exclude: Vec<DatanodeUuid>,
-        /// DataNodes that get the replicas if they can take them, as HBase asks for its regions.
+        /// Preferred DataNodes, which get the replicas if they can accept them. HBase uses this for
+        /// its regions.
         favored: Vec<SocketAddr>,
-        /// Where the writer runs, if known. A DataNode on that host gets the first replica.
+        /// The writer's host, if known. A DataNode on that host gets the first replica.
         writer_host: Option<IpAddr>,
     }
     where kind = mutation("Cannot add block to ", Retry::NewBlock), paths = [path],
@@ -218,38 +226,39 @@ calls! {
     where kind = mutation("Cannot abandon block for file ", Retry::Done), paths = [path],
         audit = Audit::denials("abandonBlock"), cost = Small;
 
-    /// Closes an open file. Answers `false` while its last block lacks minimum replication.
+    /// Closes an open file. Returns `false` until the last block has reached minimum replication.
     7 => Complete { path: String, inode: InodeId, last: Option<Block> }
     where kind = mutation("Cannot complete file ", Retry::True), paths = [path],
         audit = Audit::denials("complete"), cost = Small;
 
-    /// Records the length of an open file's last block. Without a length, only checks that the
-    /// caller still holds the lease.
+    /// Records the length of an open file's last block. If no length is given, this only checks
+    /// that the caller still holds the lease.
     8 => Fsync { path: String, inode: InodeId, last_block_length: Option<u64> }
     where kind = mutation("Cannot fsync file ", Retry::Done), paths = [path],
         audit = Audit::denials("fsync"), cost = Small;
 
-    /// Allocates a generation stamp for a block whose pipeline is being set up again. Hadoop's
-    /// clients send neither path nor inode, and the NameNode finds the file by the block.
+    /// Allocates a generation stamp for a block whose pipeline is being rebuilt. Hadoop clients
+    /// send neither a path nor an inode, so the NameNode looks up the file by block.
     9 => UpdateBlockForPipeline { path: String, inode: InodeId, block: Block }
     where kind = mutation("Cannot get a new generation stamp ", Retry::NewStamp), paths = [path],
         audit = Audit::denials("updateBlockForPipeline"), cost = Small;
 
-    /// Records the pipeline that continues under a new stamp. Path and inode are as in
-    /// UpdateBlockForPipeline.
+    /// Records the new pipeline and generation stamp of a block. `path` and `inode` are optional,
+    /// as in `UpdateBlockForPipeline`.
     10 => UpdatePipeline {
         path: String,
         inode: InodeId,
         old: Block,
-        /// The same id, the new stamp, and the length acknowledged so far.
+        /// The same block ID, with the new generation stamp and the length acknowledged so far.
         new: Block,
         nodes: Vec<ReplicaTarget>,
     }
     where kind = mutation("Pipeline not updated ", Retry::Done), paths = [path],
         audit = Audit::denials("updatePipeline"), cost = Small;
 
-    /// The `existing` nodes of a pipeline, followed by up to `count` replacements. With `count` 0,
-    /// the existing nodes come back with their current addresses and shards.
+    /// Returns the `existing` nodes of a pipeline, followed by up to `count` replacements. If
+    /// `count` is 0, this just returns the existing nodes with their current addresses and shard
+    /// counts.
     11 => GetAdditionalDatanode {
         path: String,
         inode: InodeId,
@@ -261,13 +270,13 @@ calls! {
     where kind = ActiveOnly, paths = [path], audit = Audit::denials("getAdditionalDatanode"),
         cost = Small;
 
-    /// Removes a file that this client started to write and no longer needs. Answers `false` and
-    /// removes nothing if the path now leads to another inode, or if another client has taken over
-    /// or changed the file.
+    /// Deletes a file that this client started writing and no longer needs. Returns `false` and
+    /// deletes nothing if the path now resolves to a different inode, or if another client has
+    /// taken over or modified the file.
     33 => Discard {
         path: String,
         inode: InodeId,
-        /// The file's last block as the writer knows it.
+        /// The file's last block, as far as the writer knows.
         last: Option<Block>,
     }
     where kind = mutation("Cannot delete ", Retry::True), paths = [path],
@@ -275,33 +284,34 @@ calls! {
 
     // Leases.
 
-    /// Renews this client's leases on these files. Clients name only files with an open writer.
-    /// Otherwise a file whose writer was dropped would stay open while its program writes others.
+    /// Renews this client's leases on the given files. Clients list only files that still have a
+    /// writer. Otherwise, a file whose writer was dropped would stay open for as long as the
+    /// process kept writing other files.
     19 => RenewLease {
-        /// At most [`RENEWED_FILES_MAX`](super::RENEWED_FILES_MAX).
+        /// At most [`RENEWED_FILES_MAX`](super::RENEWED_FILES_MAX) files.
         files: Vec<InodeId>,
     }
     where kind = ActiveOnly, paths = [], audit = Audit::denials("renewLease"), cost = Small;
 
-    /// Renews every lease of this client, as Hadoop's `renewLease` does.
+    /// Renews all of this client's leases, like Hadoop's `renewLease`.
     35 => RenewAllLeases
     where kind = ActiveOnly, paths = [], audit = Audit::denials("renewLease"), cost = Small;
 
-    /// Starts lease recovery. Answers `true` once the file is closed.
+    /// Starts lease recovery. Returns `true` once the file is closed.
     20 => RecoverLease { path: String }
     where kind = mutation("Cannot recover the lease of ", Retry::Execute), paths = [path],
         audit = Audit::denials("recoverLease"), cost = Small;
 
-    /// As RecoverLease, for a file that this client has stopped writing. Does nothing if another
-    /// client holds the lease by now.
+    /// Like `RecoverLease`, but for a file that this client has stopped writing. Does nothing if
+    /// another client now holds the lease.
     34 => ReleaseLease { inode: InodeId }
     where kind = mutation("Cannot release a lease", Retry::Execute), paths = [],
         audit = Audit::denials("releaseLease"), cost = Small;
 
-    // Features of HDFS of which Hadal has only the default state. A call that asks for that state
-    // succeeds after HDFS's checks, and any other fails with `Unsupported`.
+    // HDFS features that Hadal supports only in their default state. A call that requests the
+    // default state succeeds if it passes HDFS's checks. Any other call fails with `Unsupported`.
 
-    /// The status of a path. Its ACL consists of the permission bits.
+    /// Returns the status of a path. Its ACL consists of just the permission bits.
     42 => GetAclStatus { path: String }
     where kind = Read, paths = [path], audit = Audit::always("getAclStatus"), cost = Small;
 
@@ -325,21 +335,21 @@ calls! {
     where kind = mutation("Cannot remove default ACL entries on ", Retry::Execute), paths = [path],
         audit = Audit::always("removeDefaultAcl").with_ownership(), cost = Small;
 
-    /// Removes everything but the permission bits from the ACL.
+    /// Removes everything from the ACL except the permission bits.
     47 => RemoveAcl { path: String }
     where kind = mutation("Cannot remove ACL on ", Retry::Execute), paths = [path],
         audit = Audit::always("removeAcl").with_ownership(), cost = Small;
 
-    /// The extended attributes with these names, such as `user.color`, or all of them if `names` is
-    /// empty. No path has any.
+    /// Returns the named extended attributes, such as `user.color`, or all of them if `names` is
+    /// empty. Paths in Hadal never have any.
     48 => GetXAttrs { path: String, names: Vec<String> }
     where kind = Read, paths = [path], audit = Audit::always("getXAttrs"), cost = Small;
 
-    /// The names of a path's extended attributes.
+    /// Returns the names of a path's extended attributes.
     49 => ListXAttrs { path: String }
     where kind = Read, paths = [path], audit = Audit::always("listXAttrs"), cost = Small;
 
-    /// Changes the quotas of a directory. They can only be cleared.
+    /// Changes a directory's quotas. Only clearing them is supported.
     50 => SetQuota { path: String, names: QuotaChange, space: QuotaChange }
     where kind = mutation("Cannot set quota on ", Retry::Execute), paths = [path],
         audit = Audit::always(match (names, space) {
@@ -350,11 +360,11 @@ calls! {
         }),
         cost = Small;
 
-    /// The storage policy of a path, which is always [`STORAGE_POLICY`](super::STORAGE_POLICY).
+    /// Returns a path's storage policy, which is always [`STORAGE_POLICY`](super::STORAGE_POLICY).
     51 => GetStoragePolicy { path: String }
     where kind = Read, paths = [path], audit = Audit::denials("getStoragePolicy"), cost = Small;
 
-    /// Sets the storage policy of a path by its name.
+    /// Sets a path's storage policy by name.
     52 => SetStoragePolicy { path: String, policy: String }
     where kind = mutation("Cannot set storage policy for ", Retry::Execute), paths = [path],
         audit = Audit::always("setStoragePolicy").with_ownership(), cost = Small;
@@ -364,13 +374,13 @@ calls! {
     where kind = mutation("Cannot unset storage policy for ", Retry::Execute), paths = [path],
         audit = Audit::always("unsetStoragePolicy").with_ownership(), cost = Small;
 
-    /// The erasure coding policy of a path. No path has one.
+    /// Returns a path's erasure coding policy. Paths in Hadal never have one.
     54 => GetErasureCodingPolicy { path: String }
     where kind = Read, paths = [path], audit = Audit::always("getErasureCodingPolicy"),
         cost = Small;
 
-    /// Sets the erasure coding policy of a directory by its name. The only one is
-    /// [`REPLICATION_POLICY`](super::REPLICATION_POLICY).
+    /// Sets a directory's erasure coding policy by name. Only
+    /// [`REPLICATION_POLICY`](super::REPLICATION_POLICY) is supported.
     55 => SetErasureCodingPolicy { path: String, policy: String }
     where kind = mutation("Cannot set erasure coding policy on ", Retry::Execute), paths = [path],
         audit = Audit::always("setErasureCodingPolicy").with_ownership(), cost = Small;
@@ -380,26 +390,27 @@ calls! {
     where kind = mutation("Cannot unset erasure coding policy on ", Retry::Execute), paths = [path],
         audit = Audit::always("unsetErasureCodingPolicy").with_ownership(), cost = Small;
 
-    /// The encryption zone that contains a path. No path is in one.
+    /// Returns the encryption zone that contains a path. Hadal has no encryption zones.
     57 => GetEncryptionZone { path: String }
     where kind = Read, paths = [path], audit = Audit::always("getEZForPath"), cost = Small;
 
-    /// Forbids snapshots of a directory.
+    /// Disallows snapshots of a directory.
     58 => DisallowSnapshot { path: String }
     where kind = mutation("Cannot disallow snapshot for ", Retry::Execute), paths = [path],
         audit = Audit::always("disallowSnapshot"), cost = Small;
 
-    // The cluster.
+    // Cluster-wide calls.
 
-    /// The defaults for new files.
+    /// Returns the defaults for new files.
     22 => GetServerDefaults
     where kind = Read, paths = [], audit = Audit::denials("getServerDefaults"), cost = Small;
 
-    /// The capacity and block counts of the whole cluster.
+    /// Returns the capacity and block counts for the whole cluster.
     23 => GetFsStats
     where kind = ActiveOnly, paths = [], audit = Audit::denials("getFsStats"), cost = Small;
 
-    /// The state of this NameNode, and which one is active. Answered in every state.
+    /// Returns this NameNode's state and the identity of the active NameNode. Served in every
+    /// state.
     24 => GetServiceState
     where kind = ActiveOnly, paths = [], audit = Audit::denials("getServiceState"), cost = Small;
 
@@ -409,28 +420,30 @@ calls! {
     30 => Msync
     where kind = ActiveOnly, paths = [], audit = Audit::denials("msync"), cost = Small;
 
-    /// Reports replicas that the caller found corrupt.
+    /// Reports replicas that the caller found to be corrupt.
     21 => ReportBadBlocks { blocks: Vec<BadReplica> }
     where kind = ActiveOnly, paths = [], audit = Audit::always("reportBadBlocks"), cost = Small;
 
-    /// A page of the files below `path` that are open for writing, starting after an inode.
+    /// Returns one page of the files under `path` that are open for writing, starting after the
+    /// inode `after`.
     28 => ListOpenFiles { after: InodeId, path: String }
     where kind = Read, paths = [path], audit = Audit::always("listOpenFiles"), cost = LongAnswer;
 
-    /// As ListOpenFiles, but only files with a block that delays a decommission.
+    /// Like `ListOpenFiles`, but returns only files with a block that is holding up
+    /// decommissioning.
     32 => ListFilesBlockingDecommission { after: InodeId, path: String }
     where kind = ActiveOnly, paths = [path], audit = Audit::always("listOpenFiles"),
         cost = LongAnswer;
 
-    /// A page of the files below `path` that have a block without a good replica.
+    /// Returns one page of the files under `path` that have a block with no healthy replica.
     31 => ListCorruptFileBlocks { path: String, cookie: u64 }
     where kind = ActiveOnly, paths = [path], audit = Audit::denials("listCorruptFileBlocks"),
         cost = LongAnswer;
 
-    /// Succeeds if the caller is a superuser. Front ends ask this before they run an operator's
-    /// request for a user.
+    /// Succeeds if the caller is a superuser. Front ends call this before running an admin request
+    /// on behalf of a user.
     64 => CheckSuperuser {
-        /// That request, which the audit log shows in place of this one.
+        /// The admin request being authorized. The audit log records it instead of this call.
         request: Option<Box<admin::Request>>,
     }
     where kind = Read, paths = [],
@@ -445,7 +458,7 @@ impl Request {
         matches!(self.kind(), Kind::Mutation { .. })
     }
 
-    /// Whether a standby or observer may answer the call.
+    /// Whether a standby or observer may serve the call.
     #[must_use]
     pub fn is_standby_read(&self) -> bool {
         self.kind() == Read

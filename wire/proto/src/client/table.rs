@@ -1,45 +1,47 @@
-//! The columns of the call table, and the macro that declares [`Request`](super::Request) from it.
+//! The columns of the call table, and the macro that generates [`Request`](super::Request) from it.
 //!
-//! Every row must fill in every column, so a new call cannot fall into a default.
+//! Every row must fill in every column, so a new call cannot silently pick up a default.
 
 use super::{Reply, Response};
 use crate::{Fault, FaultClass};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Which NameNode may answer a call, and whether the call changes the namespace.
+/// Which NameNodes may serve a call, and whether the call changes the namespace.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// Needs only the namespace and block locations, so a standby or observer may answer.
+    /// Needs only the namespace and block locations, so a standby or observer may serve it.
     Read,
     /// Writes no edit, but needs state that only the active NameNode has.
     ActiveOnly,
-    /// May change the namespace: journaled, executed at most once, and refused in safe mode.
+    /// May change the namespace. Such a call is journaled, executed at most once, and rejected in
+    /// safe mode.
     Mutation {
-        /// HDFS's refusal in safe mode, up to the call's first path. Some of HDFS's messages lack
-        /// the space before the path, and programs match on them as they are.
+        /// The prefix of HDFS's safe mode error, up to the call's first path. Some of HDFS's
+        /// messages omit the space before the path, and applications match on the exact text.
         refusal: &'static str,
-        /// How a retry is answered.
+        /// How to respond to a retry.
         retry: Retry,
     },
 }
 
-/// How a NameNode answers the retry of a mutation whose edit is in the retry cache.
+/// How a NameNode responds when a client retries a mutation whose edit is in the retry cache.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Retry {
-    /// [`Response::Done`].
+    /// Responds with [`Response::Done`].
     Done,
-    /// [`Response::Flag`] with `true`.
+    /// Responds with a [`Response::Flag`] of `true`.
     True,
-    /// [`Response::Flag`]: `true`, unless the truncation started a block recovery.
+    /// Responds with a [`Response::Flag`] that is `true` unless the truncation started a block
+    /// recovery.
     Truncated,
-    /// [`Response::Created`], with the file as it was created.
+    /// Responds with [`Response::Created`], describing the file as it was when created.
     Created,
-    /// [`Response::Appended`], as long as the caller still has the file open.
+    /// Responds with [`Response::Appended`], provided that the caller still has the file open.
     Appended,
-    /// [`Response::LocatedBlock`], with the block that the call allocated.
+    /// Responds with [`Response::LocatedBlock`] for the block that the call allocated.
     NewBlock,
-    /// [`Response::NewStamp`], with the generation stamp that the call allocated.
+    /// Responds with [`Response::NewStamp`] for the generation stamp that the call allocated.
     NewStamp,
     /// The call is idempotent and never enters the retry cache, so a retry executes it again.
     Execute,
@@ -48,11 +50,11 @@ pub enum Retry {
 /// How much work a call can cause.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cost {
-    /// The answer is short.
+    /// The response is short.
     Small,
-    /// The answer is a page of directory entries.
+    /// The response is a page of directory entries.
     Listing,
-    /// The answer is a long list of something else, such as blocks.
+    /// The response is a long list of other items, such as blocks.
     LongAnswer,
     /// The call may visit a whole subtree.
     Walk,
@@ -63,14 +65,14 @@ pub enum Cost {
 pub enum Paths<'a> {
     /// The call has no such argument.
     None,
-    /// A single path, as the caller wrote it.
+    /// A single path, exactly as the caller sent it.
     One(&'a str),
     /// A list of paths.
     Many(&'a [String]),
 }
 
 impl<'a> Paths<'a> {
-    /// The path, if the argument is a single one.
+    /// Returns the path if the argument is a single path.
     #[must_use]
     pub fn single(self) -> Option<&'a str> {
         match self {
@@ -98,12 +100,12 @@ impl<'a> From<&'a Vec<String>> for Paths<'a> {
 pub struct Audit {
     /// HDFS's name for the operation (`cmd=`).
     pub name: &'static str,
-    /// Whether the line shows the owner and permission of the call's last path (`perm=`).
+    /// Whether the line includes the owner and permissions of the call's last path (`perm=`).
     pub shows_ownership: bool,
     logged: Logged,
 }
 
-/// Which successful answers are logged.
+/// Which successful responses are logged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Logged {
     All,
@@ -121,31 +123,31 @@ impl Audit {
         }
     }
 
-    /// Logs every answer.
+    /// Logs every successful response.
     #[must_use]
     pub const fn always(name: &'static str) -> Self {
         Self::new(name, Logged::All)
     }
 
-    /// Logs every answer except `false`.
+    /// Logs every successful response except `false`.
     #[must_use]
     pub const fn unless_false(name: &'static str) -> Self {
         Self::new(name, Logged::UnlessFalse)
     }
 
-    /// Logs every answer, and `false` as `allowed=false`.
+    /// Logs every successful response, recording `false` as `allowed=false`.
     #[must_use]
     pub const fn false_as_denied(name: &'static str) -> Self {
         Self::new(name, Logged::FalseAsDenied)
     }
 
-    /// Logs nothing but permission errors.
+    /// Logs only permission errors.
     #[must_use]
     pub const fn denials(name: &'static str) -> Self {
         Self::new(name, Logged::None)
     }
 
-    /// Also logs the owner and permission that the file has after the call.
+    /// Also logs the file's owner and permissions after the call.
     #[must_use]
     pub const fn with_ownership(self) -> Self {
         Self {
@@ -160,7 +162,7 @@ impl Audit {
         self.logged != Logged::None
     }
 
-    /// The value of `allowed=` for this outcome, or `None` if the outcome is not logged.
+    /// Returns the value of `allowed=` for this outcome, or `None` if the outcome is not logged.
     #[must_use]
     pub fn allowed(&self, outcome: &Result<Reply, Fault>) -> Option<bool> {
         let is_false = |reply: &Reply| matches!(reply.response, Response::Flag { value: false });
@@ -174,7 +176,8 @@ impl Audit {
     }
 }
 
-/// Declares `Request`. A row is a variant as in [`wire_enum`](crate::wire_enum), then its columns:
+/// Declares `Request`. Each row is a variant in [`wire_enum`](crate::wire_enum) syntax, followed by
+/// these columns:
 ///
 /// * `kind`: a constant [`Kind`].
 /// * `paths`: up to two fields, the source and then the destination.
@@ -192,7 +195,7 @@ macro_rules! calls {
         where kind = $kind:expr, paths = [$($path:ident),*], audit = $audit:expr, cost = $cost:expr;
     )*) => {
         $crate::wire_enum! {
-            /// What a client may ask. Each of Hadoop's calls is exactly one of these.
+            /// A client's request. Each Hadoop call maps to exactly one variant.
             pub enum Request {$(
                 $(#[$meta])*
                 $(@since($since))?
@@ -209,7 +212,7 @@ macro_rules! calls {
             /// The [name](Self::name) and kind of every call.
             pub const KINDS: &'static [(&'static str, Kind)] = &[$((stringify!($call), $kind)),*];
 
-            /// Which NameNode may answer the call, and whether it changes the namespace.
+            /// Which NameNodes may serve the call, and whether it changes the namespace.
             #[must_use]
             pub fn kind(&self) -> Kind {
                 match self {
