@@ -1,4 +1,7 @@
-//! Writes a file and reads it back: `hello NAMENODE=ADDRESS USER`, in the directory with the cluster's certificates.
+//! Writes a file and reads it back.
+//!
+//! Run it as `hello NAMENODE=ADDRESS USER` from the directory that contains the cluster's
+//! certificates.
 
 use hadal_client::{ClientOptions, CreateOptions, Identity, connect};
 use std::env::args;

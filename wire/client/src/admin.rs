@@ -1,4 +1,4 @@
-//! Calls of operators and of the balancer to a single node.
+//! Calls that operators and the balancer make to a single node.
 
 use crate::dfs::DistributedFileSystem;
 use crate::error::{Attempt, ClientError};
@@ -16,11 +16,14 @@ use std::pin::pin;
 use std::sync::OnceLock;
 
 impl<R: Runtime> DistributedFileSystem<R> {
-    /// One call of the admin protocol to the node at `address`; needs a certificate of the admin role. Calls that may take
-    /// minutes are waited for while the node answers GetStatus.
+    /// Sends an admin protocol request to the node at `address`. Requires a certificate with the
+    /// admin role.
+    ///
+    /// Some requests can take minutes. For those, the client keeps waiting as long as the node
+    /// responds to `GetStatus`.
     ///
     /// # Errors
-    /// [`ClientError`]: `Unreachable` when the node does not answer within the retry window.
+    /// Returns [`ClientError::Unreachable`] if the node does not respond within the retry window.
     pub async fn admin(
         &self,
         address: SocketAddr,
@@ -69,13 +72,15 @@ impl<R: Runtime> DistributedFileSystem<R> {
         })
     }
 
-    /// Makes `proxy` copy a block to `target`, to replace the replica on `delete_hint`. The NameNode deletes that
-    /// replica once it knows of the copy (HDFS's replaceBlock). Returns when the copy is done; needs a certificate of
-    /// the admin role.
+    /// Tells `proxy` to copy a block to `target`, replacing the replica on `delete_hint`.
+    /// Equivalent to `replaceBlock` in HDFS. Requires a certificate with the admin role.
+    ///
+    /// Returns once the transfer is complete. The NameNode deletes the old replica when it learns
+    /// of the new one.
     ///
     /// # Errors
-    /// [`ClientError`]: `Unreachable` when the proxy is lost; a fault of class `Busy` when the proxy or the target
-    /// already runs as many copies for the balancer as it may.
+    /// Returns [`ClientError::Unreachable`] if the proxy cannot be reached, or a fault of class
+    /// `Busy` if the proxy or the target is already at its limit of concurrent balancer transfers.
     pub async fn replace_block(
         &self,
         block: Block,
@@ -112,11 +117,12 @@ impl<R: Runtime> DistributedFileSystem<R> {
         }
     }
 
-    /// State of the DataNode at `address`, which must have this name if one is given.
+    /// Returns the state of the DataNode at `address`. If `name` is given, the DataNode must have
+    /// that name.
     ///
     /// # Errors
-    /// [`ClientError`]: `Unreachable` when it does not answer within the retry window; a fault of class `Retry` when
-    /// it has not registered with a NameNode yet.
+    /// Returns [`ClientError::Unreachable`] if the DataNode does not respond within the retry
+    /// window, or a fault of class `Retry` if it has not yet registered with a NameNode.
     pub async fn datanode_info(
         &self,
         address: SocketAddr,
@@ -149,10 +155,12 @@ impl<R: Runtime> DistributedFileSystem<R> {
         })
     }
 
-    /// State of the JournalNode `name` at `address`. Only NameNodes and JournalNodes may ask for it.
+    /// Returns the state of the JournalNode `name` at `address`. Only NameNodes and JournalNodes
+    /// may make this call.
     ///
     /// # Errors
-    /// [`ClientError`]: `Unreachable` when it does not answer within the retry window.
+    /// Returns [`ClientError::Unreachable`] if the JournalNode does not respond within the retry
+    /// window.
     pub async fn journal_state(
         &self,
         address: SocketAddr,

@@ -1,4 +1,4 @@
-//! Input streams as tokio's programs read them.
+//! Implements tokio's read and seek traits for input streams.
 
 use crate::input::DfsInputStream;
 use crate::tokio_runtime::TokioRuntime;
@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncSeek, ReadBuf};
 
-/// Hands out the buffers that came from the network, without a copy.
+/// Exposes the buffers received from the network without copying them.
 impl AsyncBufRead for DfsInputStream<TokioRuntime> {
     fn poll_fill_buf(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<&[u8]>> {
         let stream = self.get_mut();
@@ -43,7 +43,7 @@ impl AsyncRead for DfsInputStream<TokioRuntime> {
     }
 }
 
-/// As [`DfsInputStream::seek`]: nothing is sent before the next read.
+/// Behaves like [`DfsInputStream::seek`]. No request is sent until the next read.
 impl AsyncSeek for DfsInputStream<TokioRuntime> {
     fn start_seek(self: Pin<&mut Self>, to: SeekFrom) -> io::Result<()> {
         let stream = self.get_mut();
@@ -66,7 +66,8 @@ impl AsyncSeek for DfsInputStream<TokioRuntime> {
 }
 
 impl DfsInputStream<TokioRuntime> {
-    /// Begins to fetch the next bytes. The operation keeps its progress when nobody polls it.
+    /// Starts fetching the next bytes. The operation keeps its progress even if the caller stops
+    /// polling.
     fn begin_fill(&mut self) {
         let placeholder = self.placeholder();
         let mut stream = std::mem::replace(self, placeholder);

@@ -1,4 +1,4 @@
-//! Output streams as tokio's programs write them.
+//! Implements tokio's `AsyncWrite` for output streams.
 
 use crate::output::DfsOutputStream;
 use crate::tokio_runtime::TokioRuntime;
@@ -8,11 +8,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::AsyncWrite;
 
-/// Most bytes taken by one write; they are copied.
+/// The maximum number of bytes that a single write accepts and copies.
 const WRITE_MAX: usize = 1 << 20;
 
-/// `flush` is [`DfsOutputStream::hflush`], and `shutdown` is [`DfsOutputStream::close`]: without it the file is not
-/// complete. An error of a write may be returned by the next call.
+/// `flush` calls [`DfsOutputStream::hflush`], and `shutdown` calls [`DfsOutputStream::close`]. You
+/// must call `shutdown` to complete the file.
+///
+/// A write may return before it has finished, in which case any error is returned by the next call.
 impl AsyncWrite for DfsOutputStream<TokioRuntime> {
     fn poll_write(
         self: Pin<&mut Self>,
@@ -26,7 +28,8 @@ impl AsyncWrite for DfsOutputStream<TokioRuntime> {
             return Poll::Ready(Ok(0));
         }
         stream.begin(Operation::Write(Bytes::copy_from_slice(data)));
-        // Usually it is done at once. If not, the operation has its own copy of the bytes.
+        // The write usually finishes immediately. If it does not, it is still safe to report
+        // success, because the operation has its own copy of the bytes.
         match stream.poll_operation(context) {
             Poll::Ready(Err(error)) => Poll::Ready(Err(error.into())),
             Poll::Ready(Ok(())) | Poll::Pending => Poll::Ready(Ok(data.len())),
@@ -63,7 +66,7 @@ enum Operation {
 }
 
 impl DfsOutputStream<TokioRuntime> {
-    /// Begins an operation, which keeps its progress when nobody polls it.
+    /// Starts an operation that keeps its progress even if the caller stops polling.
     fn begin(&mut self, operation: Operation) {
         let writing = match &operation {
             Operation::Write(bytes) => bytes.len() as u64,

@@ -1,4 +1,4 @@
-//! The future that must run beside a client: it drives the call streams and renews leases.
+//! The client's background task, which drives call streams and renews leases.
 
 use crate::dfs::Shared;
 use crate::error::Attempt;
@@ -15,10 +15,11 @@ use hadal_types::InodeId;
 use std::pin::pin;
 use std::sync::Weak;
 
-/// Most requests for call streams that may wait. Further callers wait until there is room.
+/// The maximum number of queued requests to open a call stream. Further callers wait until there is
+/// room.
 pub(crate) const OPEN_QUEUE: usize = 256;
 
-/// A request for a call stream on a connection.
+/// A request to open a call stream on a connection.
 pub(crate) enum Open<C> {
     Client(
         C,
@@ -34,7 +35,10 @@ pub(crate) enum Open<C> {
     ),
 }
 
-/// The background work of a client. Poll [`Background::run`] for as long as the client is used.
+/// A client's background task, which drives its call streams and renews its leases.
+///
+/// The future returned by [`Background::run`] must be polled for as long as the client is in use.
+/// [`connect`](crate::connect) spawns it for you.
 pub struct Background<R: Runtime> {
     pub(crate) runtime: R,
     pub(crate) shared: Weak<Shared<R>>,
@@ -43,7 +47,7 @@ pub struct Background<R: Runtime> {
 }
 
 impl<R: Runtime> Background<R> {
-    /// Runs until every handle of the client is gone.
+    /// Runs the background task until every handle to the client has been dropped.
     pub async fn run(self) {
         let renewal = renew_leases(self.runtime.clone(), self.shared, self.first_opened);
         let streams = drive_streams::<R>(self.opens);
@@ -90,13 +94,14 @@ async fn drive_streams<R: Runtime>(mut opens: mpsc::Receiver<Open<<R::Net as Net
     }
 }
 
-/// Renews the leases of the files that have a stream, at half the soft limit and at least every 30 seconds.
+/// Renews the leases of files that have an open stream. The interval is half the lease soft limit,
+/// but at most 30 seconds.
 async fn renew_leases<R: Runtime>(
     runtime: R,
     shared: Weak<Shared<R>>,
     mut first_opened: mpsc::Receiver<()>,
 ) {
-    // Wait for the first open file: the lease limits of the server are not known before.
+    // Wait for the first open file, because the server's lease limits are unknown until then.
     while first_opened.next().await.is_some() {
         while let Some(period_ms) = Weak::upgrade(&shared).map(|shared| shared.renewal_period_ms())
         {

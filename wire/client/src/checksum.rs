@@ -1,8 +1,9 @@
-//! Chunk checksums of data that lies in several pieces.
+//! Per-chunk checksums over data that is split across several buffers.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// One little-endian CRC32C per `chunk` bytes, over the pieces as if they were joined.
+/// Computes one little-endian CRC32C per `chunk` bytes, treating the pieces as one contiguous
+/// buffer.
 pub(crate) fn compute(pieces: &[Bytes], chunk: usize) -> Bytes {
     let length: usize = pieces.iter().map(Bytes::len).sum();
     let mut out = BytesMut::with_capacity(length.div_ceil(chunk) * 4);
@@ -10,10 +11,11 @@ pub(crate) fn compute(pieces: &[Bytes], chunk: usize) -> Bytes {
     out.freeze()
 }
 
-/// Compares the pieces with their checksums.
+/// Verifies the pieces against their checksums.
 ///
 /// # Errors
-/// The index of the first chunk that is not verified. That is chunk 0 if there are too many or too few checksums.
+/// Returns the index of the first chunk that does not match, or 0 if the number of checksums is
+/// wrong.
 pub(crate) fn verify(pieces: &[Bytes], chunk: usize, checksums: &[u8]) -> Result<(), usize> {
     let length: usize = pieces.iter().map(Bytes::len).sum();
     if checksums.len() != length.div_ceil(chunk) * 4 {

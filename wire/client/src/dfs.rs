@@ -1,4 +1,4 @@
-//! The file system: operations on paths.
+//! The file system client and its operations on paths.
 
 use crate::background::{Background, OPEN_QUEUE};
 use crate::error::ClientError;
@@ -22,28 +22,28 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Entries asked for per page of a listing.
+/// The number of entries requested per page of a directory listing.
 const LISTING_PAGE: u32 = 1000;
-/// Blocks asked for in one call. Locating more would delay the calls of other clients.
+/// The number of blocks to locate per call. Larger requests would delay other clients' calls.
 const LOCATIONS_PAGE: u32 = 250;
-/// Leases are renewed at least this often while files are open.
+/// The maximum interval between lease renewals while files are open.
 const RENEWAL_MAX_MS: u64 = 30_000;
-/// Pause between two checks whether calls that may open a file are answered.
+/// How often to check whether pending calls that may open a file have completed.
 const OPENING_WAIT_MS: u64 = 10;
 
-/// What all handles of one client share.
+/// The state shared by all clones of a client.
 pub(crate) struct Shared<R: Runtime> {
     pub(crate) runtime: R,
     pub(crate) options: ClientOptions,
     pub(crate) namenodes: Namenodes<R>,
     pub(crate) peers: Peers<R>,
-    /// DataNodes on this host that give no access to their files.
+    /// Local DataNodes that do not allow short-circuit reads.
     pub(crate) refusals: Refusals,
     defaults: OnceLock<ServerDefaults>,
     pub(crate) writers: Arc<Writers>,
-    /// Held by the task that takes back files of streams that were dropped or failed.
+    /// Held while a task reclaims a file from a dropped or failed stream.
     reclaiming: AsyncMutex<()>,
-    /// How often leases are renewed.
+    /// The interval between lease renewals, in milliseconds.
     renewal_ms: AtomicU64,
 }
 
@@ -53,7 +53,16 @@ impl<R: Runtime> Shared<R> {
     }
 }
 
-/// A file system. Clones share connections, lease and call ids.
+/// A client for a Hadal file system.
+///
+/// On tokio, create one with [`connect`](crate::connect). Cloning is cheap, and all clones share
+/// the same connections, lease and call IDs.
+///
+/// # Errors
+/// Calls to the NameNode are retried and fail over automatically, as configured in
+/// [`ClientOptions::failover`]. Any such call can return [`ClientError::Fault`] if the NameNode
+/// rejects it, or [`ClientError::Unreachable`] if no NameNode responds within the retry window.
+/// Individual methods document only the errors that are specific to them.
 pub struct DistributedFileSystem<R: Runtime> {
     pub(crate) shared: Arc<Shared<R>>,
 }
@@ -75,7 +84,7 @@ fn no_such_path(path: &str) -> ClientError {
     Fault::new(FaultClass::NotFound, message).into()
 }
 
-/// Calls the NameNode. An answer that does not match the pattern is an error.
+/// Calls the NameNode, and returns an error if the response does not match the pattern.
 macro_rules! call {
     ($self:ident, $request:expr, $pattern:pat => $value:expr) => {
         match $self.shared.namenodes.call($request).await? {
@@ -88,10 +97,13 @@ macro_rules! call {
 pub(crate) use call;
 
 impl<R: Runtime> DistributedFileSystem<R> {
-    /// A client on this runtime, and the future that must run as long as the client is used.
+    /// Creates a client on the given runtime.
+    ///
+    /// Also returns the client's [`Background`] task, which must run for as long as the client is
+    /// in use. On tokio, use [`connect`](crate::connect) instead.
     ///
     /// # Panics
-    /// When `options` names no NameNode.
+    /// Panics if `options` lists no NameNodes.
     pub fn new(runtime: R, options: ClientOptions) -> (Self, Background<R>) {
         assert!(
             !options.namenodes.is_empty(),
@@ -99,7 +111,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         );
         let (opens, queue) = mpsc::channel(OPEN_QUEUE);
         let (writers, first_opened) = Writers::new();
-        // Never 0, which stands for no client.
+        // Set the low bit, because an ID of 0 means "no client".
         let id = (u128::from(runtime.random_u64()) << 64) | u128::from(runtime.random_u64()) | 1;
         let shared = Arc::new(Shared {
             namenodes: Namenodes::new(
@@ -126,42 +138,45 @@ impl<R: Runtime> DistributedFileSystem<R> {
         (Self { shared }, background)
     }
 
-    /// Closes the connections to all nodes, so that these need not wait for the idle time-out. Files open for writing
-    /// stay open until their lease expires. A later call connects again.
+    /// Closes all connections, so that the nodes do not have to wait for their idle timeout.
+    ///
+    /// Files that are open for writing stay open until their lease expires. The client remains
+    /// usable, and reconnects on the next call.
     pub fn disconnect(&self) {
         self.shared.namenodes.disconnect();
         self.shared.peers.disconnect();
     }
 
-    /// This client's id, the holder of its leases.
+    /// Returns the ID under which this client holds its leases.
     #[must_use]
     pub fn client_id(&self) -> ClientId {
         self.shared.namenodes.client_id()
     }
 
-    /// Highest txid this client has seen in an answer.
+    /// Returns the highest transaction ID that this client has seen in a response.
     #[must_use]
     pub fn seen_txid(&self) -> TxId {
         self.shared.namenodes.seen()
     }
 
-    /// Any single call, for tools and tests.
-    ///
-    /// # Errors
-    /// [`ClientError`], after retries.
+    /// Sends an arbitrary request to the NameNode, with the usual retries. Intended for tools and
+    /// tests.
     pub async fn call(&self, request: Request) -> Result<Response, ClientError> {
         self.shared.namenodes.call(request).await
     }
 
-    /// A call that may open a file for writing. The file may still be open for this very client, from a stream that
-    /// was dropped or failed. Lease recovery closes it first. Only the client knows this: to the NameNode it looks
-    /// like a second writer beside the first.
+    /// Makes a call that may open a file for writing.
+    ///
+    /// The file may still be open on behalf of one of this client's own dropped or failed streams.
+    /// In that case, this method first closes it through lease recovery. Only the client can detect
+    /// this situation, because to the NameNode it looks like a second concurrent writer.
     pub(crate) async fn call_opening(
         &self,
         request: Request,
     ) -> Result<(Reply, Opening), ClientError> {
         let shared = &self.shared;
-        // Only one task at a time takes files back. A second one could take what the first has just opened again.
+        // Only one task may reclaim files at a time. Otherwise a second task could reclaim a file
+        // that the first has just reopened.
         let mut reclaiming = None;
         loop {
             let opening = shared.writers.begin();
@@ -181,12 +196,12 @@ impl<R: Runtime> DistributedFileSystem<R> {
                 reclaiming = Some(shared.reclaiming.lock().await);
                 continue;
             }
-            // The recovery may only have begun. The next attempt waits for its end.
+            // Recovery may not have finished yet. The next attempt waits for it.
             call!(self, Request::ReleaseLease { inode }, Response::Flag { .. } => ())?;
         }
     }
 
-    /// Whether a stream of this client writes the file.
+    /// Returns whether one of this client's streams is writing the file.
     async fn is_written_here(&self, inode: InodeId) -> bool {
         let Shared {
             writers, runtime, ..
@@ -200,10 +215,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         writers.is_open(inode)
     }
 
-    /// The cluster's defaults for new files. They are fetched once.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Returns the cluster's defaults for new files. The result is cached after the first call.
     pub async fn server_defaults(&self) -> Result<ServerDefaults, ClientError> {
         if let Some(defaults) = self.shared.defaults.get() {
             return Ok(defaults.clone());
@@ -215,47 +227,46 @@ impl<R: Runtime> DistributedFileSystem<R> {
         Ok(self.shared.defaults.get_or_init(|| defaults).clone())
     }
 
-    /// Status of a path, `None` when there is nothing.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Returns the status of a file or directory, or `None` if the path does not exist.
     pub async fn try_file_status(&self, path: &str) -> Result<Option<FileStatus>, ClientError> {
         call!(self, Request::GetFileInfo { path: path.into() }, Response::FileInfo { status } => status)
     }
 
-    /// Status of a path.
+    /// Returns the status of a file or directory.
     ///
     /// # Errors
-    /// [`ClientError`]; [`FaultClass::NotFound`] when there is nothing.
+    /// Fails with [`FaultClass::NotFound`] if the path does not exist.
     pub async fn file_status(&self, path: &str) -> Result<FileStatus, ClientError> {
         self.try_file_status(path)
             .await?
             .ok_or_else(|| no_such_path(path))
     }
 
-    /// Checks that this client's user has `access` to a path: a sum of 4 (read), 2 (write) and
-    /// 1 (execute).
+    /// Checks whether this client's user has the given access to a path.
+    ///
+    /// `access` is a bitmask of 4 (read), 2 (write) and 1 (execute).
     ///
     /// # Errors
-    /// [`ClientError`]; [`FaultClass::AccessDenied`] if the user does not have that access.
+    /// Fails with [`FaultClass::AccessDenied`] if the user does not have that access.
     pub async fn check_access(&self, path: &str, access: u8) -> Result<(), ClientError> {
         call!(self, Request::CheckAccess { path: path.into(), access }, Response::Done => ())
     }
 
-    /// After this call, reads of this client from standbys and observers ([`ClientOptions::read_from`]) show
-    /// everything that was acknowledged to any client before it.
+    /// Synchronizes this client with the active NameNode.
     ///
-    /// # Errors
-    /// [`ClientError`]; the active NameNode is asked.
+    /// Afterward, this client's reads from standbys and observers (see
+    /// [`ClientOptions::read_from`]) reflect every change that was acknowledged to any client
+    /// before the call.
     pub async fn msync(&self) -> Result<(), ClientError> {
         self.shared.namenodes.msync().await
     }
 
-    /// One page of a directory: the entries after the name `start_after` (empty for the first page), and how many
-    /// more follow.
+    /// Returns one page of a directory listing, along with the number of entries that remain.
+    ///
+    /// The page starts after the name `start_after`. Pass an empty string to get the first page.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Fails with [`FaultClass::NotFound`] if the path does not exist.
     pub async fn list_page(
         &self,
         path: &str,
@@ -272,10 +283,11 @@ impl<R: Runtime> DistributedFileSystem<R> {
         Ok((listing.entries, listing.remaining))
     }
 
-    /// A whole directory in name order, or the file itself.
+    /// Lists all entries in a directory, sorted by name. If `path` is a file, returns just that
+    /// file.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Fails with [`FaultClass::NotFound`] if the path does not exist.
     pub async fn list(&self, path: &str) -> Result<Vec<FileStatus>, ClientError> {
         let (mut all, mut remaining) = self.list_page(path, "").await?;
         while remaining > 0 {
@@ -291,19 +303,13 @@ impl<R: Runtime> DistributedFileSystem<R> {
         Ok(all)
     }
 
-    /// Counts and sizes below a path.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Returns the file and directory counts and the total size of the tree at `path`.
     pub async fn content_summary(&self, path: &str) -> Result<ContentSummary, ClientError> {
         let request = Request::GetContentSummary { path: path.into() };
         call!(self, request, Response::ContentSummary { summary } => summary)
     }
 
-    /// Creates a directory, and with `create_parent` also the missing ones above it.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Creates a directory. If `create_parent` is set, also creates any missing parent directories.
     pub async fn mkdirs(
         &self,
         path: &str,
@@ -318,10 +324,9 @@ impl<R: Runtime> DistributedFileSystem<R> {
         call!(self, request, Response::Flag { value } => value)
     }
 
-    /// Removes a path. Returns `false` if the path does not exist, or is the root.
+    /// Deletes a file or directory. A directory must be empty unless `recursive` is set.
     ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Returns `false` if the path does not exist or is the root.
     pub async fn delete(&self, path: &str, recursive: bool) -> Result<bool, ClientError> {
         let request = Request::Delete {
             path: path.into(),
@@ -330,10 +335,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         call!(self, request, Response::Flag { value } => value)
     }
 
-    /// Renames a path. An existing target is replaced only with `overwrite`.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Renames a file or directory. An existing destination is replaced only if `overwrite` is set.
     pub async fn rename(&self, from: &str, to: &str, overwrite: bool) -> Result<(), ClientError> {
         let request = Request::Rename {
             from: from.into(),
@@ -344,12 +346,11 @@ impl<R: Runtime> DistributedFileSystem<R> {
         call!(self, request, Response::Done => ())
     }
 
-    /// Renames a path to `to`, or moves it into `to` if that is a directory, in one atomic step like
-    /// Hadoop's `FileSystem.rename`. Returns `false` if the source does not exist, or if the
-    /// destination exists or has no parent.
+    /// Atomically renames `from` to `to`, or moves it into `to` if that is a directory. Equivalent
+    /// to Hadoop's `FileSystem.rename`.
     ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Returns `false` if the source does not exist, the destination already exists, or the
+    /// destination's parent does not exist.
     pub async fn move_path(&self, from: &str, to: &str) -> Result<bool, ClientError> {
         let request = Request::Move {
             from: from.into(),
@@ -358,18 +359,12 @@ impl<R: Runtime> DistributedFileSystem<R> {
         call!(self, request, Response::Flag { value } => value)
     }
 
-    /// Sets permission bits.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Sets the permission bits of a file or directory.
     pub async fn set_permission(&self, path: &str, permission: u16) -> Result<(), ClientError> {
         call!(self, Request::SetPermission { path: path.into(), permission }, Response::Done => ())
     }
 
-    /// Sets owner and group; `None` keeps the present one.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Sets the owner and group of a file or directory. `None` leaves a value unchanged.
     pub async fn set_owner(
         &self,
         path: &str,
@@ -384,10 +379,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         call!(self, request, Response::Done => ())
     }
 
-    /// Sets the times in ms since 1970; `None` keeps the present one.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Sets the modification and access times, in milliseconds since the Unix epoch. `None` leaves
+    /// a value unchanged.
     pub async fn set_times(
         &self,
         path: &str,
@@ -402,10 +395,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         call!(self, request, Response::Done => ())
     }
 
-    /// Sets a file's replication. Returns `false` if there is no file at the path.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Sets a file's replication factor. Returns `false` if there is no file at `path`.
     pub async fn set_replication(&self, path: &str, replication: u16) -> Result<bool, ClientError> {
         let request = Request::SetReplication {
             path: path.into(),
@@ -414,18 +404,15 @@ impl<R: Runtime> DistributedFileSystem<R> {
         call!(self, request, Response::Flag { value } => value)
     }
 
-    /// Starts lease recovery; `true` once the file is closed.
+    /// Starts lease recovery for a file. Returns `true` if the file is already closed.
     ///
-    /// # Errors
-    /// [`ClientError`].
+    /// To wait for recovery to finish, use
+    /// [`recover_lease_and_wait`](Self::recover_lease_and_wait).
     pub async fn recover_lease(&self, path: &str) -> Result<bool, ClientError> {
         call!(self, Request::RecoverLease { path: path.into() }, Response::Flag { value } => value)
     }
 
-    /// Files open for write below `path`.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Lists the files under `path` that are open for writing.
     pub async fn list_open_files(&self, path: &str) -> Result<Vec<OpenFile>, ClientError> {
         self.open_files_by(|after| Request::ListOpenFiles {
             after,
@@ -434,10 +421,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         .await
     }
 
-    /// Files open for write below `path` with a block that delays a decommission.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Lists the files under `path` that are open for writing and have a block that is holding up a
+    /// DataNode's decommissioning.
     pub async fn list_files_blocking_decommission(
         &self,
         path: &str,
@@ -464,10 +449,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         Ok(all)
     }
 
-    /// Blocks of a range of a file with their locations.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Returns the blocks that cover a byte range of a file, along with their locations.
     pub async fn locations(
         &self,
         path: &str,
@@ -478,10 +460,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         self.locations_for(path, offset, length, host).await
     }
 
-    /// As [`Self::locations`], but sorted by distance from another host.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Like [`Self::locations`], but sorts each block's locations by their distance from
+    /// `reader_host`.
     pub async fn locations_for(
         &self,
         path: &str,
@@ -492,7 +472,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         self.locate(path, offset, length, reader_host, false).await
     }
 
-    /// As [`Self::locations_for`]. With `opens`, the call counts as an access to the file.
+    /// Like [`Self::locations_for`]. If `opens` is set, the call counts as an access to the file.
     pub(crate) async fn locate(
         &self,
         path: &str,
@@ -515,13 +495,13 @@ impl<R: Runtime> DistributedFileSystem<R> {
         };
         let mut all = page(path.into(), offset).await?;
         let mut page_len = all.blocks.len();
-        // The range continues if the page is full and the file has a later block.
+        // There are more blocks in the range if the page is full and the file has a later block.
         while page_len == LOCATIONS_PAGE as usize
             && all.tail.is_some()
             && let Some(next) = all.blocks.last().map(|it| it.offset + it.block.length)
             && next < end
         {
-            // Another file may have the path by now.
+            // Use the inode, because the path may refer to a different file by now.
             let more = page(inode_path(all.inode), next).await?;
             page_len = more.blocks.len();
             let blocks = all.blocks.into_iter().chain(more.blocks).collect();
@@ -530,18 +510,12 @@ impl<R: Runtime> DistributedFileSystem<R> {
         Ok(all)
     }
 
-    /// The whole cluster in numbers.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Returns cluster-wide file system statistics.
     pub async fn fs_stats(&self) -> Result<FsStats, ClientError> {
         call!(self, Request::GetFsStats, Response::FsStats { stats } => stats)
     }
 
-    /// State of the NameNode that answers, and the name of the active one.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Returns the HA state of the NameNode that responds, and the name of the active NameNode.
     pub async fn service_state(&self) -> Result<(HaState, String), ClientError> {
         call!(self, Request::GetServiceState, Response::ServiceState { state, active } => (state, active))
     }
@@ -549,7 +523,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// Opens a file for reading.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns [`ClientError::LengthUnknown`] if the file is still being written and no DataNode
+    /// reports the length of its last block.
     pub async fn open(&self, path: &str) -> Result<DfsInputStream<R>, ClientError> {
         DfsInputStream::open(self.clone(), path).await
     }
@@ -557,9 +532,10 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// Creates a file and opens it for writing.
     ///
     /// # Errors
-    /// [`ClientError`]; [`FaultClass::AlreadyBeingCreated`] while another stream writes a file of that name, of this
-    /// client or another. If that writer is gone, [`recover_lease`](Self::recover_lease) closes its file. The library
-    /// does so itself for dropped or failed streams of this client.
+    /// Fails with [`FaultClass::AlreadyBeingCreated`] if another stream, from this client or any
+    /// other, is writing a file at `path`. If that writer has died, call
+    /// [`recover_lease`](Self::recover_lease) to close its file. The library does this
+    /// automatically for this client's own dropped or failed streams.
     pub async fn create(
         &self,
         path: &str,

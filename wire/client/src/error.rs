@@ -1,4 +1,4 @@
-//! Errors of the library.
+//! The library's error types.
 
 use hadal_datastream::PipelineError;
 use hadal_env::NetError;
@@ -8,73 +8,80 @@ use hadal_types::Block;
 use std::io::{self, ErrorKind};
 use thiserror::Error;
 
-/// A failed operation.
+/// An error returned by a client operation.
+///
+/// It converts into [`std::io::Error`], using the closest matching [`ErrorKind`].
 #[derive(Debug, Error)]
 pub enum ClientError {
-    /// The NameNode (or a DataNode) refused the operation; act on the class.
+    /// A NameNode or DataNode rejected the operation. Match on the fault's class to decide how to
+    /// handle it.
     #[error("{0}")]
     Fault(Fault),
-    /// No NameNode could be reached in the retry window.
+    /// No NameNode, or the specific node that was called, could be reached within the retry window.
     #[error(
         "no NameNode answers ({namenodes}): {reason}; check that the cluster is up and the addresses in the client configuration are right"
     )]
     Unreachable {
-        /// Who was asked.
+        /// The names and addresses of the nodes that were tried.
         namenodes: String,
-        /// What the last attempt met.
+        /// Why the most recent attempts failed.
         reason: String,
     },
-    /// A block's pipeline failed for good.
+    /// A block's write pipeline failed and could not be recovered.
     #[error("{0}")]
     Pipeline(#[from] PipelineError),
     /// No replica of a block could be read.
     #[error("could not obtain block {block} of {path}: {reason}")]
     BlockMissing {
-        /// Which block.
+        /// The block that could not be read.
         block: Block,
-        /// Of which file.
+        /// The path of the file that contains the block.
         path: String,
-        /// What the last replica met.
+        /// Why the last replica that was tried failed.
         reason: String,
     },
-    /// An open file was deleted, or replaced by another one, and nobody has the rest of its bytes.
+    /// The file was deleted or replaced while it was being read, and its remaining data is no
+    /// longer available.
     #[error(
         "{path} was deleted or replaced while it was read: the rest of the file that was opened is gone"
     )]
     FileGone {
-        /// Where it was opened.
+        /// The path that the file was opened with.
         path: String,
     },
-    /// No DataNode tells the length of the file's last block, which is still open. The file is not opened rather than
-    /// shown shorter than what was flushed (HDFS's `CannotObtainBlockLengthException`).
+    /// The file's last block is still being written, and no DataNode reported its length.
+    ///
+    /// Opening the file fails so that it never appears shorter than what was flushed. Equivalent to
+    /// `CannotObtainBlockLengthException` in HDFS.
     #[error(
         "could not obtain the length of the open block {block} of {path}: {reason}; recover its lease if its writer is gone"
     )]
     LengthUnknown {
-        /// Which block.
+        /// The block whose length is unknown.
         block: Block,
-        /// Of which file.
+        /// The path of the file that contains the block.
         path: String,
-        /// What the DataNodes said.
+        /// Why the last DataNode that was queried did not report a length.
         reason: String,
     },
-    /// The file could not be closed in time.
+    /// The file's last block did not reach minimal replication before the close timed out.
     #[error(
         "could not close {path}: its last block has not reached minimal replication after {waited_ms} ms; the data is at the DataNodes, closing can be tried again"
     )]
     NotClosed {
-        /// Which file.
+        /// The path of the file that is still open.
         path: String,
-        /// How long it was tried.
+        /// How long the client waited, in milliseconds.
         waited_ms: u64,
     },
-    /// The stream failed before or was closed; the first error told why.
+    /// The stream was already closed, or failed earlier. If it failed, the first error gave the
+    /// reason.
     #[error("stream of {path} is closed")]
     StreamClosed {
-        /// Which file.
+        /// The path of the stream's file.
         path: String,
     },
-    /// A peer sent something that does not fit the protocol.
+    /// A peer sent a message that violates the protocol.
     #[error("unexpected answer: {0}")]
     Protocol(String),
     /// The local endpoint or identity could not be set up.
@@ -83,7 +90,7 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// The fault class, when a node refused the operation.
+    /// Returns the fault class if a node rejected the operation.
     #[must_use]
     pub fn class(&self) -> Option<FaultClass> {
         match self {
@@ -92,7 +99,7 @@ impl ClientError {
         }
     }
 
-    /// The kind of [`std::io::Error`] that fits best. Such an error has this one as its source.
+    /// Returns the closest matching kind for a [`std::io::Error`] that wraps this error.
     pub(crate) fn kind(&self) -> ErrorKind {
         match self.class() {
             Some(FaultClass::NotFound) => ErrorKind::NotFound,
@@ -108,7 +115,7 @@ impl ClientError {
         }
     }
 
-    /// Whether it says that there is no such path.
+    /// Returns whether this error means that the path does not exist.
     #[must_use]
     pub fn is_not_found(&self) -> bool {
         self.class() == Some(FaultClass::NotFound)
@@ -127,7 +134,7 @@ impl From<ClientError> for io::Error {
     }
 }
 
-/// Why one attempt with one peer failed.
+/// The reason a single attempt to call a peer failed.
 #[derive(Debug)]
 pub(crate) enum Attempt {
     Fault(Fault),

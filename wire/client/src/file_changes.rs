@@ -1,4 +1,4 @@
-//! Append, truncate and concat, and recovery of files whose writer is gone.
+//! Append, truncate, concat, and lease recovery for abandoned files.
 
 use crate::dfs::{DistributedFileSystem, call, unexpected};
 use crate::error::ClientError;
@@ -8,18 +8,19 @@ use hadal_env::Runtime;
 use hadal_proto::client::{Request, Response};
 use hadal_proto::inode_path;
 
-/// First wait between two checks whether a file is closed.
+/// The initial delay between checks for whether a file is closed.
 const WAIT_MIN_MS: u64 = 20;
-/// Longest wait between two such checks.
+/// The maximum delay between checks for whether a file is closed.
 const WAIT_MAX_MS: u64 = 1_000;
 
 impl<R: Runtime> DistributedFileSystem<R> {
     /// Opens a closed file for appending.
     ///
     /// # Errors
-    /// [`ClientError`]; [`crate::FaultClass::AlreadyBeingCreated`] while another stream writes it, of this client or
-    /// another. If that writer is gone, [`recover_lease`](Self::recover_lease) closes the file. The library does so
-    /// itself for dropped or failed streams of this client.
+    /// Fails with [`FaultClass::AlreadyBeingCreated`](crate::FaultClass::AlreadyBeingCreated) if
+    /// another stream, from this client or any other, is writing the file. If that writer has died,
+    /// call [`recover_lease`](Self::recover_lease) to close the file. The library does this
+    /// automatically for this client's own dropped or failed streams.
     pub async fn append(
         &self,
         path: &str,
@@ -28,10 +29,11 @@ impl<R: Runtime> DistributedFileSystem<R> {
         DfsOutputStream::append(self.clone(), path, options, None).await
     }
 
-    /// As [`append`](Self::append), but leaves the new generation stamp to the DataNodes.
+    /// Like [`append`](Self::append), but leaves it to the DataNodes to obtain the new generation
+    /// stamp.
     ///
     /// # Errors
-    /// As [`append`](Self::append).
+    /// Returns the same errors as [`append`](Self::append).
     #[doc(hidden)]
     pub async fn append_keeping_stamp(
         &self,
@@ -41,11 +43,11 @@ impl<R: Runtime> DistributedFileSystem<R> {
         DfsOutputStream::append(self.clone(), path, &AppendOptions::default(), Some(keep)).await
     }
 
-    /// Cuts a closed file to `length` bytes. Returns `false` if its last block has to be recovered to the new length
-    /// first: the file cannot be changed until [`is_file_closed`](Self::is_file_closed).
+    /// Truncates a closed file to `length` bytes.
     ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Returns `true` if the truncate is complete, or `false` if the last block must first be
+    /// recovered to the new length. In that case, the file cannot be modified until
+    /// [`is_file_closed`](Self::is_file_closed) returns `true`.
     pub async fn truncate(&self, path: &str, length: u64) -> Result<bool, ClientError> {
         let request = Request::Truncate {
             path: path.into(),
@@ -57,11 +59,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         }
     }
 
-    /// As [`truncate`](Self::truncate), but waits up to `limit_ms` for the recovery. Returns `false` if it takes
-    /// longer.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Like [`truncate`](Self::truncate), but waits up to `limit_ms` milliseconds for block
+    /// recovery. Returns `false` if recovery has not finished by then.
     pub async fn truncate_and_wait(
         &self,
         path: &str,
@@ -72,10 +71,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         Ok(self.truncate(file, length).await? || self.wait_until_closed(file, limit_ms).await?)
     }
 
-    /// Moves the blocks of `sources`, in order, to the end of `target`, and removes the sources.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Moves the blocks of `sources`, in order, to the end of `target`, and deletes the source
+    /// files.
     pub async fn concat(&self, target: &str, sources: &[String]) -> Result<(), ClientError> {
         let request = Request::Concat {
             target: target.into(),
@@ -84,19 +81,16 @@ impl<R: Runtime> DistributedFileSystem<R> {
         call!(self, request, Response::Done => ())
     }
 
-    /// Whether nobody has the file open for writing.
-    ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Returns `true` if no client has the file open for writing.
     pub async fn is_file_closed(&self, path: &str) -> Result<bool, ClientError> {
         call!(self, Request::IsFileClosed { path: path.into() }, Response::Flag { value } => value)
     }
 
-    /// Takes the lease of a file from its writer and waits up to `limit_ms` until the file is closed. Returns `false`
-    /// if it takes longer. The file then has at least the bytes that the writer had flushed.
+    /// Revokes the current writer's lease on a file, and waits up to `limit_ms` milliseconds for
+    /// the file to be closed.
     ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Returns `false` if the file is still open by then. Once closed, the file contains at least
+    /// the bytes that the writer had flushed.
     pub async fn recover_lease_and_wait(
         &self,
         path: &str,
@@ -106,8 +100,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         Ok(self.recover_lease(file).await? || self.wait_until_closed(file, limit_ms).await?)
     }
 
-    /// The path by inode number of what is at `path` now. It still names this file if another one takes its path
-    /// meanwhile.
+    /// Returns the inode path of the file that is currently at `path`. It keeps referring to that
+    /// file even if another file takes over `path`.
     async fn by_number(&self, path: &str) -> Result<String, ClientError> {
         Ok(inode_path(self.file_status(path).await?.inode))
     }

@@ -1,5 +1,5 @@
-//! The checksum of a file, the same as HDFS has for the same bytes, block size and writer's choice of CRCs (HDFS:
-//! `FileChecksumHelper`).
+//! File checksums that match what HDFS computes for the same data, block size and CRC settings
+//! (`FileChecksumHelper` in HDFS).
 
 use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
@@ -11,23 +11,26 @@ use hadal_types::{BlockPoolId, CrcType, Role};
 use md5::{Digest, Md5};
 use std::fmt;
 
-/// HDFS computes the MD5 over its whole buffer of MD5s, with the unused zeros at its end. The buffer begins with this size and
-/// doubles.
+/// The initial size of the buffer in which HDFS collects the block MD5s. The buffer doubles as
+/// needed, and HDFS hashes all of it, including the unused trailing zeros.
 const BUFFER_MIN: usize = 32;
 
-/// The MD5 over the MD5s of the blocks, which cover the CRCs of their chunks (HDFS: `MD5MD5CRC32FileChecksum`). Displays as `hdfs dfs
-/// -checksum` prints it.
+/// The checksum of a file, equivalent to `MD5MD5CRC32FileChecksum` in HDFS.
+///
+/// It is the MD5 of the MD5s of the file's blocks, each of which covers the CRCs of that block's
+/// chunks. The `Display` output matches `hdfs dfs -checksum`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FileChecksum {
-    /// The name of the algorithm, with the sizes that the checksum depends on.
+    /// The algorithm name, which includes the sizes that the checksum depends on. For example,
+    /// `MD5-of-0MD5-of-512CRC32C`.
     pub algorithm: String,
-    /// Bytes per CRC, CRCs per block, and the MD5.
+    /// The encoded checksum: the bytes per CRC, the CRCs per block, and the MD5.
     pub bytes: Vec<u8>,
 }
 
 impl FileChecksum {
-    /// `None` when the blocks were written with different CRCs, or with none. HDFS has no checksum
-    /// for such a file either.
+    /// Combines block checksums into a file checksum. Returns `None` if the blocks were written
+    /// with different CRC settings or without CRCs. HDFS has no checksum for such files either.
     fn of(blocks: &[BlockChecksum]) -> Option<Self> {
         let settings = |block: &BlockChecksum| (block.crc_type, block.bytes_per_crc);
         let (kind, chunk) = match blocks.first().map(settings) {
@@ -38,7 +41,7 @@ impl FileChecksum {
             }
             Some(_) => return None,
         };
-        // With a single block HDFS says 0.
+        // HDFS reports 0 for a file with a single block.
         let per_block = match blocks {
             [] | [_] => 0,
             [first, ..] => first.crcs_per_block,
@@ -57,7 +60,7 @@ impl FileChecksum {
         })
     }
 
-    /// The bytes in hexadecimal digits.
+    /// Returns [`bytes`](Self::bytes) as a lowercase hexadecimal string.
     #[must_use]
     pub fn hex(&self) -> String {
         self.bytes
@@ -74,12 +77,16 @@ impl fmt::Display for FileChecksum {
 }
 
 impl<R: Runtime> DistributedFileSystem<R> {
-    /// The checksum of a file. It equals HDFS's for the same bytes, block size and CRCs. Files of writers that chose no CRCs have
-    /// HDFS's defaults: CRC32C for each 512 bytes.
+    /// Returns the checksum of a file.
+    ///
+    /// The result matches what HDFS computes for the same data, block size and CRC settings. If the
+    /// writer did not choose any CRC settings, the HDFS default of one CRC32C per 512 bytes
+    /// applies.
     ///
     /// # Errors
-    /// [`ClientError`]; [`FaultClass::AlreadyBeingCreated`] while the file is open for writing, and
-    /// [`FaultClass::Unsupported`] when the blocks of the file were written with different CRCs, or with none.
+    /// Fails with [`FaultClass::AlreadyBeingCreated`] if the file is open for writing, or with
+    /// [`FaultClass::Unsupported`] if its blocks were written with different CRC settings or
+    /// without CRCs.
     pub async fn file_checksum(&self, path: &str) -> Result<FileChecksum, ClientError> {
         // As in HDFS, this counts as an access to the file.
         let host = self.shared.options.host;
@@ -101,8 +108,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
         })
     }
 
-    /// Tries once more with fresh locations if no DataNode answers. In a long file, those that were fetched at the start may
-    /// be outdated, and so may the token.
+    /// Fetches a block's checksum, retrying once with fresh locations if no DataNode returns it.
+    /// For a large file, the locations and tokens fetched at the start may be stale by now.
     async fn block_checksum(
         &self,
         path: &str,
@@ -121,7 +128,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         }
     }
 
-    /// Asks one DataNode after the other.
+    /// Requests a block's checksum from each of its DataNodes in turn, until one returns it.
     async fn ask_replicas(
         &self,
         path: &str,
@@ -179,7 +186,7 @@ mod tests {
         FileChecksum::of(blocks).expect("it has one").to_string()
     }
 
-    /// What HDFS 3.5.0 answers for files with these blocks.
+    /// The expected values come from HDFS 3.5.0, for files with the same blocks.
     #[test]
     fn the_checksum_of_a_file_is_that_of_hdfs() {
         assert_eq!(

@@ -1,4 +1,4 @@
-//! The file that a stream writes, and the calls to the NameNode about its blocks.
+//! The file that a stream is writing, and the NameNode calls that manage its blocks.
 
 use crate::dfs::{DistributedFileSystem, unexpected};
 use crate::error::ClientError;
@@ -7,10 +7,10 @@ use hadal_proto::FaultClass;
 use hadal_proto::client::{FileStatus, LocatedBlock, Request, Response, ServerDefaults};
 use hadal_types::{Block, BlockPoolId, DatanodeUuid, InodeId};
 
-/// Once more nodes than this have failed for one block, none of them is tried again.
+/// If more than this many nodes fail for one block, none of them is retried.
 const BAD_NODES_FORGIVEN: usize = 3;
 
-/// An open file, as calls about its blocks need it.
+/// The details of an open file that are needed to make calls about its blocks.
 #[derive(Clone)]
 pub(crate) struct FileHandle {
     pub(crate) path: String,
@@ -33,8 +33,11 @@ impl FileHandle {
         }
     }
 
-    /// Allocates a block, and commits the block `previous`. The nodes to `avoid` are used only if there are no others,
-    /// and after those the `bad` ones that failed for this block, except the last.
+    /// Allocates a new block and commits `previous`.
+    ///
+    /// The nodes in `avoid` are used only if no others are available. As a last resort, the `bad`
+    /// nodes that failed for this block are used as well, except for the one that failed most
+    /// recently.
     pub(crate) async fn allocate<R: Runtime>(
         &self,
         dfs: &DistributedFileSystem<R>,
@@ -62,7 +65,8 @@ impl FileHandle {
                 {
                     exclude = bad.to_vec();
                 }
-                // A rolling restart can fail every node of a small cluster in turn. The earlier ones are back by now.
+                // A rolling restart can make every node in a small cluster fail in turn. The ones
+                // that failed earlier should be back by now.
                 Err(ClientError::Fault(fault))
                     if fault.class == FaultClass::NoDatanodes
                         && exclude.len() > 1
@@ -75,7 +79,7 @@ impl FileHandle {
         }
     }
 
-    /// Gives back a block that holds no bytes.
+    /// Abandons a block that contains no data.
     pub(crate) async fn abandon<R: Runtime>(
         &self,
         dfs: &DistributedFileSystem<R>,
@@ -86,7 +90,8 @@ impl FileHandle {
         dfs.call(request).await.map(|_| ())
     }
 
-    /// Reports a length for the last block. Without one the call only checks that this client still holds the file.
+    /// Reports the length of the last block. If the length is `None`, only checks that this client
+    /// still holds the lease.
     pub(crate) async fn report_length<R: Runtime>(
         &self,
         dfs: &DistributedFileSystem<R>,

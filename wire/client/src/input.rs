@@ -1,4 +1,4 @@
-//! Reading a file: replicas are tried one after the other until one gives the right bytes.
+//! Reads a file, trying each replica of a block in turn until one returns valid data.
 
 mod source;
 mod visible_length;
@@ -19,34 +19,39 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
-/// A seek forward by at most this many bytes keeps the open stream: the bytes in between arrive sooner than a new
-/// stream.
+/// A forward seek of up to this many bytes keeps the current stream, because reading past the
+/// skipped bytes is faster than opening a new stream.
 const SKIP_MAX: u64 = 1 << 20;
 
-/// An open file. Positions are bytes from the start of the file. On tokio it is also an `AsyncRead`, an
-/// `AsyncBufRead` and an `AsyncSeek`.
+/// A file that is open for reading, returned by [`DistributedFileSystem::open`].
 ///
-/// It keeps reading the file that was opened. After a rename nothing changes. After a delete or replace, reads work
-/// for as long as DataNodes have the bytes, and then fail with [`ClientError::FileGone`].
+/// Positions are byte offsets from the start of the file. On tokio, the stream also implements
+/// `AsyncRead`, `AsyncBufRead` and `AsyncSeek`.
+///
+/// The stream always reads the file that was originally opened, even if that file is renamed. If
+/// the file is deleted or replaced, reads succeed for as long as the DataNodes still have the data,
+/// and then fail with [`ClientError::FileGone`].
 pub struct DfsInputStream<R: Runtime> {
     dfs: DistributedFileSystem<R>,
-    /// The path it was opened by, for messages.
+    /// The path that the file was opened with, used in error messages.
     path: String,
-    /// The blocks around the position, with their locations. Others are fetched when they are needed.
+    /// The blocks near the current position, with their locations. Other blocks are located on
+    /// demand.
     located: LocatedBlocks,
-    /// Where the stream ends.
+    /// The offset at which the stream ends.
     length: u64,
     position: u64,
-    /// Verified bytes from the position on, not read yet.
+    /// Verified bytes, starting at the current position, that the caller has not consumed yet.
     ready: VecDeque<Bytes>,
-    /// The replica that sends the bytes after those.
+    /// The replica stream that supplies the bytes after `ready`.
     source: Option<Source<R>>,
     choice: ReplicaChoice,
     suspects: SuspectReplicas,
-    /// Data bytes per checksum in the replica opened last.
+    /// The number of data bytes per checksum in the most recently opened replica.
     chunk: Option<u32>,
     local: LocalReads,
-    /// A polled read in progress, which owns the real stream. Until it is done, this value is only a placeholder.
+    /// The poll-based read in progress, if any. That read owns the real stream, and `self` is only
+    /// a placeholder until it finishes.
     pub(crate) polled: Polled<Self>,
 }
 
@@ -65,7 +70,8 @@ impl<R: Runtime> DfsInputStream<R> {
         Ok(stream)
     }
 
-    /// A reader of this one block, which ends with it, wherever the file ends. For [`Self::last_chunk`].
+    /// Creates a reader for a single block. The reader stops at the end of that block, regardless
+    /// of the file's length. Used for [`Self::last_chunk`].
     pub(crate) fn of_block(
         dfs: DistributedFileSystem<R>,
         file: &FileHandle,
@@ -104,8 +110,8 @@ impl<R: Runtime> DfsInputStream<R> {
         }
     }
 
-    /// What the caller holds while a polled read owns the stream. It answers questions about the state, and takes a
-    /// new position.
+    /// Returns the placeholder that the caller holds while a poll-based read owns the stream. The
+    /// placeholder supports the getters and records seeks.
     pub(crate) fn placeholder(&self) -> Self {
         let located = LocatedBlocks {
             pool: self.located.pool.clone(),
@@ -121,7 +127,7 @@ impl<R: Runtime> DfsInputStream<R> {
         placeholder
     }
 
-    /// Polls the read in progress, and takes the stream back when it is done.
+    /// Polls the read in progress, and restores the real stream once it finishes.
     pub(crate) fn poll_operation(
         &mut self,
         context: &mut Context<'_>,
@@ -136,23 +142,24 @@ impl<R: Runtime> DfsInputStream<R> {
         Poll::Ready(outcome)
     }
 
-    /// Whether there are bytes to [`peek`](Self::peek) at, or the file has ended.
+    /// Returns whether there are bytes to [`peek`](Self::peek) at, or the end of the file has been
+    /// reached.
     pub(crate) fn has_next(&self) -> bool {
         !self.ready.is_empty() || self.position >= self.length
     }
 
-    /// The next bytes that have already arrived.
+    /// Returns the next buffered bytes without consuming them.
     pub(crate) fn peek(&self) -> &[u8] {
         self.ready.front().map_or(&[], |bytes| bytes)
     }
 
-    /// The chunk size of the last block, and the bytes after its last chunk boundary.
+    /// Returns the last block's chunk size, and the bytes after its last chunk boundary.
     pub(crate) async fn last_chunk(&mut self) -> Result<(Option<u32>, Bytes), ClientError> {
         let (start, end) = match self.located.blocks.last() {
             Some(last) if last.block.length > 0 => (last.offset, last.offset + last.block.length),
             _ => return Ok((None, Bytes::new())),
         };
-        // The replica that serves the last byte reports its chunk size.
+        // Read the last byte, because the replica that serves it also reports its chunk size.
         self.seek(end - 1);
         self.read_chunk().await?;
         let chunk = self.chunk.expect("bytes came from a replica");
@@ -160,49 +167,58 @@ impl<R: Runtime> DfsInputStream<R> {
         Ok((Some(chunk), self.read_to_end().await?.into()))
     }
 
-    /// The length of the file when it was opened, including the visible bytes of a block that was still being
-    /// written.
+    /// Returns the length of the file at the time it was opened, including the visible bytes of a
+    /// block that was still being written.
     #[must_use]
     pub fn length(&self) -> u64 {
         self.length
     }
 
-    /// Ends the stream at this byte, unless the file ends before. DataNodes do not send what lies behind it.
+    /// Makes the stream end at offset `end`, so that DataNodes do not send any data past it.
+    ///
+    /// Has no effect if the stream already ends at or before `end`.
     pub fn limit(&mut self, end: u64) {
         if end < self.length {
             self.length = end;
-            // The open stream goes beyond the new end.
+            // Drop the current stream, because it extends past the new end.
             self.ready.clear();
             self.source = None;
         }
     }
 
-    /// Data bytes per checksum of the replica that was read last; `None` before the first read.
+    /// Returns the number of data bytes per checksum in the most recently read replica, or `None`
+    /// before the first read.
     #[must_use]
     pub fn bytes_per_checksum(&self) -> Option<u32> {
         self.chunk
     }
 
-    /// The inode of the file that was opened. [`inode_path`](crate::inode_path) makes a path of it that stays valid
-    /// when the file is renamed.
+    /// Returns the inode of the file that was opened.
+    ///
+    /// Pass it to [`inode_path`](crate::inode_path) to get a path that stays valid if the file is
+    /// renamed.
     #[must_use]
     pub fn inode(&self) -> InodeId {
         self.located.inode
     }
 
-    /// Where the next read starts.
+    /// Returns the offset at which the next read starts.
     #[must_use]
     pub fn position(&self) -> u64 {
         self.position
     }
 
-    /// Bytes read so far from files of DataNodes on this host, not over the network (HDFS `ReadStatistics`).
+    /// Returns the number of bytes read so far through short-circuit reads, that is, directly from
+    /// the files of a local DataNode. Corresponds to `ReadStatistics` in HDFS.
     #[must_use]
     pub fn short_circuit_bytes(&self) -> u64 {
         self.local.bytes
     }
 
-    /// Moves to a position; behind the end, reads return nothing. A short way forward keeps the open stream.
+    /// Sets the offset at which the next read starts.
+    ///
+    /// Seeking past the end is allowed, and subsequent reads then return no data. A short forward
+    /// seek reuses the current stream from the DataNode.
     pub fn seek(&mut self, position: u64) {
         let Some(mut skipped) = position.checked_sub(self.position) else {
             self.position = position;
@@ -226,10 +242,13 @@ impl<R: Runtime> DfsInputStream<R> {
         });
     }
 
-    /// The next bytes at the position, as they came from the network. `None` at the end of the file.
+    /// Returns the next bytes without copying them, or `None` at the end of the file.
+    ///
+    /// The bytes are returned in the same buffers in which they arrived from the network.
     ///
     /// # Errors
-    /// [`ClientError::BlockMissing`] when no replica gives the bytes.
+    /// Returns [`ClientError::BlockMissing`] if no replica can supply the data, or
+    /// [`ClientError::FileGone`] if the file was deleted or replaced.
     pub async fn read_chunk(&mut self) -> Result<Option<Bytes>, ClientError> {
         poll_fn(|context| self.poll_operation(context)).await?;
         loop {
@@ -244,10 +263,10 @@ impl<R: Runtime> DfsInputStream<R> {
         }
     }
 
-    /// Reads into `buffer`; 0 at the end of the file.
+    /// Reads bytes into `buffer` and returns how many were read. Returns 0 at the end of the file.
     ///
     /// # Errors
-    /// As [`DfsInputStream::read_chunk`].
+    /// Returns the same errors as [`DfsInputStream::read_chunk`].
     pub async fn read(&mut self, buffer: &mut [u8]) -> Result<usize, ClientError> {
         if buffer.is_empty() {
             return Ok(0);
@@ -264,10 +283,11 @@ impl<R: Runtime> DfsInputStream<R> {
         Ok(take)
     }
 
-    /// Everything from the position to the end, for files that fit into memory.
+    /// Reads everything from the current position to the end of the file. The data must fit in
+    /// memory.
     ///
     /// # Errors
-    /// As [`DfsInputStream::read_chunk`].
+    /// Returns the same errors as [`DfsInputStream::read_chunk`].
     pub async fn read_to_end(&mut self) -> Result<Vec<u8>, ClientError> {
         let room = usize::try_from(self.length.saturating_sub(self.position)).unwrap_or(0);
         let mut all = Vec::with_capacity(room.min(64 << 20));
@@ -277,8 +297,9 @@ impl<R: Runtime> DfsInputStream<R> {
         Ok(all)
     }
 
-    /// Fetches bytes, or makes at least one step towards them. After a failure the caller calls again, because the
-    /// known locations of the block may have changed.
+    /// Fetches more bytes, or at least makes progress toward doing so. If a replica fails, this
+    /// returns without data and must be called again, because the block's known locations may have
+    /// changed.
     pub(crate) async fn fill(&mut self) -> Result<(), ClientError> {
         let block = self.block_at_position().await?;
         if self.source.is_none() {
@@ -329,7 +350,7 @@ impl<R: Runtime> DfsInputStream<R> {
         })
     }
 
-    /// The block at the position, if its locations are known.
+    /// Returns the block at the current position, if its locations are known.
     fn known_block(&self) -> Option<&LocatedBlock> {
         let position = self.position;
         let mut blocks = self.located.blocks.iter();
@@ -337,8 +358,8 @@ impl<R: Runtime> DfsInputStream<R> {
             .find(|block| block.offset <= position && position < block.offset + block.block.length)
     }
 
-    /// Asks for the locations of the blocks from the position on. The file is named by its inode: another file may
-    /// have its path by now.
+    /// Fetches block locations starting at the current position. Identifies the file by its inode,
+    /// because its path may refer to a different file by now.
     async fn locate(&mut self) -> Result<(), ClientError> {
         let options = &self.dfs.shared.options;
         let span = options.locations_span;
@@ -357,8 +378,8 @@ impl<R: Runtime> DfsInputStream<R> {
                 error
             }
         })?;
-        // The NameNode does not know the visible length of an open block. This reader found it out when it opened the
-        // file.
+        // The NameNode does not know the visible length of an open block, so keep the length that
+        // this reader determined when it opened the file.
         if let Some(known) = self.located.last_block()
             && let Some(last) = located.last_block_mut()
             && last.under_construction
@@ -370,13 +391,13 @@ impl<R: Runtime> DfsInputStream<R> {
         Ok(())
     }
 
-    /// Opens a stream from this replica.
+    /// Opens a stream from the replica on `node`.
     async fn dial(
         &mut self,
         block: &LocatedBlock,
         node: ReplicaTarget,
     ) -> Result<(), (ReplicaTarget, ReadFailure)> {
-        // Bytes that others append meanwhile do not belong to the file as it was opened.
+        // Ignore any bytes that were appended after the file was opened.
         let end = block.block.length.min(self.length - block.offset);
         let wanted = self.position - block.offset..end;
         let (shared, pool) = (&self.dfs.shared, &self.located.pool);
@@ -390,13 +411,13 @@ impl<R: Runtime> DfsInputStream<R> {
         }
     }
 
-    /// Takes the next bytes of the open stream.
+    /// Reads the next bytes from the current replica stream.
     async fn read_on(&mut self, mut source: Source<R>) -> Result<(), (ReplicaTarget, ReadFailure)> {
         let verified = match source.next(&self.dfs.shared).await {
             Ok(verified) => verified,
             Err(failure) => return Err((source.node, failure)),
         };
-        // A replica may send more than the reader wants: cut at both ends.
+        // A replica may send more than was requested, so trim both ends.
         let first = self.position.saturating_sub(source.block.offset);
         let mut at = verified.range.start;
         for mut piece in verified.pieces {
@@ -484,7 +505,8 @@ impl<R: Runtime> DfsInputStream<R> {
         Ok(())
     }
 
-    /// All replicas failed: gets fresh locations and tries again, a bounded number of times.
+    /// Refreshes the block locations for another attempt after every replica has failed. Fails once
+    /// the retry limit is reached.
     async fn another_round(
         &mut self,
         block: &LocatedBlock,
@@ -500,7 +522,7 @@ impl<R: Runtime> DfsInputStream<R> {
         self.locate_again().await
     }
 
-    /// Fresh locations from the position on, after a wait.
+    /// Backs off, then fetches fresh block locations starting at the current position.
     async fn locate_again(&mut self) -> Result<(), ClientError> {
         let runtime = &self.dfs.shared.runtime;
         let wait = self.choice.wait_ms(runtime.random_u64());

@@ -1,4 +1,8 @@
-//! The client library: files on a Hadal cluster.
+//! A client library for reading, writing and managing files on a Hadal cluster.
+//!
+//! # Example
+//!
+//! Write a file and read it back:
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -18,12 +22,20 @@
 //! # }
 //! ```
 //!
-//! That is the program `examples/hello.rs`, which the tests run. Streams offer more than tokio's traits: writes and
-//! reads without a copy, `hflush` and `hsync`.
+//! See `examples/hello.rs` for the complete program, which the test suite also runs.
 //!
-//! [`DistributedFileSystem`] is generic over [`hadal_env::Runtime`]; [`connect`] gives one on tokio. The library needs a
-//! single background task (call streams, lease renewal), which [`connect`] spawns. Its futures are `Send` when the
-//! runtime's connections are.
+//! # Streams
+//!
+//! [`DfsInputStream`] and [`DfsOutputStream`] implement tokio's I/O traits. They also provide
+//! zero-copy reads and writes, and the [`hflush`](DfsOutputStream::hflush) and
+//! [`hsync`](DfsOutputStream::hsync) operations.
+//!
+//! # Runtimes
+//!
+//! [`DistributedFileSystem`] is generic over [`hadal_env::Runtime`], and [`connect`] creates one
+//! that runs on tokio. Each client needs a single background task to drive its call streams and
+//! renew its leases, which [`connect`] spawns for you. The library's futures are `Send` whenever
+//! the runtime's connections are.
 #![forbid(unsafe_code)]
 
 mod admin;
@@ -71,5 +83,5 @@ pub use output::DfsOutputStream;
 pub use tokio_runtime::{TokioRuntime, connect, connect_on};
 pub use written_file::WrittenFile;
 
-/// The client on tokio, as [`connect`] returns it.
+/// A client that runs on tokio, as returned by [`connect`].
 pub type Dfs = DistributedFileSystem<TokioRuntime>;

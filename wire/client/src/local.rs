@@ -1,10 +1,12 @@
-//! Short-circuit reads: finished replicas of DataNodes on this host are read directly from their files.
+//! Short-circuit reads, which read finalized replicas directly from the files of a DataNode on the
+//! same host.
 //!
-//! Nothing that goes wrong here condemns a replica, not even a wrong checksum. The same bytes are then read over the
-//! network, first from the same DataNode, and that result decides.
+//! A failure here never marks a replica as corrupt, not even a checksum mismatch. Instead, the same
+//! bytes are read over the network, starting with the same DataNode, and that result is
+//! authoritative.
 //!
-//! Files that no reader on this host opened lately are read with direct I/O, at the speed of the device. All others
-//! go through the page cache ([`ReplicaFile`]).
+//! Files that no reader on this host has opened recently are read with direct I/O, at the full
+//! speed of the device. All other files are read through the page cache (see [`ReplicaFile`]).
 
 use crate::dfs::Shared;
 use crate::error::Attempt;
@@ -19,14 +21,17 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
 
-/// Shorter reads are not worth two more round trips. Small replicas have no file of their own anyway.
+/// The minimum size of a short-circuit read. Smaller reads are not worth the two extra round trips,
+/// and small replicas do not have their own file anyway.
 const WORTH_BYTES: u64 = 1 << 20;
-/// A DataNode that gives no access to its files is not asked again for this long.
+/// How long to skip a DataNode that does not allow short-circuit reads.
 const REFUSED_MS: u64 = 600_000;
-/// DataNodes remembered. When there are more, expired entries go first, and new ones are not added.
+/// The maximum number of such DataNodes to remember. At the limit, expired entries are evicted, and
+/// if there are none, new entries are dropped.
 const REFUSED_MAX: usize = 1_024;
 
-/// DataNodes on this host that give no access to their files, and until when they are not asked.
+/// Local DataNodes that do not allow short-circuit reads, each with the time until which it is
+/// skipped.
 #[derive(Default)]
 pub(crate) struct Refusals(Mutex<BTreeMap<SocketAddr, Tick>>);
 
@@ -47,39 +52,40 @@ impl Refusals {
     }
 }
 
-/// The replica that a stream reads from its file.
+/// The replica that a stream is currently reading directly from its file.
 struct Opened {
     datanode: DatanodeUuid,
     replica: ReplicaFile,
 }
 
-/// What one input stream knows about local files.
+/// The short-circuit read state of one input stream.
 #[derive(Default)]
 pub(crate) struct LocalReads {
     open: Option<Opened>,
-    /// A block that is read over the network because reading its file failed.
+    /// A block that must be read over the network because its short-circuit read failed.
     failed: Option<BlockId>,
-    /// The DataNode of that file, which is asked first over the network.
+    /// The DataNode whose file could not be read. The network read tries it first.
     suspect: Option<DatanodeUuid>,
     /// Bytes read from local files.
     pub(crate) bytes: u64,
 }
 
 impl LocalReads {
-    /// Tries the file of the present block again: its DataNode may have refused an old token.
+    /// Allows another short-circuit attempt for the current block, because its DataNode may have
+    /// rejected an expired token.
     pub(crate) fn retry(&mut self) {
         self.failed = None;
     }
 
-    /// The index of the location whose file could not be read. Returned only once.
+    /// Returns the index of the location whose file could not be read, and then forgets it.
     pub(crate) fn take_suspect(&mut self, block: &LocatedBlock) -> Option<usize> {
         let suspect = self.suspect.take()?;
         let mut nodes = block.locations.iter();
         nodes.position(|node| node.datanode == suspect)
     }
 
-    /// The bytes at `position` of the file up to the end of a part, and the chunk size. `None` when they must be read
-    /// over the network.
+    /// Reads from file offset `position` to the end of a part, and returns the bytes and the chunk
+    /// size. Returns `None` if the bytes must be read over the network.
     pub(crate) async fn read<R: Runtime>(
         &mut self,
         shared: &Shared<R>,
@@ -195,8 +201,8 @@ async fn ask<R: Runtime>(
             replica: ReplicaFile::new(file, layout, block.block.length),
         }),
         Err(error) => {
-            // The address belongs to this host, but its socket cannot be reached: the DataNode has another network
-            // namespace, or this process lacks the rights.
+            // The address is local, but the socket is unreachable. Either the DataNode is in a
+            // different network namespace, or this process lacks permission.
             shared.refusals.add(shared.runtime.now(), address);
             Err(error)
         }

@@ -1,5 +1,5 @@
-//! Files of DataNodes on this machine: the descriptor comes over a Unix socket, and reads run on tokio's threads for
-//! blocking calls.
+//! Access to the files of local DataNodes. File descriptors are passed over a Unix socket, and
+//! reads run on tokio's blocking thread pool.
 
 use crate::pages::Buffers;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 
-/// Time limit for a DataNode to answer a ticket.
+/// How long a DataNode may take to respond to a ticket.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Presents the ticket and receives the file descriptors.
@@ -88,7 +88,8 @@ impl LocalFile for Descriptor {
     }
 }
 
-/// The DataNode opens the file anew for every ticket, so this flag affects no other reader.
+/// Turns direct I/O on or off. The DataNode reopens the file for every ticket, so this does not
+/// affect other readers.
 fn set_direct(file: &OwnedFd, direct: bool) -> Result<(), Errno> {
     let mut flags = fcntl_getfl(file)?;
     flags.set(OFlags::DIRECT, direct);
@@ -102,7 +103,7 @@ fn read_at(file: &OwnedFd, buffers: &Buffers, offset: u64, length: usize) -> Res
     )
 }
 
-/// Some file systems accept the flag `O_DIRECT` and then refuse the reads.
+/// Falls back to the page cache on file systems that accept `O_DIRECT` but then reject the reads.
 fn through_the_cache_if_refused<T>(
     read: impl Fn() -> Result<T, Errno>,
     leave_direct: impl FnOnce() -> Result<(), Errno>,
@@ -122,11 +123,11 @@ mod tests {
     use std::cell::Cell;
     use std::fs::File;
 
-    /// A file opened with direct I/O, as a DataNode's file is.
+    /// Opens a file with direct I/O, in the same way as a DataNode's file.
     fn past_the_cache(path: &std::path::Path) -> OwnedFd {
         let file = OwnedFd::from(File::open(path).unwrap());
         let is_direct = || fcntl_getfl(&file).unwrap().contains(OFlags::DIRECT);
-        // If the file system has no direct I/O, the bytes must still be right.
+        // The bytes must be correct even if the file system does not support direct I/O.
         let taken = set_direct(&file, true).is_ok();
         assert_eq!(is_direct(), taken);
         file

@@ -1,4 +1,5 @@
-//! Calls to the NameNodes: finding the active one, retries, call ids.
+//! Sends calls to the NameNodes. Finds the active NameNode, retries failed calls and assigns call
+//! IDs.
 
 use crate::background::Open;
 use crate::error::{Attempt, ClientError};
@@ -19,23 +20,25 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
 
-/// Close code of a connection that the client no longer needs.
+/// The close code for a connection that the client no longer needs.
 pub(crate) const CLOSED: u64 = 0;
-/// How long one call's answer to "who is active" serves other calls.
+/// How long other calls may reuse the result of a probe for the active NameNode.
 const PROBE_SHARED_MS: u64 = 40;
-/// Longest wait for the other NameNodes to say who is active.
+/// How long a probe waits for the other NameNodes to report whether they are active.
 const PROBE_MAX_MS: u64 = 1_000;
-/// A node that works on a call after the retry window has closed is asked this often whether it is still there, and has this
-/// long to answer.
+/// If a node is still working on a call when the retry window ends, the client checks at this
+/// interval that the node is alive. This is also the timeout for each check.
 pub(crate) const STILL_THERE_MS: u64 = 1_000;
 
-/// A count of a whole tree is repeated only this often after the active NameNode was lost over it: the call itself may be
-/// what brings NameNodes down.
+/// The maximum number of times to retry a content summary after losing the active NameNode during
+/// the call. The call itself may be what is bringing the NameNodes down.
 const RECOUNTS_MAX: u32 = 1;
-/// The same for a recursive delete. Most are short, and whoever gives one up does not know its outcome.
+/// The same limit for recursive deletes. It is higher because most deletes are short, and because
+/// giving up leaves the caller unsure of the outcome.
 const REDELETES_MAX: u32 = 2;
 
-/// The error for a call that may walk a large tree, if it has lost the active NameNode too often.
+/// Returns an error if a call that may walk a large tree has lost the active NameNode too many
+/// times.
 fn given_up(request: &Request, lost: u32) -> Option<ClientError> {
     let (did, path) = match request {
         Request::GetContentSummary { path } if lost > RECOUNTS_MAX => ("counted", path),
@@ -49,22 +52,22 @@ fn given_up(request: &Request, lost: u32) -> Option<ClientError> {
     Some(ClientError::Fault(Fault::new(FaultClass::Retry, message)))
 }
 
-/// All NameNodes of the name service.
+/// The client's connections to all NameNodes of a nameservice.
 pub(crate) struct Namenodes<R: Runtime> {
     pub(crate) runtime: R,
     pub(crate) options: ClientOptions,
     client: ClientId,
     next_call: AtomicU64,
-    /// Highest txid in an answer so far.
+    /// The highest txid seen in any response.
     seen: AtomicU64,
-    /// The NameNode that was active last. Calls begin with it.
+    /// The NameNode that was most recently active. New calls try it first.
     current: AtomicUsize,
     pool: ConnectionPool<R>,
-    /// One for each NameNode.
+    /// One call stream per NameNode.
     streams: Vec<KeptStream<ClientProtocol>>,
-    /// When the other NameNodes were last probed, and which of them was active.
+    /// When the other NameNodes were last probed, and which one, if any, was active.
     last_probe: AsyncMutex<Option<(Tick, Option<usize>)>>,
-    /// For reads that need not go to the active NameNode.
+    /// Routing state for reads that do not have to go to the active NameNode.
     pub(crate) observers: Mutex<Observers>,
     opens: mpsc::Sender<Open<<R::Net as Net>::Conn>>,
 }
@@ -97,14 +100,16 @@ impl<R: Runtime> Namenodes<R> {
         self.client
     }
 
-    /// Highest txid this client has seen.
+    /// Returns the highest txid that this client has seen.
     pub(crate) fn seen(&self) -> TxId {
         TxId(self.seen.load(Ordering::Relaxed))
     }
 
-    /// Asks the active NameNode, or for reads the one that the options name.
+    /// Sends a request to the active NameNode or, for reads, to the NameNode that the options
+    /// select.
     ///
-    /// Here and below, what few calls need is boxed. A future is as large as its largest branch, and each call creates and moves it.
+    /// Rarely taken branches are boxed, here and below. A future is as large as its largest branch,
+    /// and every call has to create and move it.
     pub(crate) async fn call(&self, request: Request) -> Result<Response, ClientError> {
         if self.options.read_from != ReadFrom::Active
             && request.is_standby_read()
@@ -115,17 +120,17 @@ impl<R: Runtime> Namenodes<R> {
         self.call_active(request).await
     }
 
-    /// As [`Namenodes::ask_active`], for callers that only want the response.
+    /// Like [`Namenodes::ask_active`], but returns only the response.
     pub(crate) async fn call_active(&self, request: Request) -> Result<Response, ClientError> {
         Ok(self.ask_active(request).await?.response)
     }
 
-    /// Asks the active NameNode, with retries and failover inside the retry window. All attempts carry one call id,
-    /// so that the call is executed at most once.
+    /// Sends a request to the active NameNode, retrying and failing over until the retry window
+    /// ends. All attempts use the same call ID, so the call is executed at most once.
     pub(crate) async fn ask_active(&self, request: Request) -> Result<Reply, ClientError> {
         let mutation = request.is_mutation();
         if mutation {
-            // The simulator checks with these counts that it exercises every mutation.
+            // The simulator uses these counts to check that it exercises every mutation.
             self.runtime.count_event(request.name());
         }
         let call = self.numbered(request);
@@ -141,8 +146,8 @@ impl<R: Runtime> Namenodes<R> {
         loop {
             let asked = failover.current();
             let connected = OnceLock::new();
-            // One failover can cost several attempts, with NameNodes that are dead or not active. So after the first loss only
-            // those count that said they were active.
+            // A single failover can take several attempts on NameNodes that are dead or not active.
+            // After the first loss, count only the NameNodes that reported being active.
             let mut was_active = lost == 0;
             let outcome = {
                 let attempt = pin!(self.attempt_or_switch(&call, &mut failover, began, &connected));
@@ -171,7 +176,7 @@ impl<R: Runtime> Namenodes<R> {
                     return Err(error);
                 }
             }
-            // One system call each, so only for attempts that failed.
+            // Each of these costs a system call, so evaluate them only for failed attempts.
             let now_and_jitter = || (self.runtime.now(), self.runtime.random_u64());
             let verdict = match outcome {
                 Some(Either::Left(Ok(reply))) => {
@@ -215,8 +220,8 @@ impl<R: Runtime> Namenodes<R> {
         }
     }
 
-    /// Asks the current NameNode. Returns its answer, or the NameNode that is active instead, or `None` when time is
-    /// up. `connected` as in [`Self::attempt`].
+    /// Sends the call to the current NameNode. Returns its response, the index of another NameNode
+    /// that turned out to be active, or `None` on timeout. See [`Self::attempt`] for `connected`.
     async fn attempt_or_switch(
         &self,
         call: &ClientCall,
@@ -233,15 +238,16 @@ impl<R: Runtime> Namenodes<R> {
         }
     }
 
-    /// Closes the connection to a NameNode that has stopped answering. The transport may still
-    /// consider it healthy, and every later call would then time out on it too.
+    /// Closes the connection to a NameNode that has stopped responding. The transport may still
+    /// consider the connection healthy, in which case every later call on it would also time out.
     fn drop_connection(&self, index: usize) {
         self.streams[index].forget();
         let address = self.options.namenodes[index].address;
         self.pool.close(address, CLOSED, "a call timed out");
     }
 
-    /// Closes the open connections. One that is being made is left alone.
+    /// Closes all established connections. Connections that are still being set up are not
+    /// affected.
     pub(crate) fn disconnect(&self) {
         self.streams.iter().for_each(KeptStream::forget);
         self.pool.close_all(CLOSED, "the client is closed");
@@ -291,14 +297,17 @@ impl<R: Runtime> Namenodes<R> {
         }
     }
 
-    /// A NameNode reported its txid: from here on this client reads nothing older.
+    /// Records a txid reported by a NameNode. From now on, this client never reads older state.
     pub(crate) fn record_txid(&self, txid: TxId) {
         self.seen.fetch_max(txid.0, Ordering::Relaxed);
     }
 
-    /// The active NameNode answered a call that was sent when this client had seen `before`. It knows everything
-    /// committed by then, unless its metadata were set back to a backup. In that case the client forgets the higher
-    /// txid: standby reads would wait for it for ever.
+    /// Records the txid from the active NameNode's response to a call that was sent when this
+    /// client had seen `before`.
+    ///
+    /// The active NameNode has everything that was committed by then, unless its metadata was
+    /// restored from an old backup. In that case the client forgets the higher txid, because
+    /// standby reads would wait for it forever.
     fn record_active_txid(&self, before: TxId, txid: TxId) {
         if txid < before {
             self.seen.store(txid.0, Ordering::Relaxed);
@@ -307,8 +316,8 @@ impl<R: Runtime> Namenodes<R> {
         }
     }
 
-    /// One attempt with one NameNode, which begins now (`began`). `connected` becomes the time from which the NameNode had
-    /// the call.
+    /// Makes one attempt on one NameNode. `began` is the current time. Sets `connected` to the time
+    /// at which the call was sent.
     pub(crate) async fn attempt(
         &self,
         index: usize,
@@ -324,12 +333,16 @@ impl<R: Runtime> Namenodes<R> {
         Ok(client.call(call).await?)
     }
 
-    /// Probes the other NameNodes while an attempt takes longer than it should, and returns the one that is active. A
-    /// NameNode that died or was stopped closes no connection, and the transport notices its death only after
-    /// seconds. `None` when the call's time is up: one timer serves both purposes, as every call sets it.
+    /// Probes the other NameNodes while an attempt is taking unusually long, and returns the one
+    /// that is active. This is necessary because a dead or paused NameNode does not close its
+    /// connections, and the transport takes seconds to notice.
     ///
-    /// The time of a call is not up while the NameNode that has it is active: some calls take long, such as the check of
-    /// rights before a very large delete. But when the retry window has closed, it is not sent to another NameNode.
+    /// Returns `None` when the call times out. One timer handles both probing and the timeout,
+    /// because every call has to set it.
+    ///
+    /// A call does not time out while the NameNode that is handling it remains active, because some
+    /// calls are slow, such as the permission check before a very large delete. However, once the
+    /// retry window has ended, the call is not sent to any other NameNode.
     async fn watch(
         &self,
         failover: &mut Failover,
@@ -364,7 +377,7 @@ impl<R: Runtime> Namenodes<R> {
         }
     }
 
-    /// Asks all other NameNodes whether they are active. Calls that ask at the same time share one answer.
+    /// Probes all other NameNodes to find the active one. Concurrent calls share a single probe.
     async fn find_active(&self, asked: usize) -> Option<usize> {
         let mut last_probe = self.last_probe.lock().await;
         let fresh = last_probe.filter(|(at, _)| self.runtime.now().ms_since(*at) < PROBE_SHARED_MS);
@@ -409,7 +422,7 @@ impl<R: Runtime> Namenodes<R> {
         )
     }
 
-    /// The call stream to a NameNode, on a new connection if need be.
+    /// Returns the call stream to a NameNode, connecting first if necessary.
     async fn connect(&self, index: usize) -> Result<CallClient<ClientProtocol>, Attempt> {
         let namenode = &self.options.namenodes[index];
         let expect = Expect::node(Role::Namenode, namenode.name.clone());

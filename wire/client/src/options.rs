@@ -1,62 +1,80 @@
-//! Settings of a client.
+//! Options for the client and for individual file operations.
 
 use hadal_datastream::{FailoverOptions, ReadFrom, ReplaceOptions};
 use hadal_proto::client::ProxiedUser;
 use std::net::{IpAddr, SocketAddr};
 
-/// One NameNode: its node id (the name in its certificate) and where it listens.
+/// The name and address of a NameNode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NamenodeAddress {
-    /// Node id (`nn1`).
+    /// The node ID, such as `nn1`. It must match the name in the NameNode's certificate.
     pub name: String,
-    /// Its QUIC address.
+    /// The address on which the NameNode accepts QUIC connections.
     pub address: SocketAddr,
 }
 
-/// Settings of a client; [`ClientOptions::new`] gives the defaults.
+/// Client configuration. Use [`ClientOptions::new`] to start from the defaults.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClientOptions {
-    /// All NameNodes of the name service.
+    /// All NameNodes of the nameservice. Must not be empty.
     pub namenodes: Vec<NamenodeAddress>,
-    /// Retries and failover.
+    /// How calls to the NameNodes are retried and failed over.
     pub failover: FailoverOptions,
-    /// Which NameNodes answer reads of the namespace.
+    /// Which NameNodes serve namespace reads. Defaults to the active NameNode.
     pub read_from: ReadFrom,
-    /// For reads from observers and standbys: an msync precedes a read when the last one is older than this, in ms
-    /// (HDFS `dfs.client.failover.observer.auto-msync-period`). 0: before each read; `None`: only before the first.
+    /// How often to run [`msync`](crate::DistributedFileSystem::msync) automatically when reading
+    /// from observers or standbys, in milliseconds.
+    ///
+    /// The client runs an msync before a read if the previous one is older than this. `Some(0)`
+    /// runs one before every read. `None`, the default, runs one only before the first read.
+    /// Corresponds to `dfs.client.failover.observer.auto-msync-period` in HDFS.
     pub auto_msync_ms: Option<u64>,
-    /// Data bytes per packet of a block stream, up to 1 MiB.
+    /// The number of data bytes per packet when writing a block. Defaults to 1 MiB, which is also
+    /// the maximum.
     pub packet_bytes: u32,
-    /// Unacknowledged bytes a block stream may have, at least one packet.
+    /// The maximum number of unacknowledged bytes in flight when writing a block. Must be at least
+    /// one packet. Defaults to 8 MiB.
     pub write_window_bytes: usize,
-    /// A block stream without an acknowledgement for this long has failed, in ms.
+    /// How long a block stream may go without an acknowledgment before it is considered failed, in
+    /// milliseconds. Defaults to 30 seconds.
     pub stream_timeout_ms: u64,
-    /// How long the client waits for a DataNode that announced its restart, in ms, if it is the only one of its
-    /// pipeline or on this client's host (HDFS `dfs.client.datanode-restart.timeout`).
+    /// How long a writer waits for a DataNode that has announced a restart, in milliseconds.
+    /// Defaults to 30 seconds.
+    ///
+    /// The writer waits only if the DataNode is the only one in the pipeline or runs on this
+    /// client's host. Corresponds to `dfs.client.datanode-restart.timeout` in HDFS.
     pub datanode_restart_timeout_ms: u64,
-    /// The address of this client's host, if it is known. DataNodes there are preferred.
+    /// The address of this client's host, if known. DataNodes on that host are preferred.
     pub host: Option<IpAddr>,
-    /// How long `close` waits for the last block's replicas to be reported, in ms.
+    /// How long `close` waits for the last block's replicas to be reported to the NameNode, in
+    /// milliseconds. Defaults to 60 seconds.
     pub close_timeout_ms: u64,
-    /// Whether failed nodes of a pipeline are replaced by others.
+    /// When and how failed DataNodes in a write pipeline are replaced.
     pub replacement: ReplaceOptions,
-    /// Whether a finished block must be on the disks of all its DataNodes before its end is acknowledged.
+    /// Whether every DataNode must sync a finished block to disk before acknowledging the end of
+    /// the block. Defaults to `true`.
     pub sync_on_close: bool,
-    /// A connection on which nothing arrives for this long is lost, in ms.
+    /// How long a connection may be silent before it is considered lost, in milliseconds. Defaults
+    /// to 10 seconds.
     pub connection_timeout_ms: u32,
-    /// UDP payload per datagram, in bytes: the initial and the largest size. `None`: as the path allows
-    /// (`hadal_quic::TransportOptions`).
+    /// A fixed UDP payload size in bytes, used as both the initial and the maximum datagram size.
+    /// With `None`, the default, the size adapts to the network path (see
+    /// `hadal_quic::TransportOptions`).
     pub mtu: Option<u16>,
-    /// Whether blocks on this host are read from the DataNodes' files, where those allow it.
+    /// Whether to use short-circuit reads, which read blocks directly from the files of local
+    /// DataNodes that allow it. Defaults to `true`.
     pub local_reads: bool,
-    /// For how many bytes of a file a reader asks for block locations at once.
+    /// The number of bytes of a file for which a reader fetches block locations at once. Defaults
+    /// to 10 GiB.
     pub locations_span: u64,
-    /// The user for whom the client acts when it is part of a node: a node's certificate names no user.
+    /// The user on whose behalf the client acts. Needed when the client runs inside a node, because
+    /// a node's certificate does not name a user.
     pub proxied: Option<ProxiedUser>,
 }
 
 impl ClientOptions {
-    /// Settings for a name service with these NameNodes (name, address).
+    /// Returns the default options for a nameservice with the given NameNodes, specified as
+    /// `(name, address)` pairs.
     pub fn new<N: Into<String>>(namenodes: impl IntoIterator<Item = (N, SocketAddr)>) -> Self {
         Self {
             namenodes: namenodes
@@ -86,24 +104,28 @@ impl ClientOptions {
     }
 }
 
-/// How a file is created. `None` means the cluster's default.
+/// Options for [`DistributedFileSystem::create`](crate::DistributedFileSystem::create).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateOptions {
-    /// Permission bits. The caller has applied the umask.
+    /// The file's permission bits. They are used as given, so the caller must apply any umask.
+    /// Defaults to `0o644`.
     pub permission: u16,
-    /// Replace an existing file.
+    /// Whether to replace an existing file. Defaults to `false`.
     pub overwrite: bool,
-    /// Fail if there is no file to replace.
+    /// Whether to fail if there is no existing file to replace. Defaults to `false`.
     pub must_exist: bool,
-    /// Create missing directories above it.
+    /// Whether to create missing parent directories. Defaults to `true`.
     pub create_parent: bool,
-    /// Number of replicas.
+    /// The replication factor, or `None` to use the cluster's default.
     pub replication: Option<u16>,
-    /// Bytes per block.
+    /// The block size in bytes, or `None` to use the cluster's default.
     pub block_size: Option<u64>,
-    /// Allocates the first block together with the file, which saves a call. For writers whose data follow at once:
-    /// if the writer dies, lease recovery has to look for the block, and closing the file without writing costs one
-    /// more call, to give the block back.
+    /// Whether to allocate the first block together with the file, which saves one NameNode call.
+    /// Defaults to `false`.
+    ///
+    /// Use this only if you will write data right away. If the writer dies, lease recovery has to
+    /// search for the block, and closing the file without writing anything costs an extra call to
+    /// release the block.
     pub first_block: bool,
 }
 
@@ -121,29 +143,30 @@ impl Default for CreateOptions {
     }
 }
 
-/// How a file is opened for append.
+/// Options for [`DistributedFileSystem::append`](crate::DistributedFileSystem::append).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct AppendOptions {
-    /// Begin a new block even if the last one is not full.
+    /// Whether to start a new block even if the last block is not full. Defaults to `false`.
     pub new_block: bool,
 }
 
-/// An append that keeps the generation stamp, by what it does if its pipeline cannot be set up. With
-/// these, tests imitate other clients of HDFS.
+/// What an append that keeps the generation stamp does if its pipeline cannot be set up. Tests use
+/// this to imitate other HDFS clients.
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeepStamp {
-    /// It recovers the pipeline under a new stamp, as hdfs-native does.
+    /// Recover the pipeline under a new generation stamp, as hdfs-native does.
     OrRecover,
-    /// It closes the file at its old length and fails, as the Go client does.
+    /// Close the file at its old length and fail, as the Go client does.
     OrClose,
 }
 
-/// What `hsync` does besides making bytes durable.
+/// Additional actions for [`DfsOutputStream::hsync_with`](crate::DfsOutputStream::hsync_with) to
+/// take after making the data durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SyncOptions {
-    /// The NameNode records the new length, so that a file status shows it.
+    /// Whether to record the new length on the NameNode, so that it appears in the file's status.
     pub update_length: bool,
-    /// The block ends here, and later bytes go into a new one.
+    /// Whether to end the current block, so that subsequent writes go to a new block.
     pub end_block: bool,
 }

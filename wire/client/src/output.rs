@@ -1,4 +1,4 @@
-//! Writing a file: bytes in order, flushes, close.
+//! The output stream, which writes, flushes and closes a file.
 
 mod opening;
 
@@ -19,73 +19,84 @@ use hadal_types::Block;
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
-/// First wait between two attempts to close a file (HDFS: 400 ms; here replicas are reported at once).
+/// The initial delay between attempts to close a file. HDFS uses 400 ms, but Hadal's DataNodes
+/// report replicas immediately.
 const CLOSE_WAIT_MIN_MS: u64 = 2;
-/// Longest wait between two attempts.
+/// The maximum delay between attempts to close a file.
 const CLOSE_WAIT_MAX_MS: u64 = 400;
 
-/// Where in its file the stream is.
+/// The stream's position relative to the file's blocks.
 enum Place<R: Runtime> {
-    /// Behind the block `last`, or before the first one. No block is begun.
+    /// After the block `last`, or at the start of the file. No block is in progress.
     Between { last: Option<Block> },
     /// Before the first block, which was allocated together with the file.
     BeforeFirst(LocatedBlock),
-    /// Before the first block, which is being given back, or has no DataNodes. It may no longer be part of the file,
-    /// so the stream asks for a new block before it writes.
+    /// Before the first block, which is being abandoned or has no DataNodes. That block may no
+    /// longer belong to the file, so the stream allocates a new one before writing.
     Returning(Block),
-    /// In a block.
+    /// In the middle of a block.
     Inside(Box<Pipeline<R>>),
 }
 
-/// What became of the file's lease.
+/// The state of the stream's lease on the file.
 enum Lease {
-    /// The stream is open, and its client renews the lease.
+    /// The stream is open, and the client is renewing the lease.
     Held(OpenWriter),
-    /// The file is closed.
+    /// The file was closed successfully.
     Returned,
     /// The stream failed.
     Lost,
 }
 
-/// An append-only output stream. A write sends full packets, and keeps the rest in this process until the next write, flush or
-/// close. Bytes are in the kernels of the DataNodes after [`hflush`](Self::hflush), and on their disks after
-/// [`hsync`](Self::hsync) or [`close`](Self::close). If the stream is dropped without being closed, the file stays open until its
-/// lease expires. On tokio it is also an `AsyncWrite`.
+/// An append-only stream that writes to a file, returned by [`DistributedFileSystem::create`] and
+/// [`DistributedFileSystem::append`].
+///
+/// Writes are sent in full packets. Any remainder is buffered in this process until the next write,
+/// flush or close. After [`hflush`](Self::hflush), the data is in the DataNodes' page caches. After
+/// [`hsync`](Self::hsync) or [`close`](Self::close), it is on their disks.
+///
+/// If the stream is dropped without being closed, the file stays open until its lease expires.
+///
+/// On tokio, the stream also implements `AsyncWrite`.
 pub struct DfsOutputStream<R: Runtime> {
     dfs: DistributedFileSystem<R>,
     file: FileHandle,
     packetizer: Packetizer,
     packet_bytes: u32,
     place: Place<R>,
-    /// Bytes of finished blocks.
+    /// The total length of all finished blocks.
     finished: u64,
     avoided: AvoidedNodes,
-    /// hsync was called, so the ends of later blocks are durable, too.
+    /// Whether hsync has been called. If so, later blocks are also synced when they end.
     syncing: bool,
     lease: Lease,
     /// The position at the last flush.
     pub(crate) flushed: Option<u64>,
-    /// An operation of `AsyncWrite` in progress, which owns the real stream. Until it is done, this value is only a
-    /// placeholder.
+    /// The `AsyncWrite` operation in progress, if any. That operation owns the real stream, and
+    /// `self` is only a placeholder until it finishes.
     pub(crate) polled: Polled<Self>,
 }
 
 impl<R: Runtime> DfsOutputStream<R> {
-    /// Writes all of `data`, copying it.
+    /// Writes all of `data`. This copies the data; use [`write_bytes`](Self::write_bytes) to avoid
+    /// the copy.
     ///
     /// # Errors
-    /// As [`DfsOutputStream::write_bytes`].
+    /// Returns the same errors as [`DfsOutputStream::write_bytes`].
     pub async fn write_all(&mut self, data: &[u8]) -> Result<(), ClientError> {
         self.write_bytes(Bytes::copy_from_slice(data)).await
     }
 
     /// Writes all of `data` without copying it.
     ///
-    /// Like the flushes, this future may be dropped half-way. [`position`](Self::position) then says how much was
-    /// taken, and the next call continues from there.
+    /// # Cancellation
+    /// This future, like the flush futures, may be dropped before it completes.
+    /// [`position`](Self::position) then shows how much data was accepted, and the next call
+    /// continues from there.
     ///
     /// # Errors
-    /// [`ClientError`]; after one the stream is closed, and what was flushed stays readable.
+    /// Any [`ClientError`] closes the stream, and later calls return [`ClientError::StreamClosed`].
+    /// Data that was already flushed remains readable.
     pub async fn write_bytes(&mut self, data: Bytes) -> Result<(), ClientError> {
         self.ready().await?;
         let outcome = self.write_inner(data).await;
@@ -111,8 +122,8 @@ impl<R: Runtime> DfsOutputStream<R> {
                     pipeline.send().await?;
                 }
             }
-            // If the ends of blocks are not durable, a full block stays open until the next call. That may be an hsync, and
-            // then it covers this block.
+            // If finishing a block does not sync it, leave a full block open until the next call.
+            // That call may be an hsync, which then covers this block too.
             if self.block_is_full() && (self.syncing || self.dfs.shared.options.sync_on_close) {
                 self.end_block().await?;
             }
@@ -124,8 +135,9 @@ impl<R: Runtime> DfsOutputStream<R> {
         self.packetizer.position() == self.file.block_size
     }
 
-    /// The pipeline of the current block, which begins here if there is none, and the packetizer of its packets. A packet
-    /// is cut only when there is a pipeline for it, so nothing is lost if the caller drops this future.
+    /// Returns the current block's pipeline and packetizer, starting a new block if necessary.
+    /// Packets are only taken from the packetizer once a pipeline exists, so dropping this future
+    /// loses no data.
     async fn pipeline(&mut self) -> Result<(&mut Pipeline<R>, &mut Packetizer), ClientError> {
         let before = std::mem::replace(&mut self.place, Place::Between { last: None });
         let pipeline = match before {
@@ -153,32 +165,39 @@ impl<R: Runtime> DfsOutputStream<R> {
         Ok(Box::new(created))
     }
 
-    /// Returns when the kernels of all nodes of the pipeline have what was written. New readers see it, and it
-    /// survives the death of the DataNode processes, but not a power failure of all nodes.
+    /// Flushes all written data to the page cache of every DataNode in the pipeline.
+    ///
+    /// Once this returns, new readers can see the data. The data survives a crash of the DataNode
+    /// processes, but not a power failure on all nodes. Use [`hsync`](Self::hsync) for that.
     ///
     /// # Errors
-    /// As [`DfsOutputStream::write_bytes`].
+    /// Returns the same errors as [`DfsOutputStream::write_bytes`].
     pub async fn hflush(&mut self) -> Result<(), ClientError> {
         self.ready().await?;
         let outcome = self.flush_inner(Flush::ToKernels).await;
         self.shut_on_error(outcome)
     }
 
-    /// As [`hflush`](Self::hflush), but returns when the bytes are on the disks of all nodes. With
-    /// `client.sync_on_close` off, blocks that ended before the first hsync are not covered, as in HDFS (HDFS-744).
+    /// Like [`hflush`](Self::hflush), but also waits until every DataNode in the pipeline has
+    /// synced the data to disk.
+    ///
+    /// If [`sync_on_close`](crate::ClientOptions::sync_on_close) (`client.sync_on_close`) is off,
+    /// blocks that were finished before the first hsync are not synced. This matches HDFS
+    /// (HDFS-744).
     ///
     /// # Errors
-    /// As [`DfsOutputStream::write_bytes`].
+    /// Returns the same errors as [`DfsOutputStream::write_bytes`].
     pub async fn hsync(&mut self) -> Result<(), ClientError> {
         self.ready().await?;
         let outcome = self.flush_inner(Flush::ToDisks).await;
         self.shut_on_error(outcome)
     }
 
-    /// As [`hsync`](Self::hsync), and with `options` also records the length or ends the block.
+    /// Like [`hsync`](Self::hsync), but can also record the length on the NameNode or end the
+    /// current block, depending on `options`.
     ///
     /// # Errors
-    /// As [`DfsOutputStream::write_bytes`].
+    /// Returns the same errors as [`DfsOutputStream::write_bytes`].
     pub async fn hsync_with(&mut self, options: SyncOptions) -> Result<(), ClientError> {
         self.ready().await?;
         let outcome = async {
@@ -207,13 +226,13 @@ impl<R: Runtime> DfsOutputStream<R> {
         self.push_rest().await?;
         match &mut self.place {
             Place::Inside(pipeline) => pipeline.flush(flush).await,
-            // An allocated block that no DataNode has would leave readers without a length for the file. So it is
-            // given back.
+            // Abandon the preallocated block, because readers cannot determine the file's length
+            // while it has a block that is on no DataNode.
             _ => self.return_first_block().await,
         }
     }
 
-    /// Pushes the bytes that are in no packet yet.
+    /// Pushes any buffered bytes to the pipeline as a partial packet.
     async fn push_rest(&mut self) -> Result<(), ClientError> {
         if self.packetizer.unsent() > 0 {
             let (pipeline, packetizer) = self.pipeline().await?;
@@ -224,7 +243,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         Ok(())
     }
 
-    /// Reports the present length of the last block to the NameNode.
+    /// Reports the current length of the last block to the NameNode.
     async fn record_length(&mut self) -> Result<(), ClientError> {
         let length = match &self.place {
             Place::Inside(_) => self.packetizer.position(),
@@ -234,7 +253,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         self.file.report_length(&self.dfs, Some(length)).await
     }
 
-    /// Finishes a block whose end was requested by a call that was dropped half-way.
+    /// Finishes a block that a canceled call had started to end.
     async fn finish_ending_block(&mut self) -> Result<(), ClientError> {
         match &self.place {
             Place::Inside(pipeline) if pipeline.is_ending() => self.end_block().await,
@@ -261,11 +280,15 @@ impl<R: Runtime> DfsOutputStream<R> {
         Ok(())
     }
 
-    /// Closes the file. Returns when its blocks are durable on their DataNodes, and the NameNode knows enough
-    /// finished replicas of each (`namenode.min_replication`).
+    /// Flushes any remaining data and closes the file.
+    ///
+    /// Returns once the NameNode knows of enough finalized replicas of every block
+    /// (`namenode.min_replication`). By then the blocks are durable on their DataNodes, unless
+    /// [`sync_on_close`](crate::ClientOptions::sync_on_close) is off.
     ///
     /// # Errors
-    /// As [`DfsOutputStream::write_bytes`]; [`ClientError::NotClosed`] when the replicas are not reported in time.
+    /// Returns [`ClientError::NotClosed`] if the replicas are not reported in time, and otherwise
+    /// the same errors as [`DfsOutputStream::write_bytes`].
     pub async fn close(&mut self) -> Result<(), ClientError> {
         self.ready().await?;
         let outcome = async {
@@ -280,8 +303,9 @@ impl<R: Runtime> DfsOutputStream<R> {
         Ok(())
     }
 
-    /// Gives back the first block of a file without bytes. From here on the block is not written to: if the caller
-    /// drops this future, nobody knows whether the block still belongs to the file.
+    /// Abandons the preallocated first block of an empty file. The block is never written to after
+    /// this starts, because if the future is dropped, it is unknown whether the block still belongs
+    /// to the file.
     async fn return_first_block(&mut self) -> Result<(), ClientError> {
         let block = match &self.place {
             Place::BeforeFirst(first) => first.block,
@@ -322,14 +346,18 @@ impl<R: Runtime> DfsOutputStream<R> {
         }
     }
 
-    /// Bytes written so far.
+    /// Returns the offset at which the next write starts. For an append, this includes the file's
+    /// original length.
     #[must_use]
     pub fn position(&self) -> u64 {
         self.finished + self.packetizer.position()
     }
 
-    /// Names of the DataNodes that receive the current block; none between two blocks. After a flush, these are the
-    /// nodes that have it (HDFS `getCurrentBlockReplication`).
+    /// Returns the names of the DataNodes that are receiving the current block, or an empty list
+    /// between blocks.
+    ///
+    /// After a flush, these are the nodes that have the block's data. Similar to
+    /// `getCurrentBlockReplication` in HDFS.
     #[must_use]
     pub fn pipeline_nodes(&self) -> Vec<String> {
         let nodes = match &self.place {
@@ -339,7 +367,10 @@ impl<R: Runtime> DfsOutputStream<R> {
         nodes.iter().map(|node| node.name.clone()).collect()
     }
 
-    /// The file as this stream leaves it, even after it was closed or failed: for [`DistributedFileSystem::discard`].
+    /// Returns a description of the file as this stream left it, for use with
+    /// [`DistributedFileSystem::discard`].
+    ///
+    /// This also works after the stream has been closed or has failed.
     #[must_use]
     pub fn written_file(&self) -> WrittenFile {
         WrittenFile {
@@ -358,12 +389,13 @@ impl<R: Runtime> DfsOutputStream<R> {
         }
     }
 
-    /// Whether [`close`](Self::close) has succeeded.
+    /// Returns whether [`close`](Self::close) has succeeded.
     pub(crate) fn is_closed(&self) -> bool {
         matches!(self.lease, Lease::Returned)
     }
 
-    /// Finishes a polled operation that the caller gave up, and checks that the stream is open.
+    /// Finishes any poll-based operation that the caller abandoned, then checks that the stream is
+    /// open.
     async fn ready(&mut self) -> Result<(), ClientError> {
         poll_fn(|context| self.poll_operation(context)).await?;
         self.check_open()
@@ -391,7 +423,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         outcome
     }
 
-    /// Nothing is written from now on.
+    /// Marks the stream as unusable and aborts its pipeline.
     fn shut(&mut self) {
         self.lease = Lease::Lost;
         if let Place::Inside(pipeline) = &mut self.place {
@@ -401,8 +433,9 @@ impl<R: Runtime> DfsOutputStream<R> {
         }
     }
 
-    /// What the caller holds while a polled operation, which writes `writing` bytes, owns the stream. It answers
-    /// questions about the state.
+    /// Returns the placeholder that the caller holds while a poll-based operation owns the stream.
+    /// `writing` is the number of bytes that the operation writes. The placeholder only supports
+    /// the getters.
     pub(crate) fn placeholder(&self, writing: u64) -> Self {
         Self {
             dfs: self.dfs.clone(),
@@ -421,7 +454,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         }
     }
 
-    /// Polls the operation in progress, and takes the stream back when it is done.
+    /// Polls the operation in progress, and restores the real stream once it finishes.
     pub(crate) fn poll_operation(
         &mut self,
         context: &mut Context<'_>,

@@ -1,28 +1,31 @@
-//! Reading whole pages of a file into aligned buffers for direct I/O, which are reused.
+//! Reads whole pages of a file into reusable buffers that are aligned for direct I/O.
 
 use bytes::Bytes;
 use hadal_env::ALIGN;
 use rustix::io::Errno;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Size of a reused buffer: a group of a replica with its head.
+/// The size of a pooled buffer, which fits one group of a replica and its header.
 const KEPT_BYTES: usize = 1 << 20;
-/// Smaller reads get memory of their own: they would hold a whole reused buffer for little data.
+/// Reads smaller than this get their own allocation, so that they do not tie up a whole pooled
+/// buffer.
 const SMALL_BYTES: usize = 64 << 10;
-/// Unused buffers kept for reuse: as many as two streams with full read-ahead need. Fresh memory is not free, because
-/// the kernel clears each page when it is first written.
+/// The maximum number of idle buffers in the pool, enough for two streams with full read-ahead.
+/// Fresh memory is not free, because the kernel zeroes each page on first write.
 const IDLE_MAX: usize = 16;
 
-/// A pool of buffers. Clones share it.
+/// A buffer pool. Clones share the same pool.
 #[derive(Clone, Default)]
 pub(crate) struct Buffers(Arc<Mutex<Vec<Vec<u8>>>>);
 
 impl Buffers {
-    /// Reads up to `length` bytes at `offset` of a file, fewer at its end. `read` is a `pread`. It gets whole pages
-    /// at offsets that are multiples of [`ALIGN`], as direct I/O requires.
+    /// Reads `length` bytes at `offset`, or fewer at the end of the file.
+    ///
+    /// `read` must behave like `pread`. It is always called with whole pages at offsets that are
+    /// multiples of [`ALIGN`], as direct I/O requires.
     ///
     /// # Errors
-    /// Those of `read`, except interruptions.
+    /// Returns any error from `read` other than an interruption, which is retried.
     pub(crate) fn fill(
         &self,
         offset: u64,
@@ -35,8 +38,8 @@ impl Buffers {
         let into = pages.as_mut();
         let mut filled = 0;
         while filled < skip + length {
-            // Continue at the start of the page, even if part of it was read. Only at the end of the file is a page
-            // incomplete.
+            // Resume at the start of the page, even if part of it was already read. A page is only
+            // incomplete at the end of the file.
             let at = filled / ALIGN * ALIGN;
             match read(&mut into[at..], first + at as u64) {
                 Ok(read) if at + read <= filled => break,
@@ -49,7 +52,8 @@ impl Buffers {
         Ok(Bytes::from_owner(pages).slice(skip.min(end)..end))
     }
 
-    /// `length` bytes at an address that is a multiple of [`ALIGN`]. Their content is unspecified.
+    /// Returns a buffer of `length` bytes that is aligned to [`ALIGN`]. Its contents are
+    /// unspecified.
     fn take(&self, length: usize) -> Pages {
         let kept = (SMALL_BYTES..=KEPT_BYTES).contains(&length);
         let size = ALIGN + if kept { KEPT_BYTES } else { length };
@@ -69,7 +73,7 @@ impl Buffers {
     }
 }
 
-/// Pages in memory. On drop, the memory goes back to its pool.
+/// An aligned buffer. Pooled memory is returned to its pool on drop.
 struct Pages {
     memory: Vec<u8>,
     start: usize,
@@ -103,7 +107,8 @@ impl Drop for Pages {
 mod tests {
     use super::*;
 
-    /// A file that gives at most `step` bytes at once and takes nothing that is not aligned, as direct I/O does.
+    /// Returns a fake `pread` that reads at most `step` bytes per call and, like direct I/O,
+    /// rejects unaligned arguments.
     fn strict(
         content: &[u8],
         step: usize,

@@ -1,4 +1,5 @@
-//! Connections to DataNodes (and, for operators, to any node), one per address, shared by all streams.
+//! Connections to DataNodes and, for admin calls, to any other node. All streams share one
+//! connection per address.
 
 use crate::background::Open;
 use crate::error::Attempt;
@@ -12,17 +13,17 @@ use hadal_quic::{CallClient, ConnectionPool, KeptStream};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Most connections kept.
+/// The maximum number of pooled connections.
 const PEERS_MAX: usize = 4096;
 
-/// The call streams of a connection, once they were needed.
+/// A connection's call streams, which are opened on first use.
 #[derive(Default)]
 pub(crate) struct CallStreams {
     transfer: KeptStream<TransferProtocol>,
     admin: KeptStream<AdminProtocol>,
 }
 
-/// All peers by address.
+/// The client's peer connections, keyed by address.
 pub(crate) struct Peers<R: Runtime> {
     pub(crate) pool: ConnectionPool<R, Arc<CallStreams>>,
     opens: mpsc::Sender<Open<<R::Net as Net>::Conn>>,
@@ -36,12 +37,12 @@ impl<R: Runtime> Peers<R> {
         }
     }
 
-    /// Closes the open connections.
+    /// Closes all open connections.
     pub(crate) fn disconnect(&self) {
         self.pool.close_all(CLOSED, "the client is closed");
     }
 
-    /// A live connection to the node at `address`.
+    /// Returns a live connection to the node at `address`.
     pub(crate) async fn connect(
         &self,
         address: SocketAddr,
@@ -50,7 +51,7 @@ impl<R: Runtime> Peers<R> {
         Ok(self.pool.connect(address, expect).await?)
     }
 
-    /// A call stream for the transfer protocol to the DataNode at `address`.
+    /// Returns a transfer protocol call stream to the DataNode at `address`.
     pub(crate) async fn transfer(
         &self,
         address: SocketAddr,
@@ -62,7 +63,7 @@ impl<R: Runtime> Peers<R> {
         streams.transfer.get_or_open(opening).await
     }
 
-    /// A call stream for the admin protocol to the node at `address`.
+    /// Returns an admin protocol call stream to the node at `address`.
     pub(crate) async fn admin(
         &self,
         address: SocketAddr,
@@ -75,7 +76,7 @@ impl<R: Runtime> Peers<R> {
     }
 }
 
-/// Asks the background future for a call stream.
+/// Asks the background task to open a call stream.
 pub(crate) async fn open<C, T>(
     opens: &mpsc::Sender<Open<C>>,
     wish: impl FnOnce(oneshot::Sender<Result<T, Attempt>>) -> Open<C>,

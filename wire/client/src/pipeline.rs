@@ -1,5 +1,5 @@
-//! One block on its way to its DataNodes. [`BlockStream`] decides what to do, [`AppendStream`] carries the frames, and the
-//! [`Pipeline`] brings both together and goes on when a node fails.
+//! Writes one block to its DataNodes. [`BlockStream`] makes the decisions, [`AppendStream`] carries
+//! the frames, and [`Pipeline`] connects the two and recovers from node failures.
 
 mod append_stream;
 mod recovery;
@@ -20,52 +20,56 @@ use hadal_types::{Block, DatanodeUuid, Role};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The limit of one attempt to reach a restarting node.
+/// The timeout for one attempt to reach a restarting node.
 const RESTART_TRY_MS: u64 = 2_000;
 
-/// How far bytes have come when a flush returns.
+/// How far the data must get before a flush returns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Flush {
-    /// The kernels of all nodes of the pipeline have them (`hflush`).
+    /// The data is in the page cache of every node in the pipeline (`hflush`).
     ToKernels,
-    /// They are on the disks of all nodes (`hsync`).
+    /// The data is on the disk of every node in the pipeline (`hsync`).
     ToDisks,
 }
 
-/// What the caller of [`Pipeline::drive`] waits for.
+/// The condition that [`Pipeline::drive`] waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Goal {
-    /// Everything pushed is sent, and the window of unacknowledged bytes is not full.
+    /// All pushed packets have been sent, and the window of unacknowledged bytes is not full.
     Room,
-    /// Everything pushed has come so far.
+    /// All pushed packets have been flushed to the given level.
     Flushed(Flush),
-    /// The end of the block is acknowledged. With `durable` the block is then on the devices, even if
-    /// `client.sync_on_close` is off.
+    /// The end of the block has been acknowledged. If `durable` is set, the block is also on disk,
+    /// even if `client.sync_on_close` is off.
     Finished { durable: bool },
 }
 
-/// One block being written.
+/// The write pipeline for one block.
 pub(crate) struct Pipeline<R: Runtime> {
     dfs: DistributedFileSystem<R>,
     file: FileHandle,
-    /// The block before it, which is committed when this one is allocated.
+    /// The previous block, which is committed when this one is allocated.
     previous: Option<Block>,
     token: BlockToken,
-    /// Nodes that failed in earlier blocks. They are used only if there are too few others.
+    /// Nodes that failed while writing earlier blocks. They are used only if there are too few
+    /// others.
     avoid: Vec<DatanodeUuid>,
     state: BlockStream,
-    /// `None` until the first call, and while a recovery has no pipeline.
+    /// `None` before the first call, and during recovery until a new pipeline is set up.
     stream: Option<AppendStream<R>>,
-    /// Set while a call runs. If it is still set when the next call begins, the previous call's future was dropped
-    /// half-way.
+    /// Set while a call is running. If it is still set when the next call starts, the previous call
+    /// was canceled.
     in_call: bool,
-    /// The NameNode confirmed that the writer still holds the file, after DataNodes had some of the block.
+    /// Whether the NameNode has confirmed that the writer still holds the lease, at a point when
+    /// the DataNodes already had part of the block.
     is_confirmed: bool,
 }
 
 impl<R: Runtime> Pipeline<R> {
-    /// Asks for a block. The same call commits the block `previous`. If there are too few nodes besides those to avoid,
-    /// only the last of these is left out: a short pipeline is worse than asking a dead node once more.
+    /// Allocates a block and commits `previous` in the same call.
+    ///
+    /// If avoiding all recently failed nodes leaves too few, only the most recent one is avoided. A
+    /// short pipeline is worse than retrying a node that may be dead.
     pub(crate) async fn create(
         dfs: DistributedFileSystem<R>,
         file: FileHandle,
@@ -87,7 +91,7 @@ impl<R: Runtime> Pipeline<R> {
         })
     }
 
-    /// The pipeline of a block that no DataNode has yet.
+    /// Creates the pipeline for a newly allocated block that no DataNode has yet.
     pub(crate) fn allocated(
         dfs: DistributedFileSystem<R>,
         file: FileHandle,
@@ -97,8 +101,9 @@ impl<R: Runtime> Pipeline<R> {
         Self::new(dfs, file, located.token, state)
     }
 
-    /// Reopens the last block of a file for append: takes a new generation stamp, sets the nodes up under it, and
-    /// reports the pipeline to the NameNode. With `keep`, the first DataNode does that.
+    /// Reopens a file's last block for append. Obtains a new generation stamp, sets up the nodes
+    /// with it, and reports the pipeline to the NameNode. If `keep` is set, the first DataNode does
+    /// this instead.
     pub(crate) async fn reopen(
         dfs: DistributedFileSystem<R>,
         file: FileHandle,
@@ -150,51 +155,53 @@ impl<R: Runtime> Pipeline<R> {
         }
     }
 
-    /// The block with its present generation stamp and its acknowledged length.
+    /// Returns the block with its current generation stamp and acknowledged length.
     pub(crate) fn block(&self) -> Block {
         self.state.block()
     }
 
-    /// The nodes that receive the block, in order.
+    /// Returns the nodes in the pipeline, in order.
     pub(crate) fn nodes(&self) -> &[ReplicaTarget] {
         self.state.nodes()
     }
 
-    /// Nodes that failed on this block.
+    /// Returns the nodes that have failed while writing this block.
     pub(crate) fn bad_nodes(&self) -> &[DatanodeUuid] {
         self.state.bad_nodes()
     }
 
-    /// Whether the end of the block was requested: no packet may follow.
+    /// Returns whether the end of the block has been requested, after which no more packets may be
+    /// pushed.
     pub(crate) fn is_ending(&self) -> bool {
         self.state.is_ending()
     }
 
-    /// Takes the next packet of the block. The next call sends it.
+    /// Queues a packet, which the next call sends.
     pub(crate) fn push(&mut self, packet: Packet) {
         self.state.push(packet);
     }
 
-    /// Sends what was pushed. Returns when the window of unacknowledged bytes is not full.
+    /// Sends all queued packets, and waits until the window of unacknowledged bytes has room.
     pub(crate) async fn send(&mut self) -> Result<(), ClientError> {
         self.drive(Goal::Room).await
     }
 
-    /// Returns when all nodes have everything that was pushed.
+    /// Waits until every node has all pushed data.
     pub(crate) async fn flush(&mut self, flush: Flush) -> Result<(), ClientError> {
         self.drive(Goal::Flushed(flush)).await?;
         if !self.is_confirmed {
-            // Before any DataNode had bytes of this block, lease recovery could drop it. In that case this writer has
-            // lost the file, and must not acknowledge the flush. From here on, whoever recovers the lease finds the
-            // flushed bytes.
+            // Lease recovery could have dropped this block before any DataNode had data for it. If
+            // so, this writer has lost the file and must not acknowledge the flush. Once this check
+            // passes, any later lease recovery will find the flushed bytes.
             self.file.report_length(&self.dfs, None).await?;
             self.is_confirmed = true;
         }
         Ok(())
     }
 
-    /// Ends the block at `length` bytes, all of which were pushed. Returns when all nodes have finalised their
-    /// replicas. With `durable` these are on the disks, even if `client.sync_on_close` is off.
+    /// Ends the block at `length` bytes, all of which must have been pushed, and waits until every
+    /// node has finalized its replica. If `durable` is set, the replicas are also synced to disk,
+    /// even if `client.sync_on_close` is off.
     pub(crate) async fn finish(&mut self, length: u64, durable: bool) -> Result<(), ClientError> {
         self.state.finish(length);
         self.drive(Goal::Finished { durable }).await
@@ -207,8 +214,10 @@ impl<R: Runtime> Pipeline<R> {
         }
     }
 
-    /// Works until the goal is reached, through failures. If the caller drops this future half-way, nobody knows what
-    /// is on the stream. The next call then sets the stream up again first.
+    /// Drives the pipeline until `goal` is reached, recovering from failures along the way.
+    ///
+    /// If this future is dropped, the state of the stream is unknown, so the next call sets the
+    /// stream up again first.
     async fn drive(&mut self, goal: Goal) -> Result<(), ClientError> {
         if std::mem::replace(&mut self.in_call, true) {
             self.abort();
@@ -219,7 +228,7 @@ impl<R: Runtime> Pipeline<R> {
             self.recover(failure).await?;
         }
         self.in_call = false;
-        // What was acknowledged came from this node, so its connection can be trusted again for a while.
+        // The acknowledgments came from this node, so its connection is known to be alive for now.
         let first = self.state.nodes().first();
         if goal != Goal::Room
             && let Some(address) = first.and_then(|it| it.address_for(self.state.block().id))
@@ -229,7 +238,7 @@ impl<R: Runtime> Pipeline<R> {
         Ok(())
     }
 
-    /// Works until the goal is reached, or the stream fails.
+    /// Drives the stream until `goal` is reached or the stream fails.
     async fn reach(&mut self, goal: Goal) -> Result<(), Failure> {
         if self.stream.is_none() {
             self.set_up(WriteStage::Create, false).await?;
@@ -272,7 +281,8 @@ impl<R: Runtime> Pipeline<R> {
         }
     }
 
-    /// Opens the append stream to the first node. With `wait`, returns only when the whole pipeline is set up.
+    /// Opens the append stream to the first node. If `wait` is set, also waits until the entire
+    /// pipeline is set up.
     async fn set_up(&mut self, stage: WriteStage, wait: bool) -> Result<(), Failure> {
         let Some(first) = self.state.nodes().first().cloned() else {
             return Err(Failure::of_first("no DataNode in the pipeline".into()));
@@ -315,7 +325,7 @@ impl<R: Runtime> Pipeline<R> {
         Ok(())
     }
 
-    /// What [`Self::set_up`] does within its time limit.
+    /// Performs the part of [`Self::set_up`] that is subject to the timeout.
     async fn open_stream(
         &mut self,
         header: &WriteBlock,
@@ -336,8 +346,9 @@ impl<R: Runtime> Pipeline<R> {
         Ok(stream)
     }
 
-    /// After how long without a sign of life the pipeline has failed. The limit grows with the number of nodes. So the
-    /// node next to the one at fault times out first, and names it.
+    /// Returns how long the pipeline may be silent before it is considered failed. The timeout
+    /// grows with the number of nodes, so that the faulty node's neighbor times out first and can
+    /// identify it.
     fn silence_ms(&self) -> u64 {
         let options = &self.dfs.shared.options;
         ack_timeout_ms(options.stream_timeout_ms, self.state.nodes().len())

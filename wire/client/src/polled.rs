@@ -1,19 +1,21 @@
-//! Operations behind tokio's poll-based traits `AsyncRead` and `AsyncWrite`.
+//! Adapts async operations to tokio's poll-based `AsyncRead` and `AsyncWrite` traits.
 
 use crate::error::ClientError;
 use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
-/// An operation that owns its stream, and returns it with the outcome.
+/// An operation that owns its stream and returns it along with the result.
 type Operation<T> = Pin<Box<dyn Future<Output = (T, Result<(), ClientError>)> + Send>>;
 
-/// The polled operation in progress, if there is one.
+/// The poll-based operation in progress, if any.
 ///
-/// A caller may stop polling at any time, and the operation must continue later where it was. So the operation owns
-/// the stream, and the caller holds a placeholder that contains this value.
+/// A caller may stop polling at any time, and the operation must later resume where it left off.
+/// The operation therefore owns the stream, while the caller holds a placeholder that contains this
+/// value.
 pub(crate) struct Polled<T>(
-    /// Never locked. The mutex only makes the stream `Sync`, as it would be without this field.
+    /// Never locked. The mutex exists only so that this field does not stop the stream from being
+    /// `Sync`.
     Mutex<Option<Operation<T>>>,
 );
 
@@ -33,7 +35,8 @@ impl<T> Polled<T> {
         self.0.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The stream and the outcome once the operation is done, or `None` if there is no operation.
+    /// Polls the operation. Returns the stream and the result once it finishes, or `None` if no
+    /// operation is in progress.
     pub(crate) fn poll_done(
         &mut self,
         context: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! Reading a replica from its file on this host. [`crate::local`] says when that is done.
+//! Reads a local replica directly from its file. See [`crate::local`] for when this is used.
 
 use bytes::Bytes;
 use hadal_datastream::ReadAhead;
@@ -7,13 +7,14 @@ use hadal_proto::transfer::LocalReplica;
 use hadal_types::{Block, chunk_salt};
 use std::collections::VecDeque;
 
-/// Offsets in a tail record: its data, and its checksums.
+/// The offsets of the data and of the checksums within a tail record.
 const TAIL_PAGE: usize = 4096;
 const TAIL_CHECKSUMS: usize = 64;
-/// Upper limit for a group's data, its head, and a tail. It bounds the memory of one read.
+/// The maximum size of a group's data, a group's header, or a tail. This bounds the memory used by
+/// one read.
 const PART_MAX: u64 = 16 << 20;
 
-/// Checks the layout that a DataNode reported, before anything is calculated from it.
+/// Validates the layout that a DataNode reported. Must be called before computing anything from it.
 pub(crate) fn check(layout: &LocalReplica, wanted: Block) -> Result<(), String> {
     let chunk = u64::from(layout.bytes_per_checksum);
     let (group, head) = (u64::from(layout.group), u64::from(layout.head));
@@ -41,31 +42,34 @@ pub(crate) fn check(layout: &LocalReplica, wanted: Block) -> Result<(), String> 
     Ok(())
 }
 
-/// A finished replica of a DataNode on this host, read from its file. Every byte is verified.
+/// A finalized replica on a local DataNode, read directly from its file. Every byte is verified
+/// against its checksum.
 pub(crate) struct ReplicaFile {
     files: LocalFiles,
     layout: LocalReplica,
-    /// Length of the block that the reader may see.
+    /// The length of the block as visible to the reader.
     end: u64,
     read_ahead: ReadAhead,
-    /// Parts in flight, in order and without gaps.
+    /// The parts being read, in order and contiguous.
     ahead: VecDeque<Part>,
 }
 
-/// A run of chunks that is being read.
+/// A run of consecutive chunks that is being read.
 struct Part {
-    /// Range in the block: from the start of a chunk to the end of a chunk or of the replica.
+    /// The part's range in the block. It starts at a chunk boundary, and ends at a chunk boundary
+    /// or at the end of the replica.
     from: u64,
     to: u64,
-    /// Offset of the bytes from `from` on in the result of `data`.
+    /// The offset in `data` of the byte at `from`.
     data_at: usize,
-    /// Offset of their checksums in the result of `head`, or of `data` if there is no `head`.
+    /// The offset of the part's checksums in `head`, or in `data` if there is no `head`.
     checksums_at: usize,
     head: Option<FileRead>,
     data: FileRead,
 }
 
-/// Bytes of a file that are being read, or were read. The result is kept, so dropping a read half-way loses nothing.
+/// A file read that is pending or complete. The result is cached, so canceling a read loses
+/// nothing.
 enum FileRead {
     Reading(Reading),
     Read(Bytes),
@@ -84,7 +88,7 @@ impl FileRead {
 }
 
 impl ReplicaFile {
-    /// Bytes per checksum.
+    /// Returns the number of data bytes per checksum.
     pub(crate) fn bytes_per_checksum(&self) -> u32 {
         self.layout.bytes_per_checksum
     }
@@ -104,9 +108,11 @@ impl ReplicaFile {
         self.layout.block.id == block.id && self.end == block.length
     }
 
-    /// The verified bytes at `at` of the block, up to the end of their part. Cancel-safe.
+    /// Returns the verified bytes from block offset `at` to the end of their part. This method is
+    /// cancel-safe.
     ///
-    /// The error is for a log. Reading over the network shows whether the replica is damaged.
+    /// The error is only meant for logging. Whether the replica is really corrupt is determined by
+    /// reading it over the network.
     pub(crate) async fn read(&mut self, at: u64) -> Result<Bytes, String> {
         let holds = |part: &Part| part.from <= at && at < part.to;
         while self.ahead.front().is_some_and(|part| !holds(part)) {
@@ -148,11 +154,13 @@ impl ReplicaFile {
                 return Err(format!("chunk {number} does not match its checksum"));
             }
         }
-        // A part that was read ahead may begin before this chunk, and the tail is always read whole.
+        // Trim the result, because a prefetched part may start before this chunk, and the tail is
+        // always read in full.
         Ok(data.slice((at - part.from) as usize..(part.to.min(self.end) - part.from) as usize))
     }
 
-    /// Starts reading from the chunk at `at` to the end of its group, or the whole tail.
+    /// Starts reading from the chunk that contains `at` to the end of its group. If `at` is in the
+    /// tail, reads the entire tail.
     fn part(&self, at: u64) -> Part {
         let layout = &self.layout;
         let chunk = u64::from(layout.bytes_per_checksum);
@@ -208,12 +216,12 @@ mod tests {
     const GROUP: usize = 8192;
     const FIRST_HEAD: usize = 32_768;
     const TAIL: usize = 8192;
-    /// Three groups, half a group, and a tail of one and a partial chunk.
+    /// Three and a half groups. They are followed by a tail with one full and one partial chunk.
     const WHOLE: usize = 3 * GROUP + 4096;
     const LENGTH: usize = WHOLE + 700;
     const ID: BlockId = BlockId(77);
 
-    /// A replica's file in memory, which records how it was read.
+    /// An in-memory replica file that records how it was read.
     struct Fake {
         content: Vec<u8>,
         past: Mutex<Vec<bool>>,
@@ -258,7 +266,7 @@ mod tests {
         meta
     }
 
-    /// A replica with this data file, which is returned too.
+    /// Creates a replica with the given contents, and returns it along with its data file.
     fn replica(content: Vec<u8>, cached: bool) -> (ReplicaFile, Arc<Fake>) {
         let [file, meta] = [content, meta()].map(|content| {
             Arc::new(Fake {
@@ -320,7 +328,7 @@ mod tests {
     #[tokio::test]
     async fn a_byte_that_is_wrong_is_an_error() {
         let mut content = block();
-        // The third chunk of the second group.
+        // Corrupt the third chunk of the second group.
         content[GROUP + 2 * CHUNK] ^= 1;
         let (mut replica, _) = replica(content, false);
         assert!(replica.read(0).await.is_ok());
@@ -328,8 +336,8 @@ mod tests {
         assert_eq!(error, "chunk 18 does not match its checksum");
     }
 
-    /// This happens to callers with a time limit. The bytes must not be read a second time: that would count as a
-    /// reader that comes back.
+    /// Callers cancel reads when they time out. The bytes must not be read a second time, because
+    /// that would look like a reader revisiting the same range.
     #[tokio::test]
     async fn a_read_that_is_dropped_midway_keeps_what_is_under_way() {
         let (mut replica, file) = replica(block(), false);
@@ -369,7 +377,7 @@ mod tests {
     async fn a_part_under_way_is_not_read_again_when_the_reader_jumps_to_it() {
         let (mut replica, file) = replica(block(), false);
         let two = 2 * GROUP;
-        // Two parts at first, then four.
+        // Read-ahead starts with two parts and then grows to four.
         replica.read(0).await.unwrap();
         replica.read(GROUP as u64).await.unwrap();
         let begun = file.reads.lock().unwrap().len();

@@ -1,5 +1,5 @@
-//! Reads that a standby or observer answers. If one cannot answer, the next is asked, and in the end the active
-//! NameNode.
+//! Reads served by a standby or an observer. If one cannot serve a read, the client tries the next,
+//! and finally falls back to the active NameNode.
 
 use crate::error::{Attempt, ClientError};
 use crate::namenode::Namenodes;
@@ -11,16 +11,16 @@ use hadal_proto::client::{Request, Response};
 use std::sync::OnceLock;
 
 impl<R: Runtime> Namenodes<R> {
-    /// Learns the txid of the active's last committed edit.
+    /// Fetches the txid of the active NameNode's last committed edit.
     pub(crate) async fn msync(&self) -> Result<(), ClientError> {
         let began = self.runtime.now();
-        // The reply's txid is taken over like any other's.
+        // This records the reply's txid, as it does for any other call.
         self.call_active(Request::Msync).await?;
         self.with_observers(|observers| observers.handle_synced(began));
         Ok(())
     }
 
-    /// The answer of a standby or observer; `None` when none can give one.
+    /// Sends a read to a standby or an observer. Returns `None` if none of them can serve it.
     pub(crate) async fn read_elsewhere(
         &self,
         request: &Request,
@@ -61,7 +61,8 @@ impl<R: Runtime> Namenodes<R> {
         None
     }
 
-    /// Asks the NameNodes whose role is unknown. Those that do not answer quickly are left out.
+    /// Queries the state of every NameNode whose role is unknown, skipping any that do not respond
+    /// quickly.
     async fn ask_for_states(&self) {
         let now = self.runtime.now();
         let unknown = self.with_observers(|observers| observers.take_unknown(now));
@@ -88,7 +89,7 @@ impl<R: Runtime> Namenodes<R> {
                 });
             }
         };
-        // Those that were too late are asked again after `STATE_MS`.
+        // NameNodes that respond too late are queried again after `STATE_MS`.
         let _ = until(&self.runtime, deadline, all).await;
     }
 

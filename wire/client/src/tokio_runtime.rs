@@ -1,4 +1,4 @@
-//! [`Runtime`] on tokio, which applications use.
+//! The tokio implementation of [`Runtime`], which is what applications use.
 
 use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
@@ -13,28 +13,28 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Requested size of the socket buffers, in bytes. The system may grant less.
+/// The requested socket buffer size in bytes. The operating system may grant less.
 const SOCKET_BUFFER: usize = 8 << 20;
 
-/// Most addresses for which the client remembers whether they belong to this machine.
+/// The maximum number of addresses in the cache of which addresses are local.
 const HERE_MAX: usize = 4096;
 
 /// How long [`DistributedFileSystem::close`] waits for its last datagrams to be sent.
 const CLOSE_WAIT: Duration = Duration::from_millis(20);
 
-/// A client's machine on tokio: its clock, its randomness, its UDP endpoint.
+/// A [`Runtime`] backed by tokio. It provides the client's clock, random numbers and UDP endpoint.
 #[derive(Clone)]
 pub struct TokioRuntime {
     net: QuicNet,
     start: Instant,
-    /// Which addresses are this machine's.
+    /// Caches whether each address belongs to this machine.
     here: Arc<Mutex<BTreeMap<IpAddr, bool>>>,
     /// Buffers for reading local files.
     buffers: Buffers,
 }
 
 impl TokioRuntime {
-    /// Uses an existing endpoint.
+    /// Creates a runtime that uses an existing QUIC endpoint.
     #[must_use]
     pub fn new(net: QuicNet) -> Self {
         Self {
@@ -81,7 +81,7 @@ impl Runtime for TokioRuntime {
         if let Some(here) = known.get(&address) {
             return *here;
         }
-        // Only addresses of this machine can be bound.
+        // Binding succeeds only for this machine's own addresses.
         let here = UdpSocket::bind((address, 0)).is_ok();
         if known.len() < HERE_MAX {
             known.insert(address, here);
@@ -95,21 +95,30 @@ impl Runtime for TokioRuntime {
 }
 
 impl DistributedFileSystem<TokioRuntime> {
-    /// Closes every connection and returns when the peers have been told; call it before the program ends. As with
-    /// [`DistributedFileSystem::disconnect`], open files stay open until their lease expires. A client that is only
-    /// dropped closes its connections, too, if its runtime keeps running.
+    /// Closes all connections and waits briefly for the peers to be notified. Call this before the
+    /// program exits.
+    ///
+    /// As with [`DistributedFileSystem::disconnect`], open files stay open until their lease
+    /// expires. Dropping the client also closes its connections, but only if the runtime keeps
+    /// running afterward.
     pub async fn close(&self) {
         self.disconnect();
-        // A peer that misses its closing datagram times the connection out.
+        // If a peer misses the closing datagram, its connection simply times out.
         let closing = self.shared.runtime.net.flush();
         drop(tokio::time::timeout(CLOSE_WAIT, closing).await);
     }
 }
 
-/// A file system on the current tokio runtime. Makes a UDP endpoint of its own and spawns the background future.
+/// Creates a client on the current tokio runtime.
+///
+/// This binds a new UDP endpoint and spawns the client's background task. Connections to the
+/// cluster are established on first use.
 ///
 /// # Errors
-/// [`ClientError::Setup`] when the endpoint cannot be made.
+/// Returns [`ClientError::Setup`] if the endpoint cannot be created.
+///
+/// # Panics
+/// Panics if called outside a tokio runtime, or if `options` lists no NameNodes.
 pub fn connect(
     options: ClientOptions,
     identity: &Identity,
@@ -117,10 +126,10 @@ pub fn connect(
     connect_on(options, identity, Arc::new(quinn::TokioRuntime))
 }
 
-/// As [`connect`], with a `quinn::Runtime` chosen by the caller.
+/// Like [`connect`], but uses the given `quinn::Runtime` for the endpoint.
 ///
 /// # Errors
-/// As [`connect`].
+/// Returns the same errors as [`connect`].
 pub fn connect_on(
     options: ClientOptions,
     identity: &Identity,
@@ -131,7 +140,7 @@ pub fn connect_on(
             "cannot make the client's endpoint: {what}: {error}"
         ))
     };
-    // Dial from a wildcard socket of the NameNodes' address family.
+    // Bind to the wildcard address in the NameNodes' address family.
     let v6 = options
         .namenodes
         .first()
@@ -143,7 +152,8 @@ pub fn connect_on(
     };
     let socket = UdpSocket::bind(any).map_err(|error| setup("bind", &error))?;
     let sizes = socket2::SockRef::from(&socket);
-    // Best effort: smaller buffers are only slower. `hadal doctor` says how to raise the limit.
+    // Ignore errors, because smaller buffers only reduce throughput. `hadal doctor` explains how to
+    // raise the limit.
     drop(sizes.set_recv_buffer_size(SOCKET_BUFFER));
     drop(sizes.set_send_buffer_size(SOCKET_BUFFER));
     let transport = TransportOptions {

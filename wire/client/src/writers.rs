@@ -1,4 +1,5 @@
-//! The files that one client has open for writing: whose leases it renews, and which it may take back.
+//! Tracks the files that a client has open for writing, to determine which leases to renew and
+//! which files it may reclaim.
 
 use futures_channel::mpsc;
 use hadal_types::{InodeId, TxId};
@@ -6,20 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 struct State {
-    /// Open files, each with the transaction that opened it for its newest stream.
+    /// Maps each open file to the transaction that opened its newest stream.
     open: BTreeMap<InodeId, TxId>,
-    /// Unanswered calls that may open a file, by number.
+    /// The sequence numbers of pending calls that may open a file.
     opening: BTreeSet<u64>,
     next: u64,
-    /// Wakes the lease renewal when the first file is opened.
+    /// Wakes the lease renewal task when the first file is opened.
     first: mpsc::Sender<()>,
 }
 
-/// All streams of a client that write.
+/// The registry of a client's output streams.
 pub(crate) struct Writers(Mutex<State>);
 
 impl Writers {
-    /// Starts without open files. The receiver is notified when the first one is opened.
+    /// Creates an empty registry, and a receiver that is notified when the first file is opened.
     pub(crate) fn new() -> (Arc<Self>, mpsc::Receiver<()>) {
         let (first, opened) = mpsc::channel(0);
         let state = State {
@@ -35,12 +36,13 @@ impl Writers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The open files, in order.
+    /// Returns the open files, sorted by inode.
     pub(crate) fn files(&self) -> Vec<InodeId> {
         self.state().open.keys().copied().collect()
     }
 
-    /// Registers a call that may open a file. Keep the result until the outcome is known.
+    /// Registers a call that may open a file. Keep the returned guard until the call's outcome is
+    /// known.
     pub(crate) fn begin(self: &Arc<Self>) -> Opening {
         let mut state = self.state();
         let number = state.next;
@@ -52,17 +54,18 @@ impl Writers {
         }
     }
 
-    /// Whether a stream is known to write this file. See [`Writers::unanswered`].
+    /// Returns whether a stream is known to be writing the file. See also [`Writers::unanswered`].
     pub(crate) fn is_open(&self, inode: InodeId) -> bool {
         self.state().open.contains_key(&inode)
     }
 
-    /// A mark of this moment: calls that began earlier have lower numbers.
+    /// Returns a marker for the current moment. All calls that started earlier have lower numbers.
     pub(crate) fn mark(&self) -> u64 {
         self.state().next
     }
 
-    /// Whether a call that began before `mark` is unanswered, and so may have opened a file.
+    /// Returns whether any call that started before `mark` is still pending, and so may have opened
+    /// a file.
     pub(crate) fn unanswered(&self, mark: u64) -> bool {
         self.state()
             .opening
@@ -71,19 +74,19 @@ impl Writers {
     }
 }
 
-/// An unanswered call that may open a file.
+/// A guard for a pending call that may open a file.
 pub(crate) struct Opening {
     writers: Arc<Writers>,
     number: u64,
 }
 
 impl Opening {
-    /// Transaction `txid` opened `inode`.
+    /// Records that transaction `txid` opened `inode`.
     pub(crate) fn opened(self, inode: InodeId, txid: TxId) -> OpenWriter {
         let writers = Arc::clone(&self.writers);
         let mut state = writers.state();
         if state.open.is_empty() {
-            // A full queue already contains a wake-up.
+            // If the queue is full, a wakeup is already pending.
             drop(state.first.try_send(()));
         }
         let newest = state.open.entry(inode).or_insert(txid);
@@ -103,7 +106,8 @@ impl Drop for Opening {
     }
 }
 
-/// Represents a stream that writes a file. The file's lease is renewed as long as this exists.
+/// A guard for a stream that is writing a file. The file's lease is renewed for as long as the
+/// guard exists.
 pub(crate) struct OpenWriter {
     writers: Arc<Writers>,
     inode: InodeId,
@@ -111,8 +115,9 @@ pub(crate) struct OpenWriter {
 }
 
 impl OpenWriter {
-    /// Whether this is the newest stream of this client for the file. If it is not, it lost its lease before the
-    /// other one opened the file. The NameNode cannot tell, as both have the same client id.
+    /// Returns whether this is the client's newest stream for the file. If not, this stream lost
+    /// its lease before the newer one opened the file. The NameNode cannot tell the two apart,
+    /// because they have the same client ID.
     pub(crate) fn is_newest(&self) -> bool {
         self.writers.state().open.get(&self.inode) == Some(&self.txid)
     }

@@ -1,4 +1,4 @@
-//! Removing files that their writer no longer wants.
+//! Lets a writer discard a file that it no longer wants.
 
 use crate::dfs::{DistributedFileSystem, call, unexpected};
 use crate::error::ClientError;
@@ -6,24 +6,23 @@ use hadal_env::Runtime;
 use hadal_proto::client::{Request, Response};
 use hadal_types::{Block, InodeId};
 
-/// A file as a stream of this client left it, from
+/// Identifies a file in the state that one of this client's streams left it. Returned by
 /// [`DfsOutputStream::written_file`](crate::DfsOutputStream::written_file).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WrittenFile {
-    /// Where it was created or opened.
+    /// The path at which the file was created or opened.
     pub path: String,
-    /// The file's inode. [`inode_path`](crate::inode_path) makes a path of it that stays valid when the file is
-    /// renamed.
+    /// The file's inode. Pass it to [`inode_path`](crate::inode_path) to get a path that stays
+    /// valid if the file is renamed.
     pub inode: InodeId,
     pub(crate) last: Option<Block>,
 }
 
 impl<R: Runtime> DistributedFileSystem<R> {
-    /// Removes a file that this client wrote, once its stream is closed or dropped. Returns `false` and removes
-    /// nothing if another file has the path by now, or another writer has taken over or changed this one.
+    /// Deletes a file that this client wrote. The file's stream must have been closed or dropped.
     ///
-    /// # Errors
-    /// [`ClientError`].
+    /// Returns `false` without deleting anything if the path now refers to a different file, or if
+    /// another writer has taken over or modified the file.
     pub async fn discard(&self, file: &WrittenFile) -> Result<bool, ClientError> {
         if self.shared.writers.is_open(file.inode) {
             return Ok(false);

@@ -1,4 +1,5 @@
-//! The public futures of the library are `Send` on tokio, so that applications can spawn them.
+//! Checks that the library's public futures are `Send` on tokio, so that applications can spawn
+//! them.
 
 use hadal_client::{CreateOptions, Dfs};
 

@@ -1,4 +1,4 @@
-//! Errors of the client as those of `object_store`.
+//! Converts client errors to `object_store` errors.
 
 use hadal_client::{ClientError, FaultClass};
 use object_store::Error;
@@ -6,7 +6,7 @@ use object_store::path::Path;
 
 pub(crate) const STORE: &str = "Hadal";
 
-/// The error of an operation on this object.
+/// Converts the error from an operation on the object at `location`.
 pub(crate) fn store_error(location: &Path, error: ClientError) -> Error {
     let path = location.to_string();
     let class = match error {

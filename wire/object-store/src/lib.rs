@@ -1,4 +1,5 @@
-//! Hadal as an [`ObjectStore`], for DataFusion, Polars, delta-rs and everything else that uses this trait.
+//! An [`ObjectStore`] backed by Hadal, for DataFusion, Polars, delta-rs and anything else that uses
+//! this trait.
 //!
 //! ```no_run
 //! # async fn example(dfs: hadal_client::Dfs) -> object_store::Result<()> {
@@ -12,17 +13,21 @@
 //! # }
 //! ```
 //!
-//! With DataFusion: `context.register_object_store(&"hdfs://hadal".parse()?, Arc::new(store))`.
+//! To use it with DataFusion, call `context.register_object_store(&"hdfs://hadal".parse()?,
+//! Arc::new(store))`.
 //!
-//! An object is a file below the root directory:
+//! Each object is a file under the root directory:
 //!
-//! * A put or an upload writes a file `.ID._COPYING_` beside its target and then renames it. Readers see the old
-//!   object or the new one. Listings leave such files out. [`PutMode::Create`] and "if not exists" are decided by the
-//!   NameNode, so delta-rs can commit with them. If the program dies meanwhile, the temporary file remains.
-//! * A rename is one call. A copy passes through this client.
-//! * Directories are created as needed, and remain when their last object is deleted. Listings leave out empty ones.
-//! * Names with a colon are refused, as in HDFS.
-//! * [`PutMode::Update`] and attributes are not supported ([`Error::NotImplemented`]); tags are ignored.
+//! * A put or upload writes a temporary file named `.ID._COPYING_` next to the target and then
+//!   renames it, so readers see either the old object or the new one. Listings skip temporary
+//!   files. The NameNode enforces [`PutMode::Create`] and "if not exists", so delta-rs can use them
+//!   to commit. If the process dies partway through, the temporary file is left behind.
+//! * A rename is a single call. A copy streams the data through this client.
+//! * Directories are created as needed and remain after their last object is deleted. Listings skip
+//!   empty directories.
+//! * Names that contain a colon are rejected, as in HDFS.
+//! * [`PutMode::Update`] and attributes are not supported ([`Error::NotImplemented`]). Tags are
+//!   ignored.
 #![forbid(unsafe_code)]
 
 mod error;
@@ -47,21 +52,22 @@ use object_store::{
 use std::fmt;
 use std::ops::Range;
 
-/// Concurrent deletions of one stream.
+/// The maximum number of concurrent deletes per stream.
 const DELETIONS_AT_ONCE: usize = 16;
-/// Permission of directories that a rename creates.
+/// The permissions for directories created by a rename.
 const DIRECTORY_PERMISSION: u16 = 0o755;
 
-/// The files below one directory of a Hadal cluster. Clones share the client.
+/// An object store rooted at a directory in a Hadal cluster. Clones share the same client.
 #[derive(Clone)]
 pub struct HadalStore {
     dfs: Dfs,
-    /// Without a trailing slash, so the root directory is an empty string.
+    /// The root path without a trailing slash, so `/` is the empty string.
     root: String,
 }
 
 impl HadalStore {
-    /// Objects are the files below the directory `root`, which need not exist.
+    /// Creates a store whose objects are the files under `root`. The directory does not have to
+    /// exist yet.
     #[must_use]
     pub fn new(dfs: Dfs, root: &str) -> Self {
         Self {
@@ -70,7 +76,7 @@ impl HadalStore {
         }
     }
 
-    /// The path of an object's file.
+    /// Returns the path of the file that backs an object.
     fn file(&self, location: &Path) -> String {
         match location.as_ref() {
             "" if self.root.is_empty() => "/".to_owned(),
@@ -79,7 +85,7 @@ impl HadalStore {
         }
     }
 
-    /// The object's status. A directory is not an object.
+    /// Fetches an object's status. Directories are not objects, so they are reported as not found.
     async fn object(&self, location: &Path) -> Result<FileStatus> {
         let file = self.file(location);
         let found = match self.dfs.try_file_status(&file).await {
@@ -94,7 +100,7 @@ impl HadalStore {
             })
     }
 
-    /// The object's status, and its bytes in this range.
+    /// Returns an object's metadata, the resolved range, and a stream of the bytes in that range.
     async fn read(
         &self,
         location: &Path,
@@ -111,9 +117,9 @@ impl HadalStore {
             if options.head || range.is_empty() {
                 return Ok((meta, range, stream::empty().boxed()));
             }
-            // Opened by inode, so that the bytes belong to this status.
+            // Open by inode, so that the data matches the status we just fetched.
             let mut input = match self.dfs.open(&inode_path(status.inode)).await {
-                // Replaced meanwhile by another writer: read the new object.
+                // Another writer replaced the object in the meantime. Read the new one.
                 Err(error) if error.is_not_found() => continue,
                 opened => opened.map_err(|error| store_error(location, error))?,
             };
@@ -287,7 +293,7 @@ impl ObjectStore for HadalStore {
         let (source, target) = (self.file(from), self.file(to));
         let renamed = self.dfs.rename(&source, &target, overwrite).await;
         let renamed = match renamed {
-            // The object exists, so what is missing is the target's directory.
+            // The source exists, so the target's directory must be missing.
             Err(error) if error.is_not_found() => {
                 let directory = target
                     .rsplit_once('/')

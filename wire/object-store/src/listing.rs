@@ -1,4 +1,4 @@
-//! Lists the files below a directory, page by page.
+//! Lists the files under a directory, one page at a time.
 
 use crate::HadalStore;
 use crate::error::store_error;
@@ -9,7 +9,8 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, Result};
 use std::collections::VecDeque;
 
-/// Changes whenever the bytes do: a put creates another inode, and an append changes length and time.
+/// Returns an ETag that changes whenever the contents do: a put creates a new inode, and an append
+/// changes the length and modification time.
 pub(crate) fn entity_tag(status: &FileStatus) -> String {
     let FileStatus {
         inode,
@@ -31,14 +32,14 @@ pub(crate) fn object_meta(location: Path, status: &FileStatus) -> ObjectMeta {
     }
 }
 
-/// A directory that is being read.
+/// The position within the directory being listed.
 struct Page {
     directory: Path,
     /// The last name that was read.
     after: String,
 }
 
-/// A depth-first walk. In memory are one page, and the directories that are still to be read.
+/// A depth-first walk. Only one page and the unvisited directories are kept in memory.
 pub(crate) struct Listing {
     store: HadalStore,
     page: Option<Page>,
@@ -59,18 +60,18 @@ impl Listing {
         }
     }
 
-    /// Reads the next page of the present directory. Returns `false` after its last.
+    /// Reads the next page of the current directory. Returns `false` if there are no more pages.
     pub(crate) async fn read_page(&mut self) -> Result<bool> {
         let Some(Page { directory, after }) = self.page.take() else {
             return Ok(false);
         };
         let path = self.store.file(&directory);
         let (entries, remaining) = match self.store.dfs.list_page(&path, &after).await {
-            // Object stores have no directories, so a missing one is an empty prefix.
+            // Object stores have no directories, so treat a missing directory as an empty prefix.
             Err(error) if is_nothing(error.class()) => return Ok(false),
             listed => listed.map_err(|error| store_error(&directory, error))?,
         };
-        // The listing of a file is the file itself, as in HDFS.
+        // As in HDFS, listing a file returns the file itself.
         if let [entry] = &*entries
             && directory.filename() == Some(entry.name.as_str())
             && self.store.object(&directory).await.is_ok()
@@ -103,7 +104,7 @@ impl Listing {
         Ok(self.page.is_some())
     }
 
-    /// The next object in this directory or in one below it.
+    /// Returns the next object in the subtree.
     pub(crate) async fn next_object(&mut self) -> Result<Option<ObjectMeta>> {
         loop {
             if let Some(object) = self.objects.pop_front() {
@@ -120,7 +121,7 @@ impl Listing {
         }
     }
 
-    /// The objects and the directories that were read.
+    /// Returns the objects and directories found so far.
     pub(crate) fn into_found(self) -> (Vec<ObjectMeta>, Vec<Path>) {
         (self.objects.into(), self.directories)
     }

@@ -9,25 +9,27 @@ use object_store::PutResult;
 use tokio::runtime::Handle;
 use uuid::Uuid;
 
-/// Programs for HDFS skip files whose names begin with a dot. The suffix is that of `hdfs dfs -put`.
+/// Hadoop applications skip files whose names start with a dot. The suffix is the one that
+/// `hdfs dfs -put` uses.
 const PREFIX: &str = ".";
 const SUFFIX: &str = "._COPYING_";
 
-/// Whether a file of this name is an upload in progress.
+/// Returns whether `name` belongs to an upload in progress.
 pub(crate) fn is_staged(name: &str) -> bool {
     name.starts_with(PREFIX) && name.ends_with(SUFFIX)
 }
 
-/// What may already exist at the target.
+/// Whether the target may already exist.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Target {
-    /// Anything: an existing object is replaced.
+    /// Replace any existing object.
     Any,
-    /// No object.
+    /// Fail if the object exists.
     New,
 }
 
-/// A file beside its target. It is removed if it is dropped before it is published.
+/// A temporary file in the same directory as its target. Dropping it without publishing it deletes
+/// the file.
 pub(crate) struct Staged {
     dfs: Dfs,
     target: String,
@@ -37,7 +39,7 @@ pub(crate) struct Staged {
 }
 
 impl Staged {
-    /// For the file `target`, whose directory is made when it is missing.
+    /// Creates a temporary file for `target`, along with any missing parent directories.
     pub(crate) async fn create(dfs: &Dfs, target: String) -> Result<Self, ClientError> {
         let directory = target
             .rsplit_once('/')
@@ -67,12 +69,13 @@ impl Staged {
         self.output.as_ref().map_or(0, DfsOutputStream::position)
     }
 
-    /// May be dropped half-way, as [`DfsOutputStream::write_bytes`].
+    /// Appends `bytes`. Like [`DfsOutputStream::write_bytes`], this can be canceled partway
+    /// through.
     pub(crate) async fn write(&mut self, bytes: Bytes) -> Result<(), ClientError> {
         self.output().write_bytes(bytes).await
     }
 
-    /// Closes the file and gives it its name.
+    /// Closes the file and renames it to its final name.
     pub(crate) async fn publish(mut self, target: Target) -> Result<PutResult, ClientError> {
         self.output().close().await?;
         let inode = self.output().written_file().inode;
@@ -105,7 +108,7 @@ impl Drop for Staged {
         };
         let file = output.written_file();
         drop(output);
-        // Without a runtime the program is about to end, and the file remains.
+        // If there is no runtime, the process is exiting, and the file is left behind.
         if let Ok(runtime) = Handle::try_current() {
             runtime.spawn(remove(self.dfs.clone(), file));
         }

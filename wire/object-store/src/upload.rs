@@ -12,24 +12,25 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Mutex as AsyncMutex;
 
-/// Parts follow each other in the order in which they were handed over. The caller may wait for them in any order, or
-/// for several at once, but a file can only be written from start to end. So parts are queued, and whoever waits for
-/// one writes all parts before it, too.
+/// A multipart upload. Parts are stored in the order in which they were submitted. The caller may
+/// await them in any order, or several at once, but a file can only be written sequentially. Parts
+/// are therefore queued, and awaiting one also writes all earlier parts.
 pub(crate) struct Upload {
     location: Path,
     parts: Arc<Parts>,
-    /// Bytes handed over.
+    /// The total number of bytes submitted.
     length: u64,
 }
 
 struct Parts {
-    /// Parts that were handed over and are not written yet: as many as the caller has in flight.
+    /// Parts that have been submitted but not yet written. Bounded by how many the caller has in
+    /// flight.
     queue: Mutex<VecDeque<Bytes>>,
     file: AsyncMutex<File>,
 }
 
 struct File {
-    /// `None` after the end of the upload.
+    /// `None` once the upload has been completed or aborted.
     staged: Option<Staged>,
     /// The piece being written, and its offset in the file.
     piece: Bytes,
@@ -72,15 +73,15 @@ impl Parts {
         queue.pop_front()
     }
 
-    /// Returns when the file has this length. If this future is dropped half-way, the next call continues where it
-    /// was.
+    /// Writes queued parts until the file is `length` bytes long. If the future is dropped partway
+    /// through, the next call resumes where it left off.
     async fn write_up_to(&self, length: u64) -> Result<(), ClientError> {
         let File {
             staged,
             piece,
             start,
         } = &mut *self.file.lock().await;
-        // Without a file the upload has ended, which [`Upload::ended`] reports.
+        // The upload has already ended. [`Upload::ended`] reports that error.
         let Some(staged) = staged else {
             return Ok(());
         };

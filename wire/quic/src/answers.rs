@@ -1,4 +1,4 @@
-//! The answering side of a call stream.
+//! The server side of a call stream.
 
 use crate::call_frame::{FrameError, read_call_frame};
 use crate::calls::{CALLS_IN_FLIGHT, QUEUE_BYTES};
@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
 
-/// A call stream that a peer opened, before it is split into requests and answers.
+/// A call stream opened by a peer, before it has been split into requests and responses.
 pub struct CallStream<C: Conn> {
     pub(crate) version: FormatVersion,
     pub(crate) refusals: Refusals,
@@ -28,26 +28,26 @@ pub struct CallStream<C: Conn> {
 }
 
 impl<C: Conn> CallStream<C> {
-    /// The version that both sides speak.
+    /// The negotiated format version.
     #[must_use]
     pub fn version(&self) -> FormatVersion {
         self.version
     }
 
-    /// Returns the requests, and a future that sends the answers: spawn it. The future ends once the caller has ended
-    /// the stream (or it broke) and every [`Responder`] is gone. At most [`CALLS_IN_FLIGHT`] requests are unanswered at
-    /// a time.
+    /// Splits the stream into its requests and a future that sends the responses. The future must
+    /// be spawned. It completes once the stream has ended or failed and every [`Responder`] has
+    /// been dropped. At most [`CALLS_IN_FLIGHT`] requests are outstanding at a time.
     ///
     /// # Panics
-    /// When `P` is not the protocol the stream was opened for.
+    /// Panics if `P` is not the protocol that the stream was opened for.
     pub fn split<P: Protocol>(self) -> (CallRequests<P, C>, impl Future<Output = ()> + use<P, C>) {
         self.split_with(CALLS_IN_FLIGHT)
     }
 
-    /// As [`CallStream::split`], with at most `unanswered` requests unanswered.
+    /// Like [`CallStream::split`], but allows at most `unanswered` outstanding requests.
     ///
     /// # Panics
-    /// As [`CallStream::split`].
+    /// See [`CallStream::split`].
     pub fn split_with<P: Protocol>(
         self,
         unanswered: usize,
@@ -76,7 +76,7 @@ impl<C: Conn> CallStream<C> {
     }
 }
 
-/// The requests of one call stream, in the order they were made.
+/// The requests on a call stream, in the order they were sent.
 pub struct CallRequests<P: Protocol, C: Conn> {
     shared: Arc<Shared>,
     reader: Reader<C::Recv>,
@@ -86,10 +86,11 @@ pub struct CallRequests<P: Protocol, C: Conn> {
 }
 
 impl<P: Protocol, C: Conn> CallRequests<P, C> {
-    /// The next request, with the [`Responder`] that answers it. `None` once the stream has ended, broke, or was
-    /// reset for a malformed frame ([`FaultClass::BadRequest`]). Waits while too many requests are unanswered. A
-    /// well-formed frame whose body does not decode is answered `BadRequest` here and does not end the stream.
-    /// Cancel-safe.
+    /// Returns the next request and its [`Responder`], waiting if too many requests are
+    /// outstanding. Returns `None` once the stream has ended, failed, or been reset because of a
+    /// malformed frame ([`FaultClass::BadRequest`]). If a well-formed frame has a body that fails
+    /// to decode, this responds with `BadRequest` and keeps the stream open. This method is cancel
+    /// safe.
     pub async fn next(&mut self) -> Option<(P::Request, Responder<P>)> {
         loop {
             if !poll_fn(|cx| self.shared.poll_room(cx)).await {
@@ -127,7 +128,7 @@ impl<P: Protocol, C: Conn> CallRequests<P, C> {
         }
     }
 
-    /// Bytes of the requests that were read since this was last asked.
+    /// Returns the number of request bytes read since the last call to this method.
     pub fn take_read_bytes(&mut self) -> usize {
         mem::take(&mut self.read_bytes)
     }
@@ -144,7 +145,8 @@ impl<P: Protocol, C: Conn> Drop for CallRequests<P, C> {
     }
 }
 
-/// Answers one request, now or later, from any thread. If it is dropped unanswered, it answers [`FaultClass::Retry`].
+/// Sends the response to one request, at any time and from any thread. Dropping it without
+/// responding sends [`FaultClass::Retry`].
 pub struct Responder<P: Protocol> {
     caller: Option<Caller<P>>,
     id: u64,
@@ -152,7 +154,7 @@ pub struct Responder<P: Protocol> {
 
 enum Caller<P: Protocol> {
     Stream(Arc<Shared>),
-    /// A task of this process, which takes the outcome without any encoding.
+    /// A task in this process, which receives the outcome without it being encoded.
     Local(oneshot::Sender<Result<P::Response, Fault>>),
 }
 
@@ -162,7 +164,8 @@ fn given_up() -> Fault {
 }
 
 impl<P: Protocol> Responder<P> {
-    /// A responder for a call from within this process, and the future of its outcome.
+    /// Creates a responder for an in-process call, along with a future that resolves to the
+    /// outcome.
     pub fn local() -> (Self, impl Future<Output = Result<P::Response, Fault>>) {
         let (tx, rx) = oneshot::channel();
         let caller = Some(Caller::Local(tx));
@@ -170,19 +173,20 @@ impl<P: Protocol> Responder<P> {
         (Self { caller, id: 0 }, outcome)
     }
 
-    /// Queues the answer, which is sent together with all others queued since the last write. An answer over the size
-    /// limit of a call frame becomes a fault, because the caller could not read it.
+    /// Queues the response, to be sent along with any others queued since the last write. A
+    /// response that exceeds the call frame size limit is replaced with a fault, because the caller
+    /// could not read it.
     pub fn answer(self, outcome: Result<P::Response, Fault>) {
         drop(self.answer_deferred(outcome));
     }
 
-    /// As [`Responder::answer`], but the sending thread is woken only when the returned value is dropped. A caller
-    /// that answers many requests at once wakes it once.
+    /// Like [`Responder::answer`], but does not wake the sending thread until the returned value is
+    /// dropped. This lets a batch of responses share one wakeup.
     pub fn answer_deferred(mut self, outcome: Result<P::Response, Fault>) -> PendingWake {
         self.put(outcome)
     }
 
-    /// The caller's number of this call on its stream, for logs.
+    /// The ID that the caller assigned to this call on its stream. Useful for logging.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.id
@@ -192,7 +196,7 @@ impl<P: Protocol> Responder<P> {
         let shared = match self.caller.take() {
             Some(Caller::Stream(shared)) => shared,
             Some(Caller::Local(tx)) => {
-                // The caller may have left.
+                // The caller may have stopped waiting.
                 drop(tx.send(outcome));
                 return PendingWake([None, None]);
             }
@@ -206,7 +210,7 @@ impl<P: Protocol> Responder<P> {
         if !state.dead {
             let start = state.out.len();
             let put = put_answer(&mut state.out, shared.version, self.id, &outcome);
-            // The frame without its first field, the length.
+            // The frame length, excluding the length field itself.
             let length = state.out.len() - start - 4;
             let unfit = match put {
                 Err(missing) => Some(Fault::from(missing)),
@@ -229,13 +233,14 @@ impl<P: Protocol> Responder<P> {
     }
 }
 
-/// Queued answers. They are sent once this is dropped.
+/// A deferred wakeup. Dropping it sends the queued responses.
 #[must_use]
 #[derive(Debug)]
 pub struct PendingWake([Option<Waker>; 2]);
 
 impl PendingWake {
-    /// Whether dropping this wakes nobody: the sender is at work, or an earlier answer wakes it.
+    /// Whether dropping this has no effect, either because the sender is already running or because
+    /// an earlier response will wake it.
     #[must_use]
     pub fn wakes_nobody(&self) -> bool {
         self.0.iter().all(Option::is_none)
@@ -286,19 +291,19 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// Encoded answers, which the writer takes all at once.
+    /// Encoded responses, which the writer takes as one batch.
     out: Vec<u8>,
-    /// Requests that were read and not answered.
+    /// The number of requests that have been read but not yet responded to.
     unanswered: usize,
-    /// The writer, while there is nothing to send.
+    /// The writer's waker, set while there is nothing to send.
     writer: Option<Waker>,
-    /// The reader, while there is no room for further requests.
+    /// The reader's waker, set while there is no room for more requests.
     reader: Option<Waker>,
-    /// More requests may come.
+    /// Whether more requests may arrive.
     reading: bool,
-    /// Reset the answers with this code.
+    /// If set, the response stream is reset with this code.
     refused: Option<u64>,
-    /// Nobody sends answers any more.
+    /// Whether the writer has stopped, so that no more responses can be sent.
     dead: bool,
 }
 
@@ -307,7 +312,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the next request may be read; `false` when there will be none.
+    /// Waits until another request may be read. Returns `false` if no more requests will be read.
     fn poll_room(&self, cx: &Context<'_>) -> Poll<bool> {
         let mut state = self.lock();
         if state.dead || !state.reading {

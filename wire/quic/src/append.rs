@@ -1,8 +1,10 @@
-//! Append streams: an ordered stream of checksummed frames one way, acknowledgements the other.
+//! Append streams, which carry ordered, checksummed frames in one direction and acknowledgments in
+//! the other.
 //!
-//! Payload is not copied here. A receiver gets the pieces that the transport delivered, and an [`AppendSender`]
-//! forwards the same memory. [`Frame::join_small_pieces`] is the one exception. Flow
-//! control is the transport's: a receiver that does not read stops the sender after one stream window.
+//! Except in [`Frame::join_small_pieces`], this module does not copy payloads. A receiver gets the
+//! pieces that the transport delivered, and an [`AppendSender`] forwards the same memory. The
+//! transport provides flow control: if the receiver stops reading, the sender blocks after one
+//! stream window.
 
 use crate::reader::Reader;
 use crate::refusals::Refusals;
@@ -18,10 +20,10 @@ use hadal_types::FormatVersion;
 use std::mem;
 use thiserror::Error;
 
-/// Pieces with a smaller average size are joined by [`Frame::join_small_pieces`].
+/// [`Frame::join_small_pieces`] joins pieces whose average size is below this.
 const SMALL_PIECE: usize = 16 << 10;
 
-/// What belongs in [`AppendFrame::crc`].
+/// Computes the value of [`AppendFrame::crc`].
 fn checksum(head: AppendFrame, aux: &[u8]) -> u32 {
     crc32c::crc32c_append(
         crc32c::crc32c(&AppendFrame { crc: 0, ..head }.to_bytes()),
@@ -29,45 +31,46 @@ fn checksum(head: AppendFrame, aux: &[u8]) -> u32 {
     )
 }
 
-/// Why a stream gives no further frame.
+/// An error from reading the next frame on a stream.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum StreamError {
     /// The stream or connection ended.
     #[error(transparent)]
     Net(#[from] NetError),
-    /// The bytes are not a frame, or one over its caps.
+    /// The data is not a valid frame, or the frame exceeds its size limits.
     #[error("malformed frame: {0}")]
     Malformed(DecodeError),
-    /// Head and `aux` do not match their checksum.
+    /// The header and `aux` do not match their checksum.
     #[error("frame {sequence}: head and aux have CRC32C {found:#010x}, but carry {carried:#010x}")]
     Checksum {
-        /// The frame's number, as it carries it.
+        /// The sequence number in the frame's header.
         sequence: u64,
-        /// The checksum computed.
+        /// The computed checksum.
         found: u32,
-        /// The checksum carried.
+        /// The checksum in the frame's header.
         carried: u32,
     },
-    /// A frame is missing or repeated.
+    /// A frame is missing or duplicated.
     #[error("frame {found} came where frame {expected} was due")]
     Sequence {
-        /// The number due.
+        /// The expected sequence number.
         expected: u64,
-        /// The number found.
+        /// The sequence number received.
         found: u64,
     },
-    /// The stream was ended inside a frame.
+    /// The stream ended in the middle of a frame.
     #[error("the stream ended inside frame {sequence}")]
     Truncated {
-        /// The frame's number.
+        /// The sequence number of the incomplete frame.
         sequence: u64,
     },
 }
 
-/// Opens an append stream. Prelude and header leave with the first write.
+/// Opens an append stream. The prelude and header are sent in the first write.
 ///
 /// # Errors
-/// The connection's or the stream's; [`NetErrorKind::Closed`] when the header is over [`STREAM_HEADER_CAP`].
+/// Fails if the connection or stream fails. Returns [`NetErrorKind::Closed`] if the header exceeds
+/// [`STREAM_HEADER_CAP`].
 pub async fn open_append<C: Conn, H: Wire>(
     conn: &C,
     protocol: ProtocolId,
@@ -98,7 +101,8 @@ pub(crate) async fn open<C: Conn, H: Wire>(
         header.map_err(|missing| NetError::new(NetErrorKind::Incompatible, missing.to_string()))?;
     let length = header.len() - 4;
     if length > STREAM_HEADER_CAP {
-        // No panic: parts of it may come from a client, such as the nodes behind the next one.
+        // This must not panic, because parts of the header, such as the downstream nodes, can come
+        // from a client.
         return Err(NetError::new(
             NetErrorKind::Closed,
             format!(
@@ -112,7 +116,7 @@ pub(crate) async fn open<C: Conn, H: Wire>(
     Ok((send, recv))
 }
 
-/// Sends frames. Dropped without [`AppendSender::finish`], it resets the stream.
+/// Sends frames. Dropping it without calling [`AppendSender::finish`] resets the stream.
 pub struct AppendSender<C: Conn> {
     send: C::Send,
     version: FormatVersion,
@@ -132,16 +136,17 @@ impl<C: Conn> AppendSender<C> {
         }
     }
 
-    /// Sends one frame and returns its sequence number. Payload pieces are passed on without a copy;
-    /// empty ones are left in `payload`. Waits for the receiver's credit. Not
-    /// cancel-safe: if it is dropped half-way, the stream is unusable.
+    /// Sends one frame and returns its sequence number, waiting for flow control credit if
+    /// necessary. The pieces in `payload` are moved out without copying and replaced with empty
+    /// ones. This method is not cancel safe: dropping the future partway through leaves the stream
+    /// unusable.
     ///
     /// # Errors
-    /// [`NetErrorKind::Reset`] when the receiver stopped the stream (its code gives the reason, see
-    /// [`crate::code`]), otherwise that of the connection.
+    /// Returns [`NetErrorKind::Reset`] if the receiver stopped the stream, with a [`crate::code`]
+    /// that gives the reason. Otherwise returns the connection's error.
     ///
     /// # Panics
-    /// When `aux` or the payload is over its cap.
+    /// Panics if `aux` or the payload exceeds its size limit.
     pub async fn send(
         &mut self,
         kind: FrameKind,
@@ -177,7 +182,7 @@ impl<C: Conn> AppendSender<C> {
         Ok(sequence)
     }
 
-    /// The version that both sides speak: that of what is encoded in `aux`.
+    /// The negotiated format version, which also applies to values encoded in `aux`.
     #[must_use]
     pub fn version(&self) -> FormatVersion {
         self.version
@@ -189,34 +194,36 @@ impl<C: Conn> AppendSender<C> {
         self.next_sequence
     }
 
-    /// No frame follows. What was sent is still delivered.
+    /// Ends the stream. Frames that were already sent are still delivered.
     pub fn finish(&mut self) {
         self.send.finish();
     }
 
-    /// Gives the stream up; what is not delivered yet is discarded.
+    /// Aborts the stream, discarding any undelivered data.
     pub fn reset(&mut self, code: u64) {
         self.send.reset(code);
     }
 
-    /// Payload bytes sent.
+    /// The number of payload bytes sent so far.
     #[must_use]
     pub fn payload_bytes(&self) -> u64 {
         self.payload_bytes
     }
 }
 
-/// Reads acknowledgements.
+/// Reads acknowledgments.
 pub struct AckReceiver<C: Conn> {
     reader: Reader<C::Recv>,
     version: FormatVersion,
 }
 
 impl<C: Conn> AckReceiver<C> {
-    /// The next acknowledgement; `None` when the receiver ended them. Cancel-safe.
+    /// Returns the next acknowledgment, or `None` once the receiver has finished sending them. This
+    /// method is cancel safe.
     ///
     /// # Errors
-    /// The stream's; [`NetErrorKind::Lost`] for bytes that are no acknowledgement.
+    /// Fails if the stream fails. Returns [`NetErrorKind::Lost`] if the acknowledgment is
+    /// malformed.
     pub async fn next(&mut self) -> Result<Option<Ack>, NetError> {
         match read_prefixed(&mut self.reader, "ack", STREAM_HEADER_CAP).await {
             Ok(None) => Ok(None),
@@ -237,7 +244,7 @@ pub(crate) fn malformed(what: &str, error: &dyn std::error::Error) -> NetError {
     )
 }
 
-/// An append stream a peer opened.
+/// An append stream opened by a peer.
 pub struct AppendReceiver<C: Conn> {
     pub(crate) version: FormatVersion,
     pub(crate) refusals: Refusals,
@@ -247,21 +254,21 @@ pub struct AppendReceiver<C: Conn> {
 }
 
 impl<C: Conn> AppendReceiver<C> {
-    /// The version that both sides speak.
+    /// The negotiated format version.
     #[must_use]
     pub fn version(&self) -> FormatVersion {
         self.version
     }
 
-    /// The header, which is of the protocol's type.
+    /// Decodes the header as `H`, the protocol's header type.
     ///
     /// # Errors
-    /// [`DecodeError`].
+    /// Returns a [`DecodeError`] if the header is malformed.
     pub fn header<H: Wire>(&self) -> Result<H, DecodeError> {
         hadal_proto::decode(self.header.clone(), self.version)
     }
 
-    /// Frames in, acknowledgements out.
+    /// Splits the stream into a frame receiver and an acknowledgment sender.
     #[must_use]
     pub fn into_parts(self) -> (FrameReceiver<C>, AckSender<C>) {
         (
@@ -275,7 +282,8 @@ impl<C: Conn> AppendReceiver<C> {
         )
     }
 
-    /// Refuses the stream at once: the opener sees the code at its next write and on its acks.
+    /// Rejects the stream immediately. The peer sees the error code the next time it writes a frame
+    /// or reads an ack.
     pub fn refuse(mut self, class: hadal_proto::FaultClass) {
         let code = crate::code::of(class);
         self.reader.stop(code);
@@ -283,22 +291,22 @@ impl<C: Conn> AppendReceiver<C> {
     }
 }
 
-/// One frame: its head, its `aux`, and the payload in the pieces that the transport delivered. These are slices of
-/// larger receive buffers: copy them soon rather than collect them.
+/// A frame's header, `aux` and payload. The payload is in the pieces that the transport delivered.
+/// These are slices of larger receive buffers, so copy them promptly instead of holding on to them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Frame {
-    /// The head, its checksum verified.
+    /// The header, whose checksum has been verified.
     pub head: AppendFrame,
-    /// Checksums of the payload, or the head of a batch.
+    /// The payload's checksums, or a batch header.
     pub aux: Bytes,
-    /// The payload, unaligned, in order.
+    /// The pieces of the payload, in order and with no particular alignment.
     pub payload: Vec<Bytes>,
 }
 
 impl Frame {
-    /// Copies a payload that came in many datagrams into one piece. Call it before forwarding: for
-    /// each datagram that it sends, quinn walks along all unacknowledged pieces, and with thousands
-    /// of them that costs ten times as much as the copy.
+    /// Copies a payload that arrived in many datagrams into one piece. Call this before forwarding
+    /// a frame. For each datagram it sends, quinn scans all unacknowledged pieces, and with
+    /// thousands of pieces that costs ten times as much as the copy.
     pub fn join_small_pieces(&mut self) {
         let (pieces, length) = (self.payload.len(), self.head.payload_length as usize);
         if pieces > 2 && length / pieces < SMALL_PIECE {
@@ -307,7 +315,7 @@ impl Frame {
     }
 }
 
-/// Reads frames. Dropped before the end, it stops the sender.
+/// Reads frames. Dropping it before the end of the stream stops the sender.
 pub struct FrameReceiver<C: Conn> {
     reader: Reader<C::Recv>,
     version: FormatVersion,
@@ -323,12 +331,12 @@ impl<C: Conn> FrameReceiver<C> {
         }
     }
 
-    /// The next frame; `None` at the end of the stream (which is orderly only after a
-    /// [`FrameKind::Finish`]). Caps, checksum and sequence are verified; after an error the stream gives
-    /// nothing more of use. Cancel-safe.
+    /// Returns the next frame after verifying its size limits, checksum and sequence number.
+    /// Returns `None` at the end of the stream, which is a clean end only after a
+    /// [`FrameKind::Finish`]. This method is cancel safe.
     ///
     /// # Errors
-    /// [`StreamError`].
+    /// After a [`StreamError`], the stream is unusable.
     pub async fn next(&mut self) -> Result<Option<Frame>, StreamError> {
         let reader = &mut self.reader;
         if !reader.fill(APPEND_HEAD_LEN).await? {
@@ -373,26 +381,27 @@ impl<C: Conn> FrameReceiver<C> {
         }))
     }
 
-    /// The version that both sides speak: that of what is encoded in [`Frame::aux`].
+    /// The negotiated format version, which also applies to values encoded in [`Frame::aux`].
     #[must_use]
     pub fn version(&self) -> FormatVersion {
         self.version
     }
 
-    /// Tells the sender to stop: its next write fails with `code`.
+    /// Tells the sender to stop. Its next write fails with `code`.
     pub fn stop(&mut self, code: u64) {
         self.reader.stop(code);
     }
 
-    /// Bytes that were joined because the sender's pieces were too small to hold one by one. None from an honest
-    /// sender.
+    /// The number of bytes that were copied because the sender's pieces were too small to keep
+    /// separately. Always zero for a well-behaved sender.
     #[must_use]
     pub fn payload_bytes_copied(&self) -> u64 {
         self.reader.joined()
     }
 }
 
-/// Sends acknowledgements. Dropped without [`AckSender::finish`], it resets them.
+/// Sends acknowledgments. Dropping it without calling [`AckSender::finish`] resets the
+/// acknowledgment stream.
 pub struct AckSender<C: Conn> {
     send: C::Send,
     version: FormatVersion,
@@ -401,12 +410,12 @@ pub struct AckSender<C: Conn> {
 }
 
 impl<C: Conn> AckSender<C> {
-    /// Sends one. Not cancel-safe.
+    /// Sends one acknowledgment. This method is not cancel safe.
     ///
     /// # Errors
-    /// The stream's.
+    /// Fails if the stream fails.
     pub async fn send(&mut self, ack: &Ack) -> Result<(), NetError> {
-        // What a node further down the pipeline refused is in its own log.
+        // Log only this node's faults. Downstream nodes log their own.
         if let (Some(fault), None | Some(0)) = (&ack.fault, ack.bad_node) {
             self.refusals.log(fault);
         }
@@ -418,18 +427,19 @@ impl<C: Conn> AckSender<C> {
         self.send.write_chunk(self.scratch.split().freeze()).await
     }
 
-    /// No acknowledgement follows.
+    /// Ends the acknowledgment stream.
     pub fn finish(&mut self) {
         self.send.finish();
     }
 
-    /// Gives the acknowledgements up with a code.
+    /// Aborts the acknowledgment stream with `code`.
     pub fn reset(&mut self, code: u64) {
         self.send.reset(code);
     }
 }
 
-/// Reads `{length u32, value}`. `None` at the end of the stream. Cancel-safe.
+/// Reads `{length u32, value}`, or returns `None` at the end of the stream. This function is cancel
+/// safe.
 pub(crate) async fn read_prefixed<R: RecvStream>(
     reader: &mut Reader<R>,
     what: &'static str,

@@ -1,4 +1,4 @@
-//! Reads the frames of calls and answers. [`hadal_proto::frame::put_call_frame`] writes them.
+//! Reads the request and response frames written by [`hadal_proto::frame::put_call_frame`].
 
 use crate::reader::Reader;
 use bytes::Bytes;
@@ -8,13 +8,14 @@ use hadal_proto::frame::CallHead;
 
 const CALL_HEAD_LEN: usize = size_of::<CallHead>();
 
-/// Why a call frame could not be read.
+/// An error from reading a call frame.
 pub(crate) enum FrameError {
     Net(NetError),
     Malformed(DecodeError),
 }
 
-/// The next call frame, of at most `cap` bytes: id and body. `None` at the end of the stream. Cancel-safe.
+/// Reads the next call frame, which may be at most `cap` bytes, and returns its ID and body.
+/// Returns `None` at the end of the stream. This function is cancel safe.
 pub(crate) async fn read_call_frame<R: RecvStream>(
     reader: &mut Reader<R>,
     cap: usize,

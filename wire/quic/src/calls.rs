@@ -1,4 +1,5 @@
-//! The calling side: many calls in flight over one stream, answered in any order.
+//! The client side of a call stream. Many calls can be in flight on one stream, and responses can
+//! arrive in any order.
 
 use crate::call_frame::{FrameError, read_call_frame};
 use crate::code;
@@ -20,28 +21,30 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use thiserror::Error;
 
-/// Default limit for unanswered calls on one stream. Both sides enforce it: further calls wait.
+/// The default limit on outstanding calls per stream. Both sides enforce it by making further calls
+/// wait.
 pub const CALLS_IN_FLIGHT: usize = 1024;
 
-/// Encoded bytes that may wait for the stream. Above that, new frames wait.
+/// The maximum number of encoded bytes queued for the stream. New frames wait while the queue is
+/// full.
 pub(crate) const QUEUE_BYTES: usize = 4 << 20;
 
-/// Why a call has no answer.
+/// The error returned by a failed call.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum CallError {
-    /// The stream or connection ended; whether the call was carried out is unknown.
+    /// The stream or connection ended. The call may or may not have been executed.
     #[error(transparent)]
     Net(#[from] NetError),
-    /// The peer answered with a fault, or refused the stream with a code that stands for one.
+    /// The peer responded with a fault, or rejected the stream with a code that maps to one.
     #[error("{name}: {0}", name = .0.class.hadoop_name())]
     Fault(Fault),
-    /// The answer is not a message of the protocol.
+    /// The response is not a valid message for this protocol.
     #[error("the answer cannot be decoded: {0}")]
     BadAnswer(DecodeError),
 }
 
 impl CallError {
-    /// The peer's fault, if it is one.
+    /// Returns the peer's fault, if that is what this error is.
     #[must_use]
     pub fn fault(&self) -> Option<&Fault> {
         match self {
@@ -50,8 +53,8 @@ impl CallError {
         }
     }
 
-    /// Whether the same call may succeed a little later, at this or another node. The call may already have been
-    /// executed, so it must be repeated under the same call id.
+    /// Whether the same call may succeed shortly, on this node or another one. The call may already
+    /// have been executed, so a retry must use the same call ID.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match self {
@@ -74,7 +77,8 @@ impl CallError {
     }
 }
 
-/// Makes calls of one protocol to one peer. Clones share the stream, which ends when the last clone is dropped.
+/// Makes calls to one peer using one protocol. Clones share the stream, which ends when the last
+/// clone is dropped.
 pub struct CallClient<P> {
     handle: Arc<Handle>,
     protocol: PhantomData<fn() -> P>,
@@ -96,23 +100,26 @@ impl<P> std::fmt::Debug for CallClient<P> {
 }
 
 impl<P: Protocol> CallClient<P> {
-    /// Opens a call stream with at most [`CALLS_IN_FLIGHT`] unanswered calls. The second value is a future that moves
-    /// the bytes: spawn it, or poll it beside the calls. It ends, with the reason, when the stream or connection ends
-    /// or the last clone is dropped. Every pending call then fails with [`CallError::Net`], or with
-    /// [`CallError::Fault`] if the peer refused the stream. Dropping the future also ends the calls.
+    /// Opens a call stream that allows at most [`CALLS_IN_FLIGHT`] outstanding calls. Returns the
+    /// client and a driver future that performs the I/O. Spawn the driver or poll it alongside the
+    /// calls.
+    ///
+    /// The driver completes with the reason when the stream or connection ends or the last client
+    /// is dropped. Pending calls then fail with [`CallError::Net`], or with [`CallError::Fault`] if
+    /// the peer rejected the stream. Dropping the driver also fails all pending calls.
     ///
     /// # Errors
-    /// Those of the connection, if it ends before there is room for a stream.
+    /// Fails if the connection ends before a stream can be opened.
     pub async fn open<C: Conn>(
         conn: &C,
     ) -> Result<(Self, impl Future<Output = NetError> + use<P, C>), NetError> {
         Self::open_with(conn, CALLS_IN_FLIGHT).await
     }
 
-    /// As [`CallClient::open`], with at most `in_flight` unanswered calls.
+    /// Like [`CallClient::open`], but allows at most `in_flight` outstanding calls.
     ///
     /// # Errors
-    /// As [`CallClient::open`].
+    /// See [`CallClient::open`].
     pub async fn open_with<C: Conn>(
         conn: &C,
         in_flight: usize,
@@ -141,10 +148,10 @@ impl<P: Protocol> CallClient<P> {
         Ok((client, driver))
     }
 
-    /// Connects to a peer and opens a call stream. The rest is as with [`CallClient::open`].
+    /// Connects to a peer and opens a call stream as [`CallClient::open`] does.
     ///
     /// # Errors
-    /// Why there is no connection, or no room for a stream on it.
+    /// Fails if the connection cannot be established or a stream cannot be opened on it.
     pub async fn dial<N: Net>(
         net: &N,
         address: SocketAddr,
@@ -155,10 +162,10 @@ impl<P: Protocol> CallClient<P> {
         Ok((conn, client, driver))
     }
 
-    /// Makes a single call, on a stream of its own.
+    /// Makes a single call on a new stream.
     ///
     /// # Errors
-    /// [`CallError`].
+    /// Returns a [`CallError`] if the call fails.
     pub async fn call_once<C: Conn>(
         conn: &C,
         request: &P::Request,
@@ -166,16 +173,16 @@ impl<P: Protocol> CallClient<P> {
         let (client, driver) = Self::open(conn).await?;
         match select(pin!(client.call(request)), pin!(driver)).await {
             Either::Left((answer, _)) => answer,
-            // The stream ended. The call knows why.
+            // The stream ended, and the call will report why.
             Either::Right((_, call)) => call.await,
         }
     }
 
-    /// Makes one call. Waits while too many are unanswered. A dropped call keeps its place until its answer arrives,
-    /// because the peer still works on it.
+    /// Makes a call, waiting if too many are outstanding. A canceled call keeps its slot until the
+    /// response arrives, because the peer is still working on it.
     ///
     /// # Errors
-    /// [`CallError`].
+    /// Returns a [`CallError`] if the call fails.
     pub async fn call(&self, request: &P::Request) -> Result<P::Response, CallError> {
         let shared = &self.handle.shared;
         let mut admission = Admission {
@@ -195,19 +202,19 @@ impl<P: Protocol> CallClient<P> {
         }
     }
 
-    /// The version that both sides speak.
+    /// The negotiated format version.
     #[must_use]
     pub fn version(&self) -> FormatVersion {
         self.handle.shared.version
     }
 
-    /// Whether the stream has ended: every further call fails at once.
+    /// Whether the stream has ended, in which case all further calls fail immediately.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.handle.shared.lock().ended.is_some()
     }
 
-    /// Calls sent and not answered yet, at this moment.
+    /// The number of calls that are currently awaiting a response.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.handle.shared.lock().used
@@ -237,25 +244,25 @@ struct Shared {
 #[derive(Default)]
 struct State {
     slots: Vec<Slot>,
-    /// Indices of the slots without a call.
+    /// The indices of unused slots.
     free: Vec<u32>,
-    /// Slots with a call.
+    /// The number of slots in use.
     used: usize,
-    /// Encoded frames, which the writer takes all at once.
+    /// Encoded frames, which the writer takes as one batch.
     queue: Vec<u8>,
-    /// The writer, while the queue is empty.
+    /// The writer's waker, set while the queue is empty.
     writer: Option<Waker>,
-    /// Calls that wait for room, by ticket: in order of arrival.
+    /// Calls that are waiting for room, keyed by ticket so that they are admitted in arrival order.
     waiting: BTreeMap<u64, Waker>,
     next_ticket: u64,
-    /// The last [`CallClient`] was dropped.
+    /// Whether the last [`CallClient`] has been dropped.
     deserted: bool,
     /// Why the stream ended, once it has.
     ended: Option<NetError>,
 }
 
-/// One call in flight. Its id on the wire consists of generation and index, so a late answer never reaches a newer
-/// call in the same slot.
+/// A call in flight. Its wire ID combines the slot's generation and index, so a late response can
+/// never reach a newer call in the same slot.
 struct Slot {
     generation: u32,
     progress: Progress,
@@ -265,7 +272,8 @@ enum Progress {
     Free,
     Waiting(Option<Waker>),
     Answered(Bytes),
-    /// The caller gave up. The slot stays taken until the answer arrives, because the peer still works on the call.
+    /// The caller stopped waiting. The slot stays in use until the response arrives, because the
+    /// peer is still working on the call.
     Abandoned,
 }
 
@@ -291,7 +299,7 @@ impl Shared {
         Poll::Pending
     }
 
-    /// Hands an answer to its call. Returns `false` for an id that is not in flight.
+    /// Delivers a response to its call. Returns `false` if no call with that ID is in flight.
     fn answered(&self, id: u64, body: Bytes) -> bool {
         let index = id as u32;
         let generation = (id >> 32) as u32;
@@ -340,7 +348,7 @@ impl Shared {
 }
 
 impl State {
-    /// Frees a slot, and returns the waker of the next waiting call.
+    /// Frees a slot and returns the waker of the next waiting call.
     fn release(&mut self, index: u32) -> Option<Waker> {
         let slot = &mut self.slots[index as usize];
         slot.progress = Progress::Free;
@@ -354,7 +362,7 @@ impl State {
         self.used < in_flight && self.queue.len() < QUEUE_BYTES
     }
 
-    /// The next waiting call, if there is room for it.
+    /// Returns the waker of the next waiting call, if there is room for it.
     fn next_admissible(&mut self, in_flight: usize) -> Option<Waker> {
         if !self.has_room(in_flight) {
             return None;
@@ -386,12 +394,12 @@ fn wake(waker: Option<Waker>) {
 /// A call waiting to be sent.
 struct Admission<'a> {
     shared: &'a Shared,
-    /// Its place in the queue, once it had to wait.
+    /// The call's place in the wait queue, assigned the first time it has to wait.
     ticket: Option<u64>,
 }
 
 impl Admission<'_> {
-    /// `cap` is the most bytes that the request may take.
+    /// Tries to enqueue the request, which may be at most `cap` bytes when encoded.
     fn poll<T: Wire>(
         &mut self,
         cx: &Context<'_>,
@@ -421,7 +429,7 @@ impl Admission<'_> {
         let start = state.queue.len();
         let version = self.shared.version;
         let put = put_call_frame(&mut state.queue, version, id, |out| request.encode(out));
-        // The frame without its first field, the length.
+        // The frame length, excluding the length field itself.
         let length = state.queue.len() - start - 4;
         let unfit = match put {
             Err(missing) => Some(Fault::from(missing)),
@@ -443,7 +451,8 @@ impl Admission<'_> {
         if let Some(ticket) = self.ticket.take() {
             state.waiting.remove(&ticket);
         }
-        // The next call may have room, too: one batch taken by the writer makes room for many.
+        // There may be room for the next call too, since each batch that the writer takes frees up
+        // space for many.
         let next = state.next_admissible(self.shared.in_flight);
         let writer = state.writer.take();
         drop(state);
@@ -457,7 +466,8 @@ impl Drop for Admission<'_> {
     fn drop(&mut self) {
         let Some(ticket) = self.ticket else { return };
         let mut state = self.shared.lock();
-        // No longer queued: this call was woken for room that it now leaves to the next one.
+        // If this call is no longer queued, it was already woken. Pass the wakeup on to the next
+        // call.
         let next = if state.waiting.remove(&ticket).is_none() {
             state.waiting.pop_first().map(|(_, waker)| waker)
         } else {
@@ -468,7 +478,7 @@ impl Drop for Admission<'_> {
     }
 }
 
-/// A call on its way.
+/// A call that is awaiting its response.
 struct Pending<'a> {
     shared: &'a Shared,
     id: Option<u64>,
@@ -515,7 +525,7 @@ impl Drop for Pending<'_> {
     }
 }
 
-/// Ends the calls if the driver is dropped before its end.
+/// Fails all pending calls if the driver is dropped before it completes.
 struct EndOnDrop(Arc<Shared>);
 
 impl Drop for EndOnDrop {

@@ -1,4 +1,4 @@
-//! Role and name in a certificate.
+//! Extracts the role and name from a certificate.
 
 use hadal_types::{Principal, Role};
 use rustls_pki_types::CertificateDer;
@@ -6,12 +6,13 @@ use std::net::IpAddr;
 use thiserror::Error;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-/// The DNS name every certificate of a role carries, and by which a dialler checks the role.
+/// Returns the DNS name that every certificate for `role` carries. A dialer uses it to verify the
+/// peer's role.
 pub(crate) fn role_name(role: Role) -> String {
     format!("{role}.hadal")
 }
 
-/// Why a certificate, though issued by the cluster's CA, names no principal.
+/// The reason a certificate issued by the cluster's CA does not identify a principal.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub(crate) enum NoPrincipal {
     #[error("it cannot be parsed: {0}")]
@@ -31,13 +32,13 @@ pub(crate) enum NoPrincipal {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Holder {
     pub(crate) principal: Principal,
-    /// Validity, in seconds since 1970.
+    /// The validity period, in seconds since the Unix epoch.
     pub(crate) not_before_s: i64,
     pub(crate) not_after_s: i64,
 }
 
-/// Reads role (organizational unit) and name (common name) from a certificate. The caller must have verified the
-/// certificate chain.
+/// Reads the role (organizational unit) and name (common name) from a certificate. The caller must
+/// have verified the certificate chain.
 pub(crate) fn holder(certificate: &CertificateDer<'_>) -> Result<Holder, NoPrincipal> {
     let (_, parsed) = X509Certificate::from_der(certificate)
         .map_err(|error| NoPrincipal::Unparsable(error.to_string()))?;
@@ -81,18 +82,18 @@ pub(crate) fn holder(certificate: &CertificateDer<'_>) -> Result<Holder, NoPrinc
 
 /// What a CA needs to know about a certificate that it issued.
 pub(crate) struct Details {
-    /// Without leading zeros.
+    /// The serial number, without leading zeros.
     pub(crate) serial: Vec<u8>,
-    /// The issuer's name, as encoded.
+    /// The DER-encoded issuer name.
     pub(crate) issuer: Vec<u8>,
-    /// Its own name, as encoded.
+    /// The DER-encoded subject name.
     pub(crate) subject: Vec<u8>,
     pub(crate) public_key: Vec<u8>,
-    /// DNS names and addresses that it is valid for.
+    /// The DNS names and addresses that the certificate is valid for.
     pub(crate) names: Vec<String>,
 }
 
-/// Reads the details of a certificate. On an error, returns what the parser said.
+/// Reads a certificate's details. On failure, returns the parser's error message.
 pub(crate) fn details(certificate: &CertificateDer<'_>) -> Result<Details, String> {
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(|error| error.to_string())?;
     let names = parsed
@@ -119,7 +120,7 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
         .ok()
 }
 
-/// A serial number without leading zeros, which may or may not be written.
+/// Strips the leading zeros from a serial number, since encodings may or may not include them.
 pub(crate) fn without_zeros(serial: &[u8]) -> &[u8] {
     let zeros = serial.iter().take_while(|byte| **byte == 0).count();
     &serial[zeros..]

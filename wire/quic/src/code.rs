@@ -1,32 +1,35 @@
-//! Error codes with which streams are reset and stopped.
+//! Error codes for resetting and stopping streams.
 //!
-//! A code is [`BASE`] plus the tag of a [`FaultClass`]. So the other side learns the reason of a refusal from the
-//! reset alone.
+//! A code is [`BASE`] plus the tag of a [`FaultClass`], so the reset alone tells the peer why its
+//! stream was rejected.
 
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{FormatRange, FormatVersion};
 
-/// `H` in the high byte distinguishes Hadal's codes from those of other programs.
+/// The `H` in the high byte distinguishes Hadal's codes from those of other programs.
 pub const BASE: u64 = 0x4800;
 
-/// The stream was given up without a reason: one of its halves was dropped.
+/// The stream was aborted without a reason because one of its halves was dropped.
 pub const DROPPED: u64 = BASE + 0xff;
 
-/// The connection was ended in an orderly way.
+/// The connection was closed gracefully.
 pub const CLOSED: u64 = 0;
 
-/// The connection was refused: the certificate names no role, or not the expected node.
+/// The connection was refused because the certificate has no role or does not belong to the
+/// expected node.
 pub const REFUSED: u64 = BASE + 0xfe;
 
-/// From here on the code says which versions the closing side speaks: there is none that both know.
+/// Marks a close code that means the two sides have no version in common. The low 32 bits hold the
+/// versions that the closing side supports.
 const NO_COMMON_VERSION: u64 = 0x4856_0000_0000;
 
-/// The code with which a connection is closed if there is no common version.
+/// Returns the code for closing a connection when there is no common version.
 pub(crate) fn of_formats(ours: FormatRange) -> u64 {
     NO_COMMON_VERSION | u64::from(ours.oldest.0) << 16 | u64::from(ours.newest.0)
 }
 
-/// What the other side speaks, if it closed the connection because there is no common version.
+/// Returns the versions that the peer supports, if it closed the connection for lack of a common
+/// version.
 pub(crate) fn formats(code: u64) -> Option<FormatRange> {
     let range = u32::try_from(code ^ NO_COMMON_VERSION).ok()?;
     Some(FormatRange {
@@ -35,13 +38,13 @@ pub(crate) fn formats(code: u64) -> Option<FormatRange> {
     })
 }
 
-/// The code for a class of fault.
+/// Returns the code for a fault class.
 #[must_use]
 pub fn of(class: FaultClass) -> u64 {
     BASE + u64::from(class.tag())
 }
 
-/// The class of fault a code stands for, if it stands for one.
+/// Returns the fault class that a code represents, if any.
 #[must_use]
 pub fn class(code: u64) -> Option<FaultClass> {
     let tag = u8::try_from(code.checked_sub(BASE)?).ok()?;
@@ -49,7 +52,8 @@ pub fn class(code: u64) -> Option<FaultClass> {
     hadal_proto::decode(tag, FormatVersion::NEWEST).ok()
 }
 
-/// The fault a refused stream stands for, when its code is one of ours.
+/// Converts a rejected stream's code to a fault, or returns `None` if the code does not represent
+/// one.
 #[must_use]
 pub fn fault(code: u64, detail: &str) -> Option<Fault> {
     let class = class(code)?;

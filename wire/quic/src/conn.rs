@@ -1,4 +1,4 @@
-//! [`hadal_env::Conn`] and its streams over quinn.
+//! Implements [`hadal_env::Conn`] and its streams on top of quinn.
 
 use crate::certificate::Holder;
 use crate::code;
@@ -17,32 +17,33 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime};
 
-/// QUIC error codes from here on carry a TLS alert in their low byte (RFC 9001, 4.8).
+/// QUIC error codes in this range carry a TLS alert in their low byte (RFC 9001, 4.8).
 const CRYPTO_ERRORS: std::ops::Range<u64> = 0x100..0x200;
 
-/// The receive window of a connection with a node: more than all its streams can fill. Otherwise a few unread streams would stop all
-/// others, and pipelines that cross the same DataNodes in different orders could wait for each other for ever.
+/// The receive window for a connection to a node, which is larger than all of its streams can fill.
+/// Otherwise, a few unread streams could stall all the others, and pipelines that cross the same
+/// DataNodes in different orders could deadlock.
 const NODE_WINDOW: u64 = 1 << 40;
 
 #[derive(Clone, Debug)]
 pub(crate) struct NetworkConn(Arc<ConnectionInner>);
 
-/// What a connection's clones and streams share.
+/// The state shared by a connection's clones and streams.
 pub(crate) struct ConnectionInner {
     connection: Connection,
-    /// Named in errors.
+    /// The peer's identity, which error messages include.
     principal: Principal,
     addr: SocketAddr,
     version: FormatVersion,
-    /// When the peer's certificate expires, in seconds since 1970.
+    /// When the peer's certificate expires, in seconds since the Unix epoch.
     not_after_s: i64,
-    /// The credentials that accepted it.
+    /// The credentials against which the peer's certificate was last verified.
     accepted_by: Mutex<Arc<Credentials>>,
-    /// That of its endpoint.
+    /// The endpoint's rate limit for logging rejections.
     refusal_limit: Arc<LogLimit>,
-    /// The packets sent and lost that [`Self::sample`] has reported.
+    /// The sent and lost packet counts as of the last [`Self::sample`].
     sampled: Mutex<(u64, u64)>,
-    /// Counts the connection of a user.
+    /// Holds this connection's place in the per-user connection count.
     _counted: Option<CountedConnection<Principal>>,
 }
 
@@ -62,8 +63,8 @@ impl ConnectionInner {
         self.error(kind, said)
     }
 
-    /// The peer and the state of the path to it, counting the packets since the last call. `None`
-    /// for users, of whom there can be any number, and for closed connections.
+    /// Returns the peer and its path statistics, with packet counts since the previous call.
+    /// Returns `None` for closed connections and for users, whose number is unbounded.
     pub(crate) fn sample(&self) -> Option<(&Principal, PathStats)> {
         if is_user(&self.principal) || self.connection.is_closed() {
             return None;
@@ -81,7 +82,8 @@ impl ConnectionInner {
         Some((&self.principal, stats))
     }
 
-    /// Why the peer would be refused if it dialled now; `None` if it would be accepted.
+    /// Returns the reason the peer would be rejected if it connected now, or `None` if it would be
+    /// accepted.
     pub(crate) fn refusal(
         &self,
         credentials: &Arc<Credentials>,
@@ -91,7 +93,8 @@ impl ConnectionInner {
             .accepted_by
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        // Certificates are verified again only when something changed: this takes a while for thousands of peers.
+        // Verifying thousands of peers is slow, so skip it unless the credentials have changed or
+        // the certificate has expired.
         if self.not_after_s >= seconds(now) && Arc::ptr_eq(&accepted_by, credentials) {
             return None;
         }
@@ -102,7 +105,7 @@ impl ConnectionInner {
         refusal
     }
 
-    /// Closes the connection because of a [`ConnectionInner::refusal`].
+    /// Closes the connection with the error returned by [`ConnectionInner::refusal`].
     pub(crate) fn end(&self, refusal: &rustls::Error) {
         let Self {
             principal, addr, ..
@@ -121,14 +124,14 @@ pub(crate) fn is_user(peer: &Principal) -> bool {
     matches!(peer.role, Role::Client | Role::Admin)
 }
 
-/// The certificates that the peer presented, its own first.
+/// Returns the peer's certificate chain, leaf first.
 pub(crate) fn certificates(connection: &Connection) -> Vec<CertificateDer<'static>> {
     let chain = connection.inspect(|it| it.crypto_session().peer_identity());
     let chain = chain.and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
     chain.map(|chain| *chain).unwrap_or_default()
 }
 
-/// Classifies the end of a connection. `silent` is the kind for a peer that does not answer.
+/// Classifies a connection error. `silent` is the kind to use if the peer did not respond.
 pub(crate) fn classify(error: &ConnectionError, silent: NetErrorKind) -> (NetErrorKind, String) {
     match error {
         ConnectionError::TransportError(error) => {
@@ -144,7 +147,7 @@ pub(crate) fn classify(error: &ConnectionError, silent: NetErrorKind) -> (NetErr
             if CRYPTO_ERRORS.contains(&number) {
                 return tls::explain(number as u8, &said, true);
             }
-            // CONNECTION_REFUSED (RFC 9000, 20.1): an endpoint that has no room.
+            // CONNECTION_REFUSED (RFC 9000, 20.1) means that the endpoint is at capacity.
             let kind = if number == 2 {
                 NetErrorKind::Unreachable
             } else {

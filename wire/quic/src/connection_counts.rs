@@ -1,13 +1,14 @@
-//! How many connections each user or host has open here. Each takes memory, so nobody may have any number.
+//! Tracks how many connections each user or host has open. Connections use memory, so the number
+//! must be limited.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Who has connections open, and how many. `K` says who counts as one: a user, or a host.
+/// The number of open connections per owner. `K` identifies the owner, such as a user or a host.
 pub struct ConnectionCounts<K>(Arc<Mutex<HashMap<K, usize>>>);
 
-/// Counts one connection until it is dropped.
+/// A guard that counts one connection until it is dropped.
 pub struct CountedConnection<K: Eq + Hash> {
     counts: ConnectionCounts<K>,
     owner: K,
@@ -26,7 +27,8 @@ impl<K> ConnectionCounts<K> {
 }
 
 impl<K: Clone + Eq + Hash> ConnectionCounts<K> {
-    /// Counts one more connection of `owner`. `None` if it has `most` already.
+    /// Counts a new connection for `owner`, or returns `None` if `owner` already has `most`
+    /// connections.
     #[must_use]
     pub fn admit(&self, owner: K, most: usize) -> Option<CountedConnection<K>> {
         let mut counts = self.lock();

@@ -1,5 +1,5 @@
-//! The open connections of an identity. TLS looks at a certificate only when a connection is made, and nodes stay connected
-//! for months. So it is looked at again here.
+//! Tracks an identity's open connections. TLS checks a certificate only during the handshake, but
+//! nodes stay connected for months, so this module rechecks certificates on open connections.
 
 use crate::conn::{ConnectionInner, NetworkConn};
 use crate::credentials::Credentials;
@@ -11,15 +11,16 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
-/// Pause between two connections that are ended, if there is time for it. A NameNode must not lose all JournalNodes at once.
+/// The delay between closing one connection and the next, time permitting. A NameNode must not lose
+/// all of its JournalNodes at once.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The time in which all of them are ended.
+/// The maximum total time to spend closing connections.
 const LONGEST: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(crate) struct Connections {
     all: Mutex<Vec<Weak<ConnectionInner>>>,
-    /// The last result of [`Self::paths`], whose counters the next one continues.
+    /// The previous result of [`Self::paths`], from which the next call continues counting.
     paths: Mutex<BTreeMap<Principal, PathStats>>,
 }
 
@@ -28,7 +29,7 @@ impl Connections {
         let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() == all.capacity() {
             all.retain(|connection| connection.strong_count() > 0);
-            // Room for as many again, so that this is rare.
+            // Reserve room for the live count to double, so that this cleanup is rare.
             let alive = all.len();
             all.reserve(alive + 1);
         }
@@ -63,7 +64,7 @@ impl Connections {
         paths
     }
 
-    /// Ends the connections whose peers would be refused now.
+    /// Closes the connections whose peers would now be rejected.
     pub(crate) fn end_refused(&self, credentials: &Arc<Credentials>, now: SystemTime) {
         let refused = self.snapshot().into_iter().filter_map(|connection| {
             let reason = connection.upgrade()?.refusal(credentials, now)?;

@@ -1,4 +1,5 @@
-//! What an identity consists of at one time: its certificate and key, the CAs it trusts, and what they revoked.
+//! A snapshot of an identity: its certificate and key, the CAs it trusts, and their revocation
+//! lists.
 
 use crate::certificate::{NoPrincipal, holder};
 use crate::pki::CRL_FILE;
@@ -18,38 +19,40 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use thiserror::Error;
 
-/// Largest file that is read, in bytes. It holds a few certificates, or some ten thousand revoked serial numbers.
+/// The maximum number of bytes read from a file. This is enough for a few certificates or tens of
+/// thousands of revoked serial numbers.
 const FILE_CAP: u64 = 1 << 20;
-/// Pause before files are read again that do not fit each other: `hadal tls renew` replaces one after the other.
+/// How long to wait before rereading inconsistent files, since `hadal tls renew` replaces them one
+/// at a time.
 const REPLACED_IN: Duration = Duration::from_millis(100);
 
-/// Why an identity cannot be used. Each names the file and the remedy.
+/// An error that makes an identity unusable. Each message names the file and the remedy.
 #[derive(Debug, Error)]
 pub enum IdentityError {
     /// A file could not be read.
     #[error("cannot read {path}: {source}; check the path and that this user may read it")]
     Read {
-        /// The file.
+        /// The path of the unreadable file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A file does not hold what it should.
+    /// A file does not have the expected contents.
     #[error("{path} holds no {what} in PEM: {detail}")]
     Pem {
-        /// The file.
+        /// The path of the invalid file.
         path: PathBuf,
-        /// What it should hold.
+        /// What the file should contain.
         what: &'static str,
-        /// What the parser said.
+        /// The parser's error message.
         detail: String,
     },
     /// The certificate has expired.
     #[error("{path} expired {expired_s} s ago: issue a new certificate with `hadal tls renew`")]
     Expired {
-        /// The certificate's file.
+        /// The path of the certificate.
         path: PathBuf,
-        /// Seconds since it expired.
+        /// Seconds since the certificate expired.
         expired_s: u64,
     },
     /// The certificate is not valid yet.
@@ -57,62 +60,62 @@ pub enum IdentityError {
         "{path} is not valid for another {wait_s} s: set this machine's clock, or issue a certificate that begins earlier"
     )]
     NotYetValid {
-        /// The certificate's file.
+        /// The path of the certificate.
         path: PathBuf,
-        /// Seconds until it is valid.
+        /// Seconds until the certificate becomes valid.
         wait_s: u64,
     },
     /// The CA revoked the certificate.
     #[error("{path} was revoked: issue a new certificate with `hadal tls renew`")]
     Revoked {
-        /// The certificate's file.
+        /// The path of the certificate.
         path: PathBuf,
     },
-    /// Another CA issued the certificate.
+    /// The certificate was issued by a different CA.
     #[error(
         "{path} was not issued by the CA in {ca_path}: use the CA of this cluster, or issue the certificate again with it"
     )]
     ForeignCa {
-        /// The certificate's file.
+        /// The path of the certificate.
         path: PathBuf,
-        /// The CA's file.
+        /// The path of the CA certificate.
         ca_path: PathBuf,
     },
-    /// The certificate names no role and name.
+    /// The certificate does not specify a role and name.
     #[error("{path} says not who its holder is: {detail}; issue it with `hadal tls issue`")]
     NoPrincipal {
-        /// The certificate's file.
+        /// The path of the certificate.
         path: PathBuf,
-        /// What is missing.
+        /// What the certificate is missing.
         detail: String,
     },
-    /// The new certificate is of somebody else.
+    /// The new certificate belongs to a different principal.
     #[error("the new certificate is of {found}, and not of {wanted}: the files were mixed up")]
     OtherHolder {
-        /// Whose it is.
+        /// The principal in the new certificate.
         found: Principal,
-        /// Whose it should be.
+        /// The principal that this identity has.
         wanted: Principal,
     },
-    /// The key does not belong to the certificate.
+    /// The private key does not match the certificate.
     #[error("{key_path} is not the private key of {path}: the files were mixed up")]
     KeyMismatch {
-        /// The certificate's file.
+        /// The path of the certificate.
         path: PathBuf,
-        /// The key's file.
+        /// The path of the private key.
         key_path: PathBuf,
     },
-    /// Something else that TLS does not accept.
+    /// The TLS library rejected the file for some other reason.
     #[error("{path} cannot be used: {detail}")]
     Refused {
-        /// The file.
+        /// The path of the rejected file.
         path: PathBuf,
-        /// What TLS said.
+        /// The TLS library's error message.
         detail: String,
     },
 }
 
-/// The files of an identity. Beside the CA's file may be a list of what the CA revoked.
+/// The paths of an identity's files. A revocation list may be stored next to the CA file.
 #[derive(Clone, Debug)]
 pub(crate) struct Files {
     pub(crate) ca: PathBuf,
@@ -120,7 +123,7 @@ pub(crate) struct Files {
     pub(crate) key: PathBuf,
 }
 
-/// What is in the files.
+/// The contents of an identity's files.
 pub(crate) struct Texts {
     pub(crate) ca: Vec<u8>,
     pub(crate) revoked: Option<Vec<u8>>,
@@ -129,7 +132,7 @@ pub(crate) struct Texts {
 }
 
 impl Texts {
-    /// Differs when the content of a file does.
+    /// Returns a digest that changes whenever any file's contents do.
     pub(crate) fn digest(&self) -> [u8; 32] {
         let mut all = digest::Context::new(&digest::SHA256);
         let revoked = self.revoked.as_deref().unwrap_or_default();
@@ -142,7 +145,8 @@ impl Texts {
     }
 }
 
-/// A certificate with its key, checked against the CAs that are trusted. Never changed: a renewal makes a new one.
+/// A certificate and key that have been verified against the trusted CAs. Immutable: a renewal
+/// creates a new value.
 pub(crate) struct Credentials {
     pub(crate) principal: Principal,
     pub(crate) certified: Arc<CertifiedKey>,
@@ -150,15 +154,16 @@ pub(crate) struct Credentials {
     pub(crate) revoked: Vec<CertificateRevocationListDer<'static>>,
     /// Decides which peers are accepted.
     pub(crate) verifier: Arc<dyn ClientCertVerifier>,
-    /// In seconds since 1970.
+    /// When the certificate expires, in seconds since the Unix epoch.
     pub(crate) not_after_s: i64,
     pub(crate) reset_key: ResetKey,
-    /// [`Texts::digest`] of what it was made of.
+    /// The [`Texts::digest`] of the files that these credentials were loaded from.
     pub(crate) digest: [u8; 32],
 }
 
 impl Credentials {
-    /// Why a peer with these certificates is refused at that time; `None` if it is accepted.
+    /// Returns the reason a peer with this certificate chain would be rejected at time `now`, or
+    /// `None` if it would be accepted.
     pub(crate) fn refusal(
         &self,
         chain: &[CertificateDer<'_>],
@@ -170,13 +175,13 @@ impl Credentials {
     }
 }
 
-/// The time since 1970.
+/// Returns the time since the Unix epoch.
 fn since_1970(now: SystemTime) -> Duration {
     now.duration_since(SystemTime::UNIX_EPOCH)
         .unwrap_or(Duration::ZERO)
 }
 
-/// The time in seconds since 1970.
+/// Converts a time to seconds since the Unix epoch.
 pub(crate) fn seconds(now: SystemTime) -> i64 {
     i64::try_from(since_1970(now).as_secs()).unwrap_or(i64::MAX)
 }
@@ -190,7 +195,7 @@ impl Files {
         self.ca.with_file_name(CRL_FILE)
     }
 
-    /// Reads the files. Blocks on the disk.
+    /// Reads the files, using blocking I/O.
     pub(crate) fn read(&self) -> Result<Texts, IdentityError> {
         Ok(Texts {
             ca: read(&self.ca)?,
@@ -208,11 +213,11 @@ impl Files {
         })
     }
 
-    /// Reads and checks the files, as seen at the wall-clock time `now`. Blocks on the disk.
+    /// Reads the files and validates them as of the wall-clock time `now`. Uses blocking I/O.
     pub(crate) fn load(&self, now: SystemTime) -> Result<Credentials, IdentityError> {
         let load = || self.check(&self.read()?, now);
         match load() {
-            // Somebody may be writing them.
+            // Another process may be replacing the files right now.
             Err(IdentityError::KeyMismatch { .. } | IdentityError::Pem { .. }) => {
                 std::thread::sleep(REPLACED_IN);
                 load()
@@ -221,8 +226,9 @@ impl Files {
         }
     }
 
-    /// Checks the texts, as seen at the wall-clock time `now`: parseable, issued by this CA, valid, not revoked, key and
-    /// certificate belonging together, role and name present.
+    /// Validates the file contents as of the wall-clock time `now`. The certificate must parse, be
+    /// issued by this CA, be currently valid and not revoked, match the key, and specify a role and
+    /// name.
     pub(crate) fn check(
         &self,
         texts: &Texts,
@@ -240,7 +246,7 @@ impl Files {
         )
         .with_crls(revoked.iter().cloned())
         .only_check_end_entity_revocation()
-        // A CA that revoked nothing has no list.
+        // A CA that has not revoked anything has no revocation list.
         .allow_unknown_revocation_status()
         .build()
         .map_err(|error| IdentityError::Pem {
@@ -318,7 +324,7 @@ impl Files {
         if let Some(text) = &texts.revoked {
             let path = self.revoked();
             let revoked = lists(&path, text)?;
-            // Without this, a damaged file would lift all revocations.
+            // Without this check, a corrupt file would undo all revocations.
             if revoked.is_empty() {
                 return Err(IdentityError::Pem {
                     path,
@@ -331,7 +337,8 @@ impl Files {
         Ok(all)
     }
 
-    /// Why the certificate of this process cannot be used.
+    /// Converts a verification failure for this process's own certificate into an
+    /// [`IdentityError`].
     fn own_refusal(&self, refusal: &rustls::Error) -> IdentityError {
         let path = self.certificate.clone();
         let reason = match refusal {
@@ -347,7 +354,7 @@ impl Files {
                 ca_path: self.ca.clone(),
             },
             CertificateFault::Revoked => IdentityError::Revoked { path },
-            // The node's certificate is valid now, so it is the CA's that has expired.
+            // The node's own certificate is currently valid, so the expired one must be the CA's.
             CertificateFault::Expired => IdentityError::Expired {
                 path: self.ca.clone(),
                 expired_s: 0,
@@ -361,7 +368,7 @@ impl Files {
     }
 }
 
-/// All certificates of a file, of which there must be one.
+/// Parses all certificates in a file, which must contain at least one.
 pub(crate) fn certificates(
     path: &Path,
     pem: &[u8],

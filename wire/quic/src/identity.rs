@@ -1,7 +1,8 @@
-//! The identity of this process: its certificate and key, and the cluster's CA.
+//! This process's identity: its certificate and key, and the cluster's CA.
 //!
-//! Certificates end, so an identity can change while endpoints use it. They take what it holds at the moment for each new
-//! connection, and [`Identity::refresh`] ends the open ones whose peers would be refused by now.
+//! Certificates expire, so an identity can change while endpoints are using it. Each new connection
+//! uses the current credentials, and [`Identity::refresh`] closes open connections whose peers
+//! would now be rejected.
 
 use crate::conn::NetworkConn;
 use crate::connections::Connections;
@@ -22,13 +23,13 @@ use std::time::SystemTime;
 
 pub use crate::credentials::IdentityError;
 
-/// A certificate that ends within so many days should be renewed.
+/// A certificate should be renewed once it is within this many days of expiring.
 pub const RENEW_DAYS: i64 = 30;
 
 const DAY_S: i64 = 24 * 3600;
 
-/// The certificates of this process, checked against each other. Clones share them, and so do the endpoints that are made
-/// with it.
+/// This process's certificates, verified against each other. They are shared by all clones and by
+/// the endpoints created with this identity.
 #[derive(Clone)]
 pub struct Identity {
     shared: Arc<Shared>,
@@ -42,15 +43,15 @@ pub(crate) struct Shared {
     files: Option<Files>,
     credentials: RwLock<Arc<Credentials>>,
     connections: Connections,
-    /// The endpoints that listen, with their queues of accepted connections.
+    /// The listening endpoints and their queues of accepted connections.
     listeners: RwLock<Vec<(SocketAddr, WeakSender<QuicConn>)>>,
-    /// Reads the files again; `None` if it could not be started.
+    /// The thread that reloads the files, or `None` if it could not be started.
     reloader: OnceLock<Option<Thread>>,
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        // It ends when it sees that nobody uses the identity any more.
+        // Wake the thread so that it notices the identity is gone and exits.
         if let Some(Some(reloader)) = self.reloader.get() {
             reloader.unpark();
         }
@@ -67,14 +68,15 @@ impl std::fmt::Debug for Identity {
 }
 
 impl Identity {
-    /// Loads and checks the three files: parseable, issued by this CA, valid now, key and certificate
-    /// belonging together, role and name present. The CA's file may hold several CAs, all of which are trusted. If there
-    /// is a `crl.pem` beside it, the certificates in it are refused. Blocks on the disk: call it at start.
+    /// Loads and validates the three files. The certificate must parse, be issued by this CA, be
+    /// currently valid, match the key, and specify a role and name. The CA file may contain several
+    /// CAs, all of which are trusted. If there is a `crl.pem` next to it, the certificates listed
+    /// there are rejected. This function uses blocking I/O, so call it at startup.
     ///
-    /// An endpoint made with this identity looks at the files again once a minute.
+    /// Once an endpoint has been created with this identity, the files are rechecked every minute.
     ///
     /// # Errors
-    /// [`IdentityError`], telling these apart.
+    /// Returns an [`IdentityError`] that identifies the failed check.
     pub fn load(ca_path: &Path, path: &Path, key_path: &Path) -> Result<Self, IdentityError> {
         let files = Files {
             ca: ca_path.to_owned(),
@@ -85,11 +87,11 @@ impl Identity {
         Ok(Self::new(credentials, Some(files)))
     }
 
-    /// As [`Identity::load`] from PEM texts, and as seen at the wall-clock time `now`. The text of the CA may hold
-    /// revocation lists, too.
+    /// Like [`Identity::load`], but takes PEM strings and validates them as of the wall-clock time
+    /// `now`. `ca` may also contain revocation lists.
     ///
     /// # Errors
-    /// [`IdentityError`], with made-up file names.
+    /// Returns an [`IdentityError`] with placeholder file names.
     pub fn from_pem(
         ca: &str,
         certificate: &str,
@@ -125,9 +127,9 @@ impl Identity {
         }
     }
 
-    /// The handle through which other threads of a node reach it. An endpoint made with it connects
-    /// to the node's own listeners through memory, without packets or encryption, and to all other
-    /// addresses as usual.
+    /// Returns a handle that a node's other threads can use to reach the node. An endpoint created
+    /// with it connects to the node's own listeners through memory, without packets or encryption.
+    /// It connects to all other addresses as usual.
     #[must_use]
     pub fn in_process(&self) -> Self {
         Self {
@@ -136,57 +138,59 @@ impl Identity {
         }
     }
 
-    /// Role and name of this process.
+    /// This process's role and name.
     #[must_use]
     pub fn principal(&self) -> &Principal {
         &self.shared.principal
     }
 
-    /// When the certificate expires, in seconds since 1970.
+    /// When the certificate expires, in seconds since the Unix epoch.
     #[must_use]
     pub fn not_after_s(&self) -> i64 {
         self.credentials().not_after_s
     }
 
-    /// For how many whole days the certificate is still valid at the time `now`; negative if it has expired.
+    /// Returns the number of whole days from `now` until the certificate expires. Negative if it
+    /// has already expired.
     #[must_use]
     pub fn days_left(&self, now: SystemTime) -> i64 {
         (self.not_after_s() - seconds(now)).div_euclid(DAY_S)
     }
 
-    /// The network path to each node that this process is connected to.
+    /// Returns path statistics for each node that this process is connected to.
     #[must_use]
     pub fn paths(&self) -> BTreeMap<Principal, PathStats> {
         self.shared.connections.paths()
     }
 
-    /// Reads the files again. If they changed, new connections use what they hold now. If they cannot be used, everything
-    /// stays as it is. Then it ends the connections whose peers would be refused now: because their certificates have
-    /// expired or were revoked, or because their CA is not trusted any more. Peers that have a good certificate dial again.
+    /// Reloads the files. If they have changed, new connections use the new contents. If they are
+    /// unusable, the current credentials stay in effect. This then closes any connection whose peer
+    /// would now be rejected because its certificate has expired or been revoked, or because its CA
+    /// is no longer trusted. Peers with a valid certificate reconnect.
     ///
-    /// `now` is the wall-clock time. Blocks on the disk, and pauses between the connections that it ends. Returns whether
-    /// the files changed.
+    /// `now` is the wall-clock time. This method uses blocking I/O and sleeps between closing
+    /// connections. Returns whether the files changed.
     ///
     /// # Errors
-    /// [`IdentityError`]: why the new files cannot be used.
+    /// Returns an [`IdentityError`] if the new files are unusable.
     pub fn refresh(&self, now: SystemTime) -> Result<bool, IdentityError> {
         let outcome = self.read_again(now);
         self.end_refused(now);
         outcome
     }
 
-    /// Has the files read again soon, on another thread.
+    /// Schedules a reload of the files on another thread.
     pub fn refresh_soon(&self) {
         if let Some(reloader) = self.start_reloader() {
             reloader.unpark();
         }
     }
 
-    /// Takes over the certificates of another identity, which must have the same role and name, as [`Identity::refresh`]
-    /// does from files.
+    /// Like [`Identity::refresh`], but adopts the certificates of another identity instead of
+    /// reading files.
     ///
     /// # Errors
-    /// [`IdentityError::OtherHolder`].
+    /// Returns [`IdentityError::OtherHolder`] if `other` has a different role or name.
     pub fn replace(&self, other: &Self) -> Result<(), IdentityError> {
         self.take(other.credentials())?;
         self.end_refused(SystemTime::now());
@@ -221,7 +225,7 @@ impl Identity {
         self.shared.connections.end_refused(&credentials, now);
     }
 
-    /// From now on the files are read again once a minute, on a thread of its own, until nobody uses this identity any more.
+    /// Starts a thread that reloads the files every minute for as long as this identity is in use.
     pub(crate) fn start_reloader(&self) -> Option<&Thread> {
         self.shared.files.as_ref()?;
         let start = || reloader::start(Arc::downgrade(&self.shared));
@@ -240,7 +244,7 @@ impl Identity {
         Arc::clone(&current.unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Looks after a connection that was made with this identity.
+    /// Registers a connection that was made with this identity.
     pub(crate) fn connected(&self, conn: NetworkConn) -> QuicConn {
         self.shared.connections.add(&conn);
         QuicConn(Route::Network(conn))
@@ -256,7 +260,8 @@ impl Identity {
         listeners.push((address, accepted));
     }
 
-    /// Connects to a listener of this process, if this is [the handle for that](Self::in_process) and there is one at `address`.
+    /// Connects to this process's listener at `address`. Returns `None` if there is no such
+    /// listener or this is not an [in-process handle](Self::in_process).
     pub(crate) fn connect_in_process(
         &self,
         address: SocketAddr,

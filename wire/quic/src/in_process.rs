@@ -1,5 +1,5 @@
-//! Connections between two threads of one node. They behave like QUIC's, but their streams are
-//! queues in memory.
+//! Connections between two threads of the same node. They behave like QUIC connections, but their
+//! streams are in-memory queues.
 
 use crate::code;
 use async_channel::{Receiver, Sender};
@@ -13,21 +13,22 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The bytes that one direction of a stream holds before the sender has to wait.
+/// The number of bytes that one direction of a stream buffers before the sender has to wait.
 const WINDOW: usize = 1 << 20;
-/// Longer chunks are split, so that the receiver can begin while the sender continues.
+/// Longer chunks are split, so that the receiver can start reading while the sender is still
+/// writing.
 const CHUNK_MAX: usize = WINDOW / 4;
-/// Streams that may wait to be accepted.
+/// The maximum number of streams waiting to be accepted.
 const BACKLOG: usize = 1024;
 
-/// What both ends of a connection share.
+/// The state shared by both ends of a connection.
 #[derive(Debug)]
 struct Link {
     node: Principal,
     address: SocketAddr,
     version: FormatVersion,
     reason: OnceLock<String>,
-    /// Closed when the connection is.
+    /// A channel that is closed when the connection closes.
     open: (Sender<Infallible>, Receiver<Infallible>),
 }
 
@@ -49,7 +50,7 @@ impl Link {
         NetError::new(kind, format!("{} in this process: {what}", self.node))
     }
 
-    /// The value of `future`, unless the connection closes first.
+    /// Awaits `future`, or fails if the connection closes first.
     async fn while_open<T>(&self, future: impl Future<Output = T>) -> Result<T, NetError> {
         match select(pin!(future), pin!(self.closed())).await {
             Either::Left((value, _)) => Ok(value),
@@ -58,7 +59,7 @@ impl Link {
     }
 }
 
-/// The two directions of a stream, as one end sees them.
+/// The two directions of a stream, as seen from one end.
 type Halves = (Outgoing, Incoming);
 
 #[derive(Debug)]
@@ -79,7 +80,7 @@ impl Drop for End {
 pub(crate) struct InProcessConn(Arc<End>);
 
 impl InProcessConn {
-    /// Both ends of a connection of `node`, which listens at `address`, with itself.
+    /// Creates both ends of a connection from `node` to its own listener at `address`.
     pub(crate) fn pair(node: Principal, address: SocketAddr, version: FormatVersion) -> [Self; 2] {
         let link = Arc::new(Link {
             node,
@@ -171,9 +172,9 @@ impl Conn for InProcessConn {
 /// The state of one direction of a stream.
 #[derive(Debug)]
 struct Pipe {
-    /// One permit per byte of [`WINDOW`]. It is what bounds the queue of chunks.
+    /// Holds one permit per byte of [`WINDOW`], which bounds the chunk queue.
     window: Arc<Semaphore>,
-    /// The codes with which the sender has reset it, and the receiver has stopped it.
+    /// The error codes from the sender's reset and the receiver's stop, if any.
     reset: OnceLock<u64>,
     stopped: OnceLock<u64>,
 }
@@ -241,7 +242,8 @@ impl SendStream for InProcessSend {
             let permit = link
                 .while_open(Arc::clone(&pipe.window).acquire_many_owned(part.len() as u32))
                 .await?;
-            // A copy, because the chunk may be part of a shard's disk buffer, which a slow HTTP client must not pin.
+            // Copy the data, because the chunk may be part of a shard's disk buffer, which a slow
+            // HTTP client must not pin.
             let is_sent = permit.is_ok_and(|permit| {
                 chunks
                     .try_send((Bytes::copy_from_slice(part), permit))
@@ -276,7 +278,7 @@ impl SendStream for InProcessSend {
 #[derive(Debug)]
 pub(crate) struct InProcessRecv {
     incoming: Incoming,
-    /// What is left of the last chunk.
+    /// The unread remainder of the last chunk.
     rest: Bytes,
     end: Arc<End>,
 }

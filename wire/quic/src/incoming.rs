@@ -1,4 +1,5 @@
-//! Streams that a peer opened. Prelude and role are checked before anything else is read.
+//! Accepts streams opened by a peer. The prelude and the peer's role are checked before anything
+//! else is read.
 
 use crate::answers::CallStream;
 use crate::append::{AppendReceiver, StreamError, read_prefixed};
@@ -13,27 +14,28 @@ use hadal_proto::frame::{Prelude, STREAM_HEADER_CAP, StreamKind};
 use hadal_proto::{FaultClass, ProtocolId};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Streams refused by this process, for metrics.
+/// The number of streams that this process has rejected, for metrics.
 static REFUSED: AtomicU64 = AtomicU64::new(0);
 
-/// How many streams [`accept`] has refused in this process: malformed, or not allowed for the caller's role.
+/// Returns the number of streams that [`accept`] has rejected in this process, either as malformed
+/// or as forbidden for the caller's role.
 #[must_use]
 pub fn refused_streams() -> u64 {
     REFUSED.load(Ordering::Relaxed)
 }
 
-/// A stream a peer opened.
+/// A stream opened by a peer.
 pub enum Incoming<C: Conn> {
-    /// Calls.
+    /// A call stream.
     Call(ProtocolId, CallStream<C>),
-    /// Frames to append.
+    /// An append stream.
     Append(ProtocolId, AppendReceiver<C>),
-    /// A request that is answered with frames.
+    /// A read stream, whose response is a sequence of frames.
     Read(ProtocolId, ReadResponder<C>),
 }
 
 impl<C: Conn> Incoming<C> {
-    /// The protocol it was opened for.
+    /// The protocol that the stream was opened for.
     #[must_use]
     pub fn protocol(&self) -> ProtocolId {
         match self {
@@ -43,7 +45,8 @@ impl<C: Conn> Incoming<C> {
         }
     }
 
-    /// Resets the stream with the code of `class`, for protocols that this node does not serve.
+    /// Resets the stream with the code for `class`. Use this for protocols that the node does not
+    /// serve.
     pub fn refuse(self, class: FaultClass) {
         let (mut send, mut reader) = match self {
             Self::Call(_, stream) => (stream.send, stream.reader),
@@ -54,17 +57,18 @@ impl<C: Conn> Incoming<C> {
     }
 }
 
-/// The next stream that the peer opened and that passes these checks: a valid prelude, and a protocol that the peer's
-/// role may use ([`ProtocolId::allows`]). Other streams are reset with the code of [`FaultClass::BadRequest`] or
-/// [`FaultClass::Forbidden`], and counted ([`refused_streams`]). The connection continues.
+/// Accepts the next stream that has a valid prelude and a protocol that the peer's role may use
+/// ([`ProtocolId::allows`]). Other streams are reset with the code for [`FaultClass::BadRequest`]
+/// or [`FaultClass::Forbidden`] and counted in [`refused_streams`]. The connection stays open.
 ///
-/// Not cancel-safe: dropped while it waits, it may reset the stream whose first bytes it was reading. Run it in a
-/// task of its own.
+/// This function is not cancel safe: dropping the future may reset a stream whose first bytes were
+/// being read. Run it in a dedicated task.
 ///
-/// Later streams wait until this one has its header. Where users send on many streams at once, use [`admit`].
+/// Later streams are not accepted until this one's header has arrived. If users may send on many
+/// streams at once, use [`admit`] instead.
 ///
 /// # Errors
-/// Only when the connection has ended.
+/// Fails only if the connection has ended.
 pub async fn accept<C: Conn>(conn: &C) -> Result<Incoming<C>, NetError> {
     loop {
         if let Some(incoming) = admit(conn, conn.accept().await?).await {
@@ -73,10 +77,11 @@ pub async fn accept<C: Conn>(conn: &C) -> Result<Incoming<C>, NetError> {
     }
 }
 
-/// Makes the checks of [`accept`] for one stream from [`Conn::accept`]; `None` if it was refused.
+/// Runs the checks from [`accept`] on one stream returned by [`Conn::accept`]. Returns `None` if
+/// the stream was rejected.
 ///
-/// Run it in a task for each stream. Later streams may have filled the connection's window, and then this one's header arrives
-/// only after they were read.
+/// Run this in a separate task for each stream. If later streams have filled the connection's
+/// window, this stream's header cannot arrive until they are read.
 pub async fn admit<C: Conn>(conn: &C, (mut send, recv): (C::Send, C::Recv)) -> Option<Incoming<C>> {
     let mut reader = Reader::new(recv);
     let refusals = Refusals::of(conn);

@@ -1,10 +1,10 @@
-//! A call stream that is opened when it is first needed, and again after it has ended.
+//! A call stream that is opened on first use and reopened after it ends.
 
 use crate::calls::CallClient;
 use futures_util::lock::Mutex as AsyncMutex;
 use hadal_proto::Protocol;
 
-/// One call stream for all callers of a peer.
+/// A single call stream shared by everything that calls a given peer.
 pub struct KeptStream<P>(AsyncMutex<Option<CallClient<P>>>);
 
 impl<P> Default for KeptStream<P> {
@@ -14,16 +14,17 @@ impl<P> Default for KeptStream<P> {
 }
 
 impl<P: Protocol> KeptStream<P> {
-    /// The stream, unless it has ended or somebody is just opening it.
+    /// Returns the stream if it is open, or `None` if it has ended or is still being opened.
     pub fn get(&self) -> Option<CallClient<P>> {
         let kept = self.0.try_lock()?;
         kept.as_ref().filter(|it| !it.is_closed()).cloned()
     }
 
-    /// The stream. If there is none, `open` makes it, while other callers wait.
+    /// Returns the stream, awaiting `open` to create one if necessary. Other callers wait in the
+    /// meantime.
     ///
     /// # Errors
-    /// That of `open`. The next caller then tries for itself.
+    /// Returns the error from `open`. The next caller then makes its own attempt.
     pub async fn get_or_open<E>(
         &self,
         open: impl Future<Output = Result<CallClient<P>, E>>,
@@ -35,7 +36,8 @@ impl<P: Protocol> KeptStream<P> {
         Ok(kept.insert(open.await?).clone())
     }
 
-    /// Makes the next caller open a new stream. One that is just being opened is left alone.
+    /// Forces the next caller to open a new stream. Has no effect on a stream that is currently
+    /// being opened.
     pub fn forget(&self) {
         if let Some(mut kept) = self.0.try_lock() {
             *kept = None;

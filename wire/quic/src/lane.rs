@@ -1,8 +1,9 @@
-//! One port for several threads, each with a socket and an endpoint of its own.
+//! Shares one port among several threads, each with its own socket and endpoint.
 //!
-//! The kernel picks the socket for a datagram: the first byte of its connection id, modulo the number of sockets
-//! (`hadal_shard::udp::bind_lanes`). Each endpoint issues only ids that lead to its own socket. So a connection stays with its thread
-//! when the peer's address changes, which it would not if the kernel went by addresses.
+//! The kernel routes each datagram to a socket using the first byte of its connection ID, modulo
+//! the number of sockets (`hadal_shard::udp::bind_lanes`). Each endpoint issues only IDs that route
+//! to its own socket. A connection therefore stays on the same thread when the peer's address
+//! changes, which would not be true if the kernel routed by address.
 
 use crate::options::PathKind;
 use quinn::{ConnectionId, ConnectionIdGenerator};
@@ -14,23 +15,24 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-/// Length of the id that a connection begins with: the most that QUIC allows, as in quinn.
+/// The length of the initial connection ID. As in quinn, this is the maximum that QUIC allows.
 const FIRST_ID_BYTES: usize = 20;
 
-/// The end of the first id on a long path. A listener must announce its windows before it has learned
-/// anything else from the peer.
+/// The suffix that marks an initial connection ID as belonging to a long path. The ID has to carry
+/// this hint because a listener must announce its windows before it learns anything else from the
+/// peer.
 const LONG_PATH_MARK: &[u8] = b"long";
 
 /// One of the sockets on a port.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lane {
-    /// From 0 on, in the order in which the sockets were bound.
+    /// The zero-based index, in the order in which the sockets were bound.
     pub(crate) number: u8,
     pub(crate) count: NonZeroU8,
 }
 
 impl Lane {
-    /// A socket that has its port for itself.
+    /// The lane of a socket that does not share its port.
     pub(crate) const ONLY: Self = Self {
         number: 0,
         count: NonZeroU8::MIN,
@@ -42,10 +44,10 @@ impl Lane {
     }
 }
 
-/// The connection ids of one lane.
+/// Generates connection IDs for one lane.
 pub(crate) struct LaneIds {
     pub(crate) lane: Lane,
-    /// Those of the whole port.
+    /// The underlying generator for the whole port.
     pub(crate) all: HashedConnectionIdGenerator,
 }
 
@@ -59,8 +61,9 @@ impl ConnectionIdGenerator for LaneIds {
         }
     }
 
-    /// Only valid ids are answered with a stateless reset. A datagram can come to the wrong lane, when the kernel has joined it to one of
-    /// another connection between the same two sockets. That must not end its connection.
+    /// Rejects IDs from other lanes, since only valid IDs trigger a stateless reset. A datagram can
+    /// reach the wrong lane if the kernel coalesces it with one from another connection between the
+    /// same two sockets. That must not kill its connection.
     fn validate(&self, id: &ConnectionId) -> Result<(), InvalidCid> {
         if !self.lane.receives(id) {
             return Err(InvalidCid);
@@ -77,12 +80,13 @@ impl ConnectionIdGenerator for LaneIds {
     }
 }
 
-/// The id with which to begin a connection to this address. It decides the lane at the other end.
+/// Returns the initial ID for a connection to `to`. The ID determines the lane at the other end.
 ///
-/// A process begins with a random lane, and its further connections to that address take the lanes in turn. So a service with a few
-/// busy connections does not put them all on one thread by bad luck.
+/// A process starts with a random lane and then assigns its connections to that address
+/// round-robin. This keeps a service with a few busy connections from landing them all on one
+/// thread by chance.
 pub(crate) fn first_id(to: SocketAddr, path: PathKind) -> ConnectionId {
-    /// Addresses with the same hash share a counter, so that the table stays small.
+    /// Addresses with the same hash share a counter, which keeps the table small.
     static DIALS: [AtomicU8; 1024] = [const { AtomicU8::new(0) }; 1024];
     static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     let [start, low, high, ..] = HASHER.hash_one(to).to_le_bytes();
@@ -95,7 +99,7 @@ pub(crate) fn first_id(to: SocketAddr, path: PathKind) -> ConnectionId {
     id
 }
 
-/// Whether the peer that began a connection with this id asks for the windows of a long path.
+/// Returns whether this initial connection ID requests the larger windows of a long path.
 pub(crate) fn is_marked_long(first_id: &ConnectionId) -> bool {
     first_id.ends_with(LONG_PATH_MARK)
 }

@@ -1,19 +1,23 @@
-//! The transport between processes of Hadal.
+//! The transport between Hadal processes.
 //!
-//! These modules are generic over [`hadal_env::Net`], so the same code runs over QUIC and in the simulator:
-//! * [`calls`] and [`answers`]: calls, multiplexed and pipelined over one long-lived stream.
-//! * [`append`]: ordered streams of checksummed frames one way, acknowledgements the other.
-//! * [`read`]: one request, a stream of frames back.
-//! * [`incoming`]: streams that a peer opened, after their prelude and role were checked.
-//! * [`ConnectionPool`]: connections that are kept for the next stream; [`KeptStream`]: a call stream that is kept for the next call.
+//! These modules are generic over [`hadal_env::Net`], so the same code runs over QUIC and in the
+//! simulator:
+//! * [`calls`] and [`answers`]: calls that are multiplexed and pipelined over one long-lived
+//!   stream.
+//! * [`append`]: streams that carry ordered, checksummed frames in one direction and
+//!   acknowledgments in the other.
+//! * [`read`]: a single request, followed by a stream of frames in response.
+//! * [`incoming`]: accepts streams from a peer after checking their prelude and the peer's role.
+//! * [`ConnectionPool`] and [`KeptStream`]: reuse connections and call streams, respectively.
 //!
-//! The real network:
-//! * [`transport`]: [`hadal_env::Net`] on quinn's state machines, mutual TLS 1.3 always, 0-RTT never.
-//! * [`identity`]: the certificates of this process, which may change while it runs; [`pki`]: the cluster CA that issues,
-//!   renews and revokes them.
+//! These modules implement the real network:
+//! * [`transport`]: [`hadal_env::Net`] on top of quinn's state machines. It always uses mutual TLS
+//!   1.3 and never uses 0-RTT.
+//! * [`identity`]: this process's certificates, which may change at runtime.
+//! * [`pki`]: the cluster CA that issues, renews and revokes certificates.
 //!
-//! No future here holds anything bound to a thread across an await. So with a transport whose streams are `Send`,
-//! every future is `Send`.
+//! No future in this crate holds thread-bound state across an await point, so every future is
+//! `Send` as long as the transport's streams are.
 #![forbid(unsafe_code)]
 
 pub mod answers;

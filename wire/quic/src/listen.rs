@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Counts one unfinished handshake.
+/// A guard that counts one in-progress handshake.
 struct HalfOpen(Arc<Shared>);
 
 impl HalfOpen {
@@ -33,7 +33,7 @@ impl Drop for HalfOpen {
     }
 }
 
-/// Admits handshakes and does each in a task of its own, until the endpoint closes.
+/// Accepts connection attempts until the endpoint closes, running each handshake in its own task.
 pub(crate) async fn accept_all(
     listener: Listener,
     shared: Arc<Shared>,
@@ -47,7 +47,7 @@ pub(crate) async fn accept_all(
             continue;
         }
         if half_open >= options.retry_above && !incoming.remote_address_validated() {
-            // A peer with a forged address never returns with the token.
+            // A peer with a spoofed address never receives the retry token, so it cannot come back.
             listener.retry(incoming);
             continue;
         }
@@ -55,7 +55,8 @@ pub(crate) async fn accept_all(
         let (listener, accepting) = (listener.clone(), accepting.clone());
         shared.runtime.spawn(Box::pin(async move {
             if let Some(conn) = receive(&listener, incoming, &counted.0).await {
-                // Fails only if nobody accepts connections any more. This one then closes.
+                // This fails only if the accepting side is gone, in which case the connection is
+                // closed.
                 accepting.send(conn).await.ok();
             }
         }));
@@ -131,7 +132,7 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &Shared) -> Op
     }
 }
 
-/// Logs why a peer gets no connection. Anybody can cause such lines, so they are limited.
+/// Logs why a peer could not connect. Any host can trigger these lines, so they are rate-limited.
 fn log(shared: &Shared, addr: SocketAddr, reason: impl Display) {
     if let Some(left_out) = shared.stranger_limit.admit(uptime()) {
         tracing::warn!(%addr, "{reason}{left_out}");
@@ -140,7 +141,7 @@ fn log(shared: &Shared, addr: SocketAddr, reason: impl Display) {
 
 async fn greet(connection: &Connection) -> Result<(), ConnectionError> {
     let greeting = connection.open(Dir::Uni).await?;
-    // The write fails only if the connection has ended, which its next user finds out.
+    // The write fails only if the connection has ended, which the next operation on it will report.
     connection.update(|it| it.send_stream(greeting).write(&[GREETING]).ok());
     connection.finish(greeting);
     Ok(())

@@ -1,4 +1,4 @@
-//! Settings of the transport.
+//! Transport settings.
 
 use crate::conn::var_int;
 use hadal_types::FormatRange;
@@ -9,36 +9,39 @@ use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 
-/// Datagram payload that fits every Ethernet path without jumbo frames, in bytes.
+/// The datagram payload size that fits on any Ethernet path without jumbo frames, in bytes.
 pub const SAFE_MTU: u16 = 1452;
-/// Datagram payload that path discovery tries to reach, for paths with jumbo frames.
+/// The upper bound for path MTU discovery, which suits paths with jumbo frames.
 pub const JUMBO_MTU: u16 = 8900;
-/// Datagram payload between peers on one machine.
+/// The datagram payload size between peers on the same machine.
 pub const LOOPBACK_MTU: u16 = 65000;
-/// Initial congestion window in datagrams (RFC 9002, 7.2), and the larger one for loopback, where nothing congests.
+/// The initial congestion window, in datagrams (RFC 9002, 7.2). Loopback has no congestion, so it
+/// uses a larger one.
 const INITIAL_WINDOW_DATAGRAMS: u64 = 10;
 const LOOPBACK_WINDOW_DATAGRAMS: u64 = 32;
-/// Round-trip time assumed before one was measured, in ms. A lost first datagram is repeated after three of these.
+/// The round-trip time to assume until one has been measured, in milliseconds. A lost initial
+/// datagram is resent after three times this long.
 const INITIAL_RTT_MS: u64 = 100;
 
-/// From this round trip on, a connection to a DataNode is a long path.
+/// A connection to a DataNode counts as a long path if its round-trip time is at least this long.
 pub(crate) const LONG_ROUND_TRIP: Duration = Duration::from_millis(4);
-/// How many times larger the windows of a long path are. With much more, scattered losses could leave
-/// over 1024 gaps in a stream, and quinn would close the connection.
+/// The factor by which a long path's windows are enlarged. With a much larger factor, scattered
+/// losses could leave more than 1024 gaps in a stream, and quinn would close the connection.
 pub const LONG_PATH_FACTOR: u64 = 4;
-/// A packet is declared lost when this many later ones have arrived, or after 9/8 of a round trip.
-/// QUIC's default of 3 takes the reordering of bonded links for congestion. quinn drops packets that
-/// are 128 late, so waiting for more would not help.
+/// A packet is declared lost once this many later packets have arrived, or after 9/8 of a round
+/// trip. QUIC's default of 3 mistakes reordering on bonded links for congestion. quinn drops
+/// packets that arrive 128 packets late, so a higher threshold would not help.
 const REORDERING_PACKETS: u32 = 128;
-/// How long a path stays at the smallest MTU after a burst of losses looked like a black hole.
+/// How long a path stays at the minimum MTU after a burst of losses that looked like a black hole.
 const BLACK_HOLE_COOLDOWN: Duration = Duration::from_secs(1);
 
-/// The kind of network between two peers, which decides the settings of their connection.
+/// The kind of network between two peers, which determines their connection's settings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum PathKind {
     Loopback,
     Local,
-    /// It needs larger windows to stay full. Elsewhere they would only let slow readers take memory.
+    /// A high-latency path, which needs larger windows to stay saturated. On other paths, larger
+    /// windows would only let slow readers tie up memory.
     Long,
 }
 
@@ -53,66 +56,71 @@ impl PathKind {
     }
 }
 
-/// Why an endpoint cannot be made.
+/// An error from creating an endpoint.
 #[derive(Debug, Error)]
 pub enum TransportError {
     /// The socket could not be used.
     #[error("cannot use the UDP socket: {0}")]
     Socket(#[from] std::io::Error),
-    /// TLS does not accept the identity.
+    /// The TLS library rejected the identity.
     #[error("cannot set up TLS: {0}")]
     Tls(#[from] rustls::Error),
-    /// An option is out of its range.
+    /// An option is out of range.
     #[error("option {option} is {value}, but must be {range}")]
     Option {
-        /// Its name.
+        /// The name of the option.
         option: &'static str,
-        /// What it was set to.
+        /// The configured value.
         value: u64,
-        /// What it may be.
+        /// A description of the allowed range.
         range: &'static str,
     },
 }
 
-/// Settings of the transport. The windows are those for a LAN. Connections to DataNodes that are 4 ms
-/// away or more get four times as much.
+/// Transport settings. The windows are sized for a LAN. Connections to DataNodes with a round-trip
+/// time of 4 ms or more get windows four times as large.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TransportOptions {
-    /// The versions that this node speaks.
+    /// The format versions that this node supports.
     pub formats: FormatRange,
-    /// Datagram payload in bytes on every path. `None`: [`SAFE_MTU`], discovered upward to [`JUMBO_MTU`], and
-    /// [`LOOPBACK_MTU`] towards loopback addresses.
+    /// A fixed datagram payload size for all paths, in bytes. If `None`, loopback paths use
+    /// [`LOOPBACK_MTU`], and other paths start at [`SAFE_MTU`] and probe up to [`JUMBO_MTU`].
     pub mtu: Option<u16>,
-    /// A connection on which nothing arrives for so long is lost, in milliseconds.
+    /// How long a connection may go without receiving anything before it is considered lost, in
+    /// milliseconds.
     pub idle_timeout_ms: u32,
-    /// Replaces `idle_timeout_ms`, if it is longer, on connections that are dialed with
-    /// [`hadal_env::Expect::may_pause`]. A listener offers it to every peer: QUIC uses the shorter
-    /// timeout of the two sides, so the dialer decides.
+    /// The idle timeout for connections dialed with [`hadal_env::Expect::may_pause`], if it is
+    /// longer than `idle_timeout_ms`. A listener offers it to every peer. QUIC uses the shorter of
+    /// the two sides' timeouts, so the dialer decides.
     pub pause_timeout_ms: u32,
-    /// An idle connection sends a keep-alive datagram this often, in milliseconds; 0: never.
+    /// The keepalive interval for idle connections, in milliseconds. Zero disables keepalives.
     pub keep_alive_ms: u32,
-    /// A hand-shake that takes longer has failed, in milliseconds.
+    /// The handshake timeout, in milliseconds.
     pub handshake_timeout_ms: u32,
-    /// Bytes that a sender may be ahead of its reader, per stream.
+    /// How many bytes a sender may be ahead of the reader on each stream.
     pub stream_window: u32,
-    /// Bytes that a user may be ahead of this side on all streams of a connection together. Nodes have no such limit.
+    /// How many bytes a user may be ahead of this side, across all streams on a connection. This
+    /// limit does not apply to nodes.
     pub user_window: u32,
-    /// Bytes on all streams of a connection that this side has sent and the peer's transport has not acknowledged.
+    /// The maximum number of bytes sent but not yet acknowledged by the peer's transport, across
+    /// all streams on a connection.
     pub send_window: u32,
-    /// Streams a peer may have open on a connection.
+    /// The maximum number of streams that a peer may have open on a connection.
     pub concurrent_streams: u32,
-    /// The same for peers that are nodes, if it is more. Each stream can hold the beginning of a large request, so those
-    /// who only make calls should have few for users.
+    /// The stream limit for peers that are nodes, if it is higher than `concurrent_streams`. Each
+    /// stream can buffer part of a large request, so endpoints that only serve calls should keep
+    /// the limit for users low.
     pub node_streams: u32,
-    /// Connections that one user may have open to this endpoint. Nodes may have any number.
+    /// The maximum number of connections that one user may have open to this endpoint. This limit
+    /// does not apply to nodes.
     pub user_connections: usize,
-    /// Above this number of unfinished incoming hand-shakes, a peer must first prove its address (QUIC's Retry):
-    /// datagrams with forged addresses then take no memory.
+    /// When this many incoming handshakes are in progress, new peers must first validate their
+    /// address (QUIC's Retry), so that datagrams with spoofed addresses use no memory.
     pub retry_above: usize,
-    /// Above this number of unfinished incoming hand-shakes, further ones are refused.
+    /// When this many incoming handshakes are in progress, new ones are refused.
     pub refuse_above: usize,
-    /// Accepted connections that may wait for [`hadal_env::Net::accept`]. Further ones count as unfinished
-    /// hand-shakes.
+    /// The maximum number of established connections waiting for [`hadal_env::Net::accept`]. Any
+    /// beyond that count as in-progress handshakes.
     pub backlog: usize,
 }
 
@@ -183,7 +191,7 @@ impl TransportOptions {
         Ok(())
     }
 
-    /// The settings of one connection.
+    /// Builds the transport configuration for one connection.
     pub(crate) fn transport(&self, path: PathKind, may_pause: bool) -> Arc<TransportConfig> {
         let pause_ms = if may_pause { self.pause_timeout_ms } else { 0 };
         let idle_timeout = VarInt::from_u32(self.idle_timeout_ms.max(pause_ms));
@@ -203,7 +211,8 @@ impl TransportOptions {
         } else {
             1
         };
-        // The initial window grows with the MTU: quinn's default never lets a datagram of 12 000 bytes out.
+        // Scale the initial window with the MTU. With quinn's default, a 12,000-byte datagram would
+        // never be sent.
         let mut cubic = CubicConfig::default();
         cubic.initial_window(window_datagrams * u64::from(initial));
         let mut transport = TransportConfig::default();
@@ -213,7 +222,7 @@ impl TransportOptions {
             .congestion_controller_factory(Arc::new(cubic))
             .initial_rtt(Duration::from_millis(INITIAL_RTT_MS))
             .stream_receive_window(var_int(factor * u64::from(self.stream_window)))
-            // `NetworkConn` lifts this limit once the peer has shown that it is a node.
+            // `NetworkConn` lifts this limit once the peer has authenticated as a node.
             .receive_window(VarInt::from_u32(self.user_window))
             .packet_threshold(REORDERING_PACKETS)
             .send_window(factor * u64::from(self.send_window))

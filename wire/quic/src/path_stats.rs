@@ -1,20 +1,20 @@
-//! What the transport has measured about the network between this node and another.
+//! The transport's measurements of the network path between this node and another.
 
 use std::time::Duration;
 
-/// The path to one peer. Of several connections to it, the worst round trip and MTU count, and the
-/// sums of the rest.
+/// Statistics for the path to one peer. If there are several connections to the peer, this holds
+/// the worst round-trip time and MTU, and the sum of each other field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PathStats {
-    /// Smoothed, as in RFC 9002.
+    /// The smoothed round-trip time, as defined in RFC 9002.
     pub round_trip: Duration,
-    /// Bytes that may be in flight.
+    /// The number of bytes that may be in flight.
     pub congestion_window: u64,
-    /// The largest UDP payload that is known to arrive, in bytes.
+    /// The largest UDP payload known to get through, in bytes.
     pub mtu: u16,
-    /// Only grows while the peer stays connected.
+    /// The number of packets sent. Never decreases while the peer stays connected.
     pub sent_packets: u64,
-    /// Those of `sent_packets` that were declared lost, apart from MTU probes.
+    /// How many of the `sent_packets` were declared lost, excluding MTU probes.
     pub lost_packets: u64,
 }
 

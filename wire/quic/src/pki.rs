@@ -1,9 +1,10 @@
-//! The cluster's certificate authority: Ed25519 keys in a directory, one certificate per node or user.
+//! The cluster's certificate authority. It keeps Ed25519 keys in a directory and issues one
+//! certificate per node or user.
 //!
-//! Files: `ca.pem` and `ca-key.pem` (0600), for each holder `NAME.pem` and `NAME-key.pem` (0600), and `crl.pem` once
-//! certificates were revoked. The subject of
-//! a certificate identifies its holder: the organizational unit is the role, the common name is the name. The DNS
-//! name `ROLE.hadal` lets TLS itself check the role when dialling.
+//! The directory holds `ca.pem` and `ca-key.pem` (0600), a `NAME.pem` and `NAME-key.pem` (0600) for
+//! each holder, and `crl.pem` once any certificate has been revoked. A certificate's subject
+//! identifies its holder: the organizational unit is the role, and the common name is the name. The
+//! DNS name `ROLE.hadal` lets TLS itself verify the role when dialing.
 
 use crate::certificate::{details, role_name};
 use hadal_types::Role;
@@ -21,32 +22,32 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use thiserror::Error;
 
-/// Name of the CA certificate's file.
+/// The file name of the CA certificate.
 pub const CA_FILE: &str = "ca.pem";
-/// Name of the CA key's file.
+/// The file name of the CA's private key.
 pub const CA_KEY_FILE: &str = "ca-key.pem";
-/// Name of the file with the certificates that the CA revoked.
+/// The file name of the certificate revocation list.
 pub const CRL_FILE: &str = "crl.pem";
-/// How long a CA is valid unless told otherwise, in days.
+/// The default validity period of a CA, in days.
 pub const CA_VALIDITY_DAYS: u32 = 3650;
-/// How long a certificate is valid unless told otherwise, in days.
+/// The default validity period of a certificate, in days.
 pub const CERTIFICATE_VALIDITY_DAYS: u32 = 365;
-/// How far the validity of new certificates reaches back, for machines whose clocks are behind.
+/// How far new certificates are backdated, to allow for machines with slow clocks.
 const BACKDATE_S: u64 = 3600;
-/// Longest name: what a common name holds (RFC 5280, ub-common-name).
+/// The maximum length of a name, which is the limit for a common name (RFC 5280, ub-common-name).
 const NAME_CAP: usize = 64;
 
-/// Errors of the certificate authority.
+/// An error from the certificate authority.
 #[derive(Debug, Error)]
 pub enum PkiError {
-    /// A file could not be read, created or made durable.
+    /// A file could not be read, created or synced.
     #[error("cannot {action} {path}: {source}")]
     File {
-        /// What was being done.
+        /// The operation that failed.
         action: &'static str,
-        /// To which file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The CA or the certificate already exists.
@@ -54,70 +55,71 @@ pub enum PkiError {
         "{path} exists: nothing was overwritten; `hadal tls renew` replaces certificates, else use another directory or name"
     )]
     Exists {
-        /// The file.
+        /// The path of the existing file.
         path: PathBuf,
     },
-    /// The content of a file is not what its name says.
+    /// A file does not contain what its name implies.
     #[error("{path} is no {what}: {detail}; restore it, or make a new CA with `hadal tls init-ca`")]
     Damaged {
-        /// The file.
+        /// The path of the invalid file.
         path: PathBuf,
-        /// What it should hold.
+        /// What the file should contain.
         what: &'static str,
-        /// What the parser said.
+        /// The parser's error message.
         detail: String,
     },
-    /// The file is no certificate of a node or user.
+    /// The file is not a node or user certificate.
     #[error(
         "{path} is no certificate of a node or user: {detail}; issue one with `hadal tls issue`"
     )]
     NoCertificate {
-        /// The file.
+        /// The path of the invalid file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the file.
         detail: String,
     },
-    /// Another CA issued the certificate, so this one cannot revoke it.
+    /// A different CA issued the certificate, so this CA cannot revoke it.
     #[error("{path} was issued by another CA: name the directory of that CA")]
     ForeignCertificate {
-        /// The certificate's file.
+        /// The path of the certificate.
         path: PathBuf,
     },
-    /// The name cannot be a file name or common name.
+    /// The name is not usable as a file name or common name.
     #[error(
         "{name:?} is no name for a certificate: use 1 to 64 of letters, digits, '-', '_' and '.', starting with a letter or digit, other than `ca`, `ca-key` and `crl`"
     )]
     Name {
-        /// The name.
+        /// The invalid name.
         name: String,
     },
-    /// The alternative name is neither an address nor a DNS name.
+    /// A subject alternative name is neither an IP address nor a DNS name.
     #[error("{name:?} is neither an IP address nor a DNS name")]
     AlternativeName {
-        /// The name.
+        /// The invalid name.
         name: String,
     },
-    /// The key or certificate could not be made.
+    /// A key or certificate could not be generated.
     #[error("cannot make the {what}: {detail}")]
     Generate {
-        /// What was being made.
+        /// What was being generated.
         what: &'static str,
-        /// What the library said.
+        /// The library's error message.
         detail: String,
     },
 }
 
-/// From when to when a certificate is valid.
+/// A certificate's validity period.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Validity {
-    /// First instant.
+    /// The start of the period, inclusive.
     pub not_before: SystemTime,
-    /// Last instant.
+    /// The end of the period, inclusive.
     pub not_after: SystemTime,
 }
 
 impl Validity {
-    /// From an hour ago, because clocks differ, for `days` days from now.
+    /// Returns a period that ends `days` days from now. It starts an hour in the past to allow for
+    /// clock skew.
     #[must_use]
     pub fn days(days: u32) -> Self {
         let now = SystemTime::now();
@@ -128,12 +130,12 @@ impl Validity {
     }
 }
 
-/// A certificate and its private key, both as PEM.
+/// A PEM-encoded certificate and its private key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct IssuedCertificate {
-    /// The certificate.
+    /// The certificate, which is public.
     pub certificate_pem: String,
-    /// The private key: a secret.
+    /// The private key, which must be kept secret.
     pub key_pem: String,
 }
 
@@ -146,10 +148,10 @@ impl std::fmt::Debug for IssuedCertificate {
     }
 }
 
-/// The cluster's certificate authority with its private key.
+/// The cluster's certificate authority, including its private key.
 pub struct ClusterCa {
     certificate_pem: String,
-    /// The CA's own name, as encoded in what it issues.
+    /// The CA's encoded name, as it appears in the certificates that it issues.
     pub(crate) name: Vec<u8>,
     pub(crate) issuer: Issuer<'static, KeyPair>,
 }
@@ -161,11 +163,11 @@ impl std::fmt::Debug for ClusterCa {
 }
 
 impl ClusterCa {
-    /// Makes a CA in memory only, for `dev` and tests. `cluster` is its name for people. Returns the CA and its
-    /// private key as PEM.
+    /// Creates an in-memory CA for `dev` and tests. `cluster` is its human-readable name. Returns
+    /// the CA and its PEM-encoded private key.
     ///
     /// # Errors
-    /// [`PkiError::Generate`].
+    /// Returns [`PkiError::Generate`] if generation fails.
     pub fn generate(cluster: &str, validity: Validity) -> Result<(Self, String), PkiError> {
         let key = new_key("CA key")?;
         let key_pem = key.serialize_pem();
@@ -173,7 +175,8 @@ impl ClusterCa {
         params
             .distinguished_name
             .push(DnType::CommonName, cluster.to_owned());
-        // A CA that replaces another one must not have the same name: revocation lists say by name whose they are.
+        // Revocation lists identify their issuer by name, so a replacement CA must have a different
+        // name from the old one.
         let id = key.public_key_raw()[..8].iter();
         let id: String = id.map(|byte| format!("{byte:02x}")).collect();
         params
@@ -193,11 +196,11 @@ impl ClusterCa {
         Ok((ca, key_pem))
     }
 
-    /// Makes a CA in `dir` (created if missing) and writes `ca.pem` and `ca-key.pem` durably. Never overwrites an
-    /// existing one.
+    /// Creates a CA in `dir` and durably writes `ca.pem` and `ca-key.pem`. The directory is created
+    /// if necessary.
     ///
     /// # Errors
-    /// [`PkiError`].
+    /// Returns a [`PkiError`] if a CA already exists there or the files cannot be written.
     pub fn init(dir: &Path, cluster: &str) -> Result<Self, PkiError> {
         std::fs::create_dir_all(dir).map_err(|source| file("create", dir, source))?;
         for name in [CA_FILE, CA_KEY_FILE] {
@@ -213,10 +216,10 @@ impl ClusterCa {
         Ok(ca)
     }
 
-    /// Loads the CA of `dir`. Its `ca.pem` may hold other CAs, too, while one replaces the other.
+    /// Loads the CA from `dir`. During a CA rotation, `ca.pem` may also contain other CAs.
     ///
     /// # Errors
-    /// [`PkiError`].
+    /// Returns a [`PkiError`] if the files are unreadable or invalid.
     pub fn load(dir: &Path) -> Result<Self, PkiError> {
         let (path, key_path) = (dir.join(CA_FILE), dir.join(CA_KEY_FILE));
         let certificate_pem = read(&path)?;
@@ -241,17 +244,18 @@ impl ClusterCa {
         })
     }
 
-    /// The content of the CA's `ca.pem`: what every node and client must have.
+    /// The contents of `ca.pem`, which every node and client needs.
     #[must_use]
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
 
-    /// Issues a certificate for `name` in `role`. `sans` are further DNS names or IP addresses, for other tools:
-    /// Hadal itself uses only role and name.
+    /// Issues a certificate for `name` with the given role. `sans` lists additional DNS names or IP
+    /// addresses for other tools. Hadal itself uses only the role and name.
     ///
     /// # Errors
-    /// [`PkiError::Name`], [`PkiError::AlternativeName`], [`PkiError::Generate`].
+    /// Returns [`PkiError::Name`] or [`PkiError::AlternativeName`] for an invalid name, and
+    /// [`PkiError::Generate`] if generation fails.
     pub fn issue(
         &self,
         role: Role,
@@ -292,11 +296,11 @@ impl ClusterCa {
         })
     }
 
-    /// Issues a certificate and writes `NAME.pem` and `NAME-key.pem` into `dir` durably. Returns their paths, the
-    /// certificate's first. Never overwrites an existing one.
+    /// Issues a certificate and durably writes `NAME.pem` and `NAME-key.pem` to `dir`. Returns the
+    /// two paths in that order. Existing files are never overwritten.
     ///
     /// # Errors
-    /// [`PkiError`].
+    /// Returns a [`PkiError`] if the certificate cannot be issued or written.
     pub fn issue_to(
         &self,
         dir: &Path,
@@ -390,7 +394,8 @@ fn read(path: &Path) -> Result<String, PkiError> {
     std::fs::read_to_string(path).map_err(|source| file("read", path, source))
 }
 
-/// Creates the file with its final mode, so that others can never read a key.
+/// Creates a file with its final mode from the start, so that a key is never readable by other
+/// users.
 pub(crate) fn write_new(path: &Path, content: &str, secret: bool) -> Result<(), PkiError> {
     let mode = if secret { 0o600 } else { 0o644 };
     let mut out = OpenOptions::new()

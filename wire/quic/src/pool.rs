@@ -1,4 +1,4 @@
-//! Connections that are kept and shared by all streams to a node.
+//! A pool of connections, each shared by all streams to its node.
 
 use crate::append::{AckReceiver, AppendSender, open_append};
 use futures_util::lock::Mutex as AsyncMutex;
@@ -12,14 +12,15 @@ use std::net::SocketAddr;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Whoever asks for a connection so soon after a dial began shares its failure. For later callers the dial proves too little:
-/// the node may have come back meanwhile. They share the next one.
+/// Callers that request a connection within this long of the start of a dial share its failure. For
+/// later callers, the node may have come back in the meantime, so they share the next dial instead.
 const TOGETHER_MS: u64 = 500;
 
 type ConnOf<R> = <<R as Runtime>::Net as Net>::Conn;
 type Peers<R, A> = BTreeMap<SocketAddr, Peer<ConnOf<R>, A>>;
 
-/// One connection for each address. `A` is what the owner keeps with each connection, such as call streams.
+/// Keeps one connection per address. `A` is per-connection data that the owner attaches, such as
+/// call streams.
 pub struct ConnectionPool<R: Runtime, A = ()> {
     runtime: R,
     capacity: usize,
@@ -30,11 +31,11 @@ struct Peer<C, A> {
     conn: Option<C>,
     last_answer: Tick,
     attachment: A,
-    /// Whoever dials holds this lock. If that caller gives up, the next one in line dials.
+    /// Held by the caller that is dialing. If that caller is canceled, the next one in line dials.
     dialling: Arc<AsyncMutex<Option<FailedDial>>>,
 }
 
-/// The last dial of an address that failed.
+/// The most recent failed dial to an address.
 struct FailedDial {
     expect: Expect,
     began: Tick,
@@ -43,21 +44,22 @@ struct FailedDial {
 }
 
 impl FailedDial {
-    /// Whether this is also the outcome for a caller that asked at that time.
+    /// Returns whether this failure also applies to a caller that requested a connection at time
+    /// `asked`.
     fn covers(&self, asked: Tick, expect: &Expect) -> bool {
-        // A refusal may be about the name that the other caller expected.
+        // A rejection may be specific to the name that the other caller expected.
         let applies = self.error.kind == NetErrorKind::Unreachable || self.expect == *expect;
         applies && asked < self.ended && asked <= self.began.after_ms(TOGETHER_MS)
     }
 }
 
-/// An append stream from [`ConnectionPool::open_pipeline`].
+/// An append stream opened by [`ConnectionPool::open_pipeline`].
 pub struct OpenedPipeline<C: Conn> {
-    /// For the frames.
+    /// Sends the frames.
     pub sender: AppendSender<C>,
-    /// For the acknowledgements after `first_ack`.
+    /// Receives the acknowledgments that follow `first_ack`.
     pub acks: AckReceiver<C>,
-    /// The answer to the set-up, if it was waited for. It may be a refusal.
+    /// The response to the pipeline setup, if the pool waited for it. It may be a rejection.
     pub first_ack: Option<Ack>,
 }
 
@@ -68,8 +70,9 @@ impl<C: Conn, A> Peer<C, A> {
 }
 
 impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
-    /// A pool for at most `capacity` addresses. When it is full, closed connections go first, then the one that has been silent
-    /// longest. Streams on that one go on.
+    /// Creates a pool for at most `capacity` addresses. A full pool evicts closed connections
+    /// first, and then the one that has been silent the longest. Streams on an evicted connection
+    /// keep running.
     pub fn new(runtime: R, capacity: usize) -> Self {
         Self {
             runtime,
@@ -82,7 +85,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs `f` on the entry of this address, which is added if it is new.
+    /// Runs `f` on the entry for `address`, creating the entry if necessary.
     fn with_peer<T>(&self, address: SocketAddr, f: impl FnOnce(&mut Peer<ConnOf<R>, A>) -> T) -> T {
         let mut peers = self.peers();
         if peers.len() >= self.capacity && !peers.contains_key(&address) {
@@ -108,11 +111,12 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         open.filter(|conn| expect.is_met_by(conn.peer())).cloned()
     }
 
-    /// The open connection to this address. Dials if there is none to the expected node. Callers that come together
-    /// share one dial, so a dead node costs each of them two handshake time-outs at most, however many they are.
+    /// Returns an open connection to the expected node at `address`, dialing if there is none.
+    /// Concurrent callers share one dial, so a dead node costs each of them at most two handshake
+    /// timeouts, no matter how many callers there are.
     ///
     /// # Errors
-    /// As [`Net::connect`].
+    /// See [`Net::connect`].
     pub async fn connect(
         &self,
         address: SocketAddr,
@@ -151,14 +155,16 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         dialled
     }
 
-    /// Opens the stream of a block to the DataNode at this address.
+    /// Opens a block write stream to the DataNode at `address`.
     ///
-    /// A connection that was silent for a while may lead to a process that was killed, and the node's new process then resets
-    /// it. The node must not be blamed for that. So on such a connection this waits for the first answer, before any frame is
-    /// sent, and replaces the connection if it breaks until then. The caller limits the time.
+    /// If a connection has been silent for a while, the process at the other end may have been
+    /// killed, in which case the node's new process will reset the connection. The node must not be
+    /// blamed for that. On such a connection, this method therefore waits for the first ack before
+    /// any frames are sent, and reconnects if the connection fails in the meantime. The caller is
+    /// responsible for applying a timeout.
     ///
     /// # Errors
-    /// The dial's, the connection's or the stream's.
+    /// Fails if the dial, the connection or the stream fails.
     pub async fn open_pipeline(
         &self,
         address: SocketAddr,
@@ -186,17 +192,19 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         })
     }
 
-    /// What the owner keeps with the connection to this address. A new connection begins with the default.
+    /// Returns the data attached to the connection to `address`. A new connection starts with the
+    /// default value.
     pub fn attachment(&self, address: SocketAddr) -> A {
         self.with_peer(address, |peer| peer.attachment.clone())
     }
 
-    /// Whether there is a connection to this address that is not known to be closed.
+    /// Returns whether there is a connection to `address` that is not known to be closed.
     pub fn has_open(&self, address: SocketAddr) -> bool {
         self.peers().get(&address).and_then(Peer::open).is_some()
     }
 
-    /// The open connection to this address, if it has been silent for so long that the process at its other end may be gone.
+    /// Returns the open connection to `address` if it has been silent for so long that the peer
+    /// process may be gone.
     fn doubtful(&self, address: SocketAddr, expect: &Expect) -> Option<ConnOf<R>> {
         let last_answer = self.peers().get(&address)?.last_answer;
         let silent_ms = self.runtime.now().ms_since(last_answer);
@@ -204,21 +212,22 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
             .filter(|_| silent_ms >= CONNECTION_TRUSTED_MS)
     }
 
-    /// Makes the next caller dial this address again. Streams on the old connection continue.
+    /// Forces the next caller to redial `address`. Streams on the old connection keep running.
     pub fn forget(&self, address: SocketAddr) {
         if let Some(peer) = self.peers().get_mut(&address) {
             peer.conn = None;
         }
     }
 
-    /// Notes that the node at this address answered.
+    /// Records that the node at `address` has responded.
     pub fn note_answer(&self, address: SocketAddr) {
         if let Some(peer) = self.peers().get_mut(&address) {
             peer.last_answer = self.runtime.now();
         }
     }
 
-    /// Up to `most` open connections in the order of their addresses, which begins after `address` and wraps around.
+    /// Returns up to `most` open connections in address order, starting after `address` and
+    /// wrapping around.
     pub fn open_after(&self, address: SocketAddr, most: usize) -> Vec<ConnOf<R>> {
         let peers = self.peers();
         let after = peers.range((Bound::Excluded(address), Bound::Unbounded));
@@ -237,7 +246,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         }
     }
 
-    /// Closes all connections. One that is being dialled is left alone.
+    /// Closes all connections, except any that are still being dialed.
     pub fn close_all(&self, code: u64, reason: &str) {
         let peers = std::mem::take(&mut *self.peers());
         for conn in peers.into_values().filter_map(|peer| peer.conn) {
@@ -246,7 +255,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
     }
 }
 
-/// Opens the stream of a block, and waits for the first answer.
+/// Opens a block write stream and waits for the first ack.
 async fn open_answered<C: Conn>(
     conn: &C,
     header: &WriteBlock,

@@ -1,4 +1,4 @@
-//! Read streams: one request, a reply, then frames back.
+//! Read streams: a single request, followed by a reply and a sequence of frames.
 
 use crate::append::{AppendSender, FrameReceiver, StreamError, malformed, open, read_prefixed};
 use crate::calls::CallError;
@@ -11,11 +11,12 @@ use hadal_proto::frame::{Answer, STREAM_HEADER_CAP, StreamKind, put_outcome};
 use hadal_proto::{DecodeError, Fault, FaultClass, ProtocolId};
 use hadal_types::FormatVersion;
 
-/// Sends the request and waits for the reply. The frames after it come from the returned receiver; dropping that
-/// tells the peer to stop.
+/// Sends the request and waits for the reply. The returned receiver yields the frames that follow.
+/// Dropping it tells the peer to stop.
 ///
 /// # Errors
-/// [`CallError::Fault`] when the other side refused; [`CallError::Net`] also when the header is over [`STREAM_HEADER_CAP`].
+/// Returns [`CallError::Fault`] if the peer rejected the request. Returns [`CallError::Net`] for
+/// network errors, or if the header exceeds [`STREAM_HEADER_CAP`].
 pub async fn open_read<C: Conn, H: Wire, R: Wire>(
     conn: &C,
     protocol: ProtocolId,
@@ -44,7 +45,7 @@ pub async fn open_read<C: Conn, H: Wire, R: Wire>(
     }
 }
 
-/// A read stream a peer opened.
+/// A read stream opened by a peer.
 pub struct ReadResponder<C: Conn> {
     pub(crate) version: FormatVersion,
     pub(crate) refusals: Refusals,
@@ -54,35 +55,35 @@ pub struct ReadResponder<C: Conn> {
 }
 
 impl<C: Conn> ReadResponder<C> {
-    /// The version that both sides speak.
+    /// The negotiated format version.
     #[must_use]
     pub fn version(&self) -> FormatVersion {
         self.version
     }
 
-    /// The header, which is of the protocol's type.
+    /// Decodes the header as `H`, the protocol's header type.
     ///
     /// # Errors
-    /// [`DecodeError`].
+    /// Returns a [`DecodeError`] if the header is malformed.
     pub fn header<H: Wire>(&self) -> Result<H, DecodeError> {
         hadal_proto::decode(self.header.clone(), self.version)
     }
 
-    /// Grants the read: sends the reply, after which the caller sends the frames. A reader that has enough stops the
-    /// stream, and the sender's next write fails with [`NetErrorKind::Reset`].
+    /// Accepts the read by sending the reply, and returns a sender for the frames. If the reader
+    /// stops the stream early, the next write fails with [`NetErrorKind::Reset`].
     ///
     /// # Errors
-    /// The stream's.
+    /// Fails if the stream fails.
     ///
     /// # Panics
-    /// When the reply is over [`STREAM_HEADER_CAP`], or does not exist in this version.
+    /// Panics if the reply exceeds [`STREAM_HEADER_CAP`] or cannot be encoded in this version.
     pub async fn accept<R: Wire>(mut self, reply: &R) -> Result<AppendSender<C>, NetError> {
         let reply = prefixed_outcome(Ok(reply), self.version);
         self.send.write_chunk(reply).await?;
         Ok(AppendSender::new(self.send, self.version))
     }
 
-    /// Refuses the read.
+    /// Rejects the read with a fault.
     pub async fn refuse(mut self, fault: Fault) {
         self.refusals.log(&fault);
         let reply = prefixed_outcome::<bool>(Err(&fault), self.version);
@@ -93,7 +94,7 @@ impl<C: Conn> ReadResponder<C> {
         self.send.finish();
     }
 
-    /// Refuses the read by resetting the stream, without waiting.
+    /// Rejects the read by resetting the stream, without waiting.
     pub fn reset(mut self, class: FaultClass) {
         let code = crate::code::of(class);
         self.reader.stop(code);

@@ -1,30 +1,30 @@
-//! Reads lengths and values from a stream of chunks, without copying payload.
+//! Reads lengths and values from a stream of chunks without copying payloads.
 
 use bytes::{Bytes, BytesMut};
 use hadal_env::{NetError, RecvStream};
 use std::collections::VecDeque;
 
-/// Most bytes requested from the transport at once, and so the most that is read ahead.
+/// The maximum number of bytes requested from the transport at once, which also bounds read-ahead.
 const READ_MAX: usize = 64 << 10;
 
-/// Pieces held before small ones are joined. A frame of 4 MiB over the smallest MTU arrives in about 3 500; a peer
-/// that sends more has cut them on purpose.
+/// The number of pieces to buffer before joining small ones. At the minimum MTU, a 4 MiB frame
+/// arrives in about 3,500 pieces, so a peer that sends more is fragmenting on purpose.
 const PIECES_MAX: usize = 8192;
 
-/// Pieces below this size are joined, into pieces of up to twice this size.
+/// Pieces smaller than this are joined into pieces of up to twice this size.
 const SMALL_PIECE: usize = 4096;
 
-/// Most pieces read at once where they are small.
+/// The maximum number of small pieces to read at once.
 const PIECES_AT_ONCE: usize = READ_MAX / SMALL_PIECE;
 
-/// A receiving half, and the bytes read from it that were not taken yet.
+/// The receiving half of a stream, with a buffer of bytes that have been read but not yet consumed.
 pub(crate) struct Reader<R> {
     recv: R,
     pieces: VecDeque<Bytes>,
     buffered: usize,
     ended: bool,
     joined: u64,
-    /// The last piece was small, as on paths with small datagrams.
+    /// Whether the last piece was small, as is typical on paths with small datagrams.
     small: bool,
 }
 
@@ -40,14 +40,15 @@ impl<R: RecvStream> Reader<R> {
         }
     }
 
-    /// Reads until `length` bytes are held. `false` when the stream ended before. Cancel-safe.
+    /// Reads until `length` bytes are buffered. Returns `false` if the stream ends first. This
+    /// method is cancel safe.
     pub(crate) async fn fill(&mut self, length: usize) -> Result<bool, NetError> {
         while self.buffered < length {
             if self.ended {
                 return Ok(false);
             }
-            // Never more than are needed for certain: every piece taken gives the sender credit to send more, so
-            // taking ahead would let a peer grow this buffer.
+            // Read only as many pieces as are certainly needed. Each piece read gives the sender
+            // credit to send more, so reading ahead would let a peer grow this buffer.
             let needed = ((length - self.buffered) / SMALL_PIECE).min(PIECES_AT_ONCE);
             if self.small && needed > 1 {
                 let mut pieces = [const { Bytes::new() }; PIECES_AT_ONCE];
@@ -65,17 +66,17 @@ impl<R: RecvStream> Reader<R> {
         Ok(true)
     }
 
-    /// Bytes held.
+    /// The number of buffered bytes.
     pub(crate) fn buffered(&self) -> usize {
         self.buffered
     }
 
-    /// Bytes that were joined because the peer's pieces were tiny.
+    /// The number of bytes that were copied because the peer's pieces were tiny.
     pub(crate) fn joined(&self) -> u64 {
         self.joined
     }
 
-    /// The first `N` bytes held, left in place.
+    /// Returns the first `N` buffered bytes without consuming them.
     pub(crate) fn peek<const N: usize>(&self) -> [u8; N] {
         let mut out = [0; N];
         let mut have = 0;
@@ -90,8 +91,8 @@ impl<R: RecvStream> Reader<R> {
         panic!("peek of {N} bytes with {have} held: fill first");
     }
 
-    /// Takes `length` held bytes as one buffer: a slice where they lie in one piece, else a copy.
-    /// For heads and messages, not for payload.
+    /// Consumes `length` buffered bytes as one contiguous buffer, copying only if they span several
+    /// pieces. Intended for headers and messages, not payloads.
     pub(crate) fn take(&mut self, length: usize) -> Bytes {
         assert!(length <= self.buffered, "take of more than is held");
         if length == 0 {
@@ -111,7 +112,7 @@ impl<R: RecvStream> Reader<R> {
         out.freeze()
     }
 
-    /// Takes `length` held bytes as the pieces they came in.
+    /// Consumes `length` buffered bytes, keeping the pieces that they arrived in.
     pub(crate) fn take_pieces(&mut self, length: usize) -> Vec<Bytes> {
         assert!(length <= self.buffered, "take of more than is held");
         let mut out = Vec::with_capacity(self.pieces.len());
@@ -119,7 +120,7 @@ impl<R: RecvStream> Reader<R> {
         out
     }
 
-    /// Forgets `length` held bytes.
+    /// Discards `length` buffered bytes.
     pub(crate) fn skip(&mut self, length: usize) {
         assert!(length <= self.buffered, "skip of more than is held");
         self.each(length, drop);
@@ -155,8 +156,8 @@ impl<R: RecvStream> Reader<R> {
         }
     }
 
-    /// Joins runs of small pieces. Otherwise a peer that sends byte by byte could make this side hold a datagram for
-    /// each byte. A byte is copied at most twice.
+    /// Joins runs of small pieces. Without this, a peer that sends one byte at a time could make
+    /// this side retain a whole datagram per byte. Each byte is copied at most twice.
     fn join_small_pieces(&mut self) {
         let mut run = BytesMut::new();
         let mut out = VecDeque::with_capacity(self.pieces.len());

@@ -1,11 +1,12 @@
-//! Refusals in the log. The answers of all protocols pass here, so no node can forget to write them down.
+//! Logs rejected requests. Responses for every protocol pass through here, so no node can forget to
+//! log them.
 
 use hadal_env::{Conn, uptime};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{LeftOut, LogLimit, Principal};
 use std::sync::Arc;
 
-/// Writes down what one peer is refused.
+/// Logs the rejections sent to one peer.
 pub(crate) struct Refusals {
     peer: Principal,
     limit: Option<Arc<LogLimit>>,
@@ -19,7 +20,7 @@ impl Refusals {
         }
     }
 
-    /// Logs the fault that the peer gets, if it says that the peer may not do what it asked for.
+    /// Logs a fault that is being sent to the peer, if it is an authorization failure.
     pub(crate) fn log(&self, fault: &Fault) {
         let peer = &self.peer;
         match fault.class {
@@ -28,7 +29,7 @@ impl Refusals {
                     tracing::warn!(%peer, "refused: {fault}{left_out}");
                 }
             }
-            // Block tokens of honest readers expire, too.
+            // This is only informational, because legitimate readers' block tokens expire too.
             FaultClass::InvalidToken => {
                 if let Some(left_out) = self.admit() {
                     tracing::info!(%peer, "refused: {fault}{left_out}");
@@ -38,7 +39,7 @@ impl Refusals {
         }
     }
 
-    /// Logs why a stream of the peer is reset.
+    /// Logs the reason for resetting one of the peer's streams.
     pub(crate) fn log_stream(&self, reason: &str) {
         if let Some(left_out) = self.admit() {
             tracing::warn!(peer = %self.peer, "stream refused: {reason}{left_out}");

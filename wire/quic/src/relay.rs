@@ -1,4 +1,4 @@
-//! Requests that are decoded on one thread and answered on another.
+//! Relays requests from the thread that decodes them to the thread that handles them.
 
 use crate::answers::{CallRequests, Responder};
 use futures_util::FutureExt;
@@ -8,25 +8,27 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::{mem, vec};
 
-/// Most requests handed over at once: each hand-over may wake a thread.
+/// The maximum number of requests in a burst. Requests are relayed in bursts because each handoff
+/// may wake a thread.
 const BURST: usize = 64;
-/// No more requests are added to a hand-over that has so many bytes.
+/// No more requests are added to a burst once it reaches this many bytes.
 const BURST_BYTES: usize = 256 << 10;
-/// Bursts that may wait for the other thread. The limit of unanswered requests applies as well.
+/// The maximum number of bursts queued for the other thread. The limit on outstanding requests also
+/// applies.
 const BURSTS_MAX: usize = 16;
 
 type Request<P> = (<P as Protocol>::Request, Responder<P>);
 
-/// The requests of a call stream, whichever thread reads them.
+/// The requests on a call stream, regardless of which thread reads them.
 pub enum Requests<P: Protocol, C: Conn> {
-    /// Read by the thread that asks for the next one.
+    /// Read by the thread that consumes them.
     Here(CallRequests<P, C>),
     /// Read and decoded by another thread.
     Relayed(Relayed<Request<P>>),
 }
 
 impl<P: Protocol, C: Conn> Requests<P, C> {
-    /// As [`CallRequests::next`].
+    /// See [`CallRequests::next`].
     pub async fn next(&mut self) -> Option<Request<P>> {
         match self {
             Self::Here(requests) => requests.next().await,
@@ -35,14 +37,14 @@ impl<P: Protocol, C: Conn> Requests<P, C> {
     }
 }
 
-/// Requests read by another thread, in the order they were made.
+/// Requests read by another thread, in the order they were sent.
 pub struct Relayed<T> {
     bursts: async_channel::Receiver<Vec<T>>,
     burst: vec::IntoIter<T>,
 }
 
 impl<T> Relayed<T> {
-    /// The next request; `None` once the stream has ended.
+    /// Returns the next request, or `None` once the stream has ended.
     pub async fn next(&mut self) -> Option<T> {
         loop {
             if let Some(request) = self.burst.next() {
@@ -53,8 +55,9 @@ impl<T> Relayed<T> {
     }
 }
 
-/// Lets the tasks go first that are ready on this thread. They read other streams. So all hand over at about the same time, and the
-/// other thread wakes up once for all of them instead of once for each.
+/// Yields to the other ready tasks on this thread, which are reading other streams. All of them
+/// then relay their bursts at about the same time, so the other thread wakes up once instead of
+/// once per stream.
 async fn let_others_read() {
     let mut went_first = false;
     poll_fn(|context| {
@@ -68,7 +71,8 @@ async fn let_others_read() {
 }
 
 impl<P: Protocol, C: Conn> CallRequests<P, C> {
-    /// Hands the requests to another thread. The returned future reads and decodes them: spawn it on this thread.
+    /// Relays the requests to another thread. The returned future reads and decodes them, and must
+    /// be spawned on the current thread.
     pub fn relay(mut self) -> (Relayed<Request<P>>, impl Future<Output = ()>) {
         let (sender, bursts) = async_channel::bounded(BURSTS_MAX);
         let relayed = Relayed {

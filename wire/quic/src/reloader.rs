@@ -1,4 +1,4 @@
-//! The thread that reads the files of an identity again, and says in the log what is to be done about them.
+//! The thread that reloads an identity's files and logs any action that the operator needs to take.
 
 use crate::identity::{Identity, RENEW_DAYS, Shared};
 use std::mem::discriminant;
@@ -6,12 +6,12 @@ use std::sync::Weak;
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant, SystemTime};
 
-/// Pause between two looks at the files.
+/// How often the files are checked.
 const PERIOD: Duration = Duration::from_secs(60);
-/// What stays true is said again after so long.
+/// How often the message about an ongoing problem is repeated.
 const REMINDER: Duration = Duration::from_secs(24 * 3600);
 
-/// Starts it. Unparked, it reads the files at once.
+/// Starts the thread. Unparking it triggers an immediate reload.
 pub(crate) fn start(identity: Weak<Shared>) -> Option<Thread> {
     let thread = thread::Builder::new().name("certificates".into());
     match thread.spawn(move || run(&identity)) {
@@ -62,7 +62,7 @@ fn run(identity: &Weak<Shared>) {
     }
 }
 
-/// When something was said the last time.
+/// The last condition that was logged, and when.
 struct Reminder<T>(Option<(T, Instant)>);
 
 impl<T> Default for Reminder<T> {
@@ -72,7 +72,8 @@ impl<T> Default for Reminder<T> {
 }
 
 impl<T: PartialEq> Reminder<T> {
-    /// Whether it is to be said: it is new, or was said long ago.
+    /// Returns whether to log `what` now, either because it is new or because it was last logged
+    /// long ago.
     fn is_due(&mut self, what: T) -> bool {
         let is_due =
             !matches!(&self.0, Some((said, at)) if *said == what && at.elapsed() < REMINDER);
@@ -100,7 +101,7 @@ mod tests {
         reminder.forget();
         assert!(reminder.is_due(11));
         let yesterday = Instant::now().checked_sub(REMINDER);
-        // A machine that started today has no such instant.
+        // This instant may not exist on a machine that booted less than a day ago.
         if let Some(yesterday) = yesterday {
             reminder.0 = Some((11, yesterday));
             assert!(reminder.is_due(11));

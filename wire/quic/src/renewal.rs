@@ -1,4 +1,4 @@
-//! Issuing certificates again, in the place of the old ones.
+//! Renews certificates in place.
 
 use crate::certificate::{Holder, details, holder, role_name};
 use crate::pki::{ClusterCa, PkiError, Validity, file, sync_dir, write_new};
@@ -11,11 +11,11 @@ use std::path::Path;
 
 const DAY_S: i64 = 24 * 3600;
 
-/// The nodes and users with a certificate in `dir`, each with the name of its file without `.pem`. Other files are passed
-/// over.
+/// Lists the nodes and users that have a certificate in `dir`, each with its file name minus
+/// `.pem`. Other files are skipped.
 ///
 /// # Errors
-/// [`PkiError::File`].
+/// Returns [`PkiError::File`] if the directory cannot be read.
 pub fn holders(dir: &Path) -> Result<Vec<(String, Principal)>, PkiError> {
     let unreadable = |source| file("read", dir, source);
     let mut found = Vec::new();
@@ -32,7 +32,7 @@ pub fn holders(dir: &Path) -> Result<Vec<(String, Principal)>, PkiError> {
     Ok(found)
 }
 
-/// The certificate in a file, and whose it is.
+/// Reads a certificate and its holder from a file.
 pub(crate) fn read(path: &Path) -> Result<(CertificateDer<'static>, Holder), PkiError> {
     let unusable = |detail: String| PkiError::NoCertificate {
         path: path.to_owned(),
@@ -45,10 +45,11 @@ pub(crate) fn read(path: &Path) -> Result<(CertificateDer<'static>, Holder), Pki
     Ok((certificate, holder))
 }
 
-/// Replaces a file as a whole. The owner stays: the node may run as another user than this process.
+/// Atomically replaces a file. Ownership is preserved, because the node may run as a different user
+/// than this process.
 pub(crate) fn replace(path: &Path, content: &str, secret: bool) -> Result<(), PkiError> {
     let new = path.with_extension("pem.new");
-    // Left by a renewal that was interrupted.
+    // Remove any temporary file left by an interrupted renewal.
     fs::remove_file(&new).ok();
     write_new(&new, content, secret)?;
     let owner = |path: &Path| fs::metadata(path).map(|file| (file.uid(), file.gid()));
@@ -62,12 +63,13 @@ pub(crate) fn replace(path: &Path, content: &str, secret: bool) -> Result<(), Pk
 }
 
 impl ClusterCa {
-    /// Issues a new certificate with a new key to the holder of `NAME.pem` in `dir`, and replaces `NAME.pem` and
-    /// `NAME-key.pem`. It has the same further names, and is valid for `days` days, or as long as the old one was. Running
-    /// nodes notice by themselves. Returns the holder.
+    /// Issues a new certificate and key for the holder of `NAME.pem` in `dir`, replacing `NAME.pem`
+    /// and `NAME-key.pem`. The new certificate keeps the same alternative names. It is valid for
+    /// `days` days, which defaults to the old certificate's validity period. Running nodes pick it
+    /// up automatically. Returns the holder.
     ///
     /// # Errors
-    /// [`PkiError`].
+    /// Returns a [`PkiError`] if the old certificate is unusable or the files cannot be replaced.
     pub fn renew(&self, dir: &Path, name: &str, days: Option<u32>) -> Result<Principal, PkiError> {
         let path = dir.join(format!("{name}.pem"));
         let (certificate, holder) = read(&path)?;

@@ -1,4 +1,4 @@
-//! Revoking certificates: the CA signs a list of their serial numbers (RFC 5280, 5).
+//! Certificate revocation. The CA signs a list of revoked serial numbers (RFC 5280, 5).
 
 use crate::certificate::{details, without_zeros};
 use crate::pki::{CA_VALIDITY_DAYS, CRL_FILE, ClusterCa, PkiError, file, generate, sync_dir};
@@ -13,14 +13,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
-/// Serial numbers, and when each was revoked, in seconds since 1970.
+/// Maps each serial number to its revocation time, in seconds since the Unix epoch.
 type Revoked = BTreeMap<Vec<u8>, u64>;
 
 impl ClusterCa {
-    /// The serial number of the certificate in a file, which this CA must have issued.
+    /// Returns the serial number of the certificate at `path`.
     ///
     /// # Errors
-    /// [`PkiError`].
+    /// Returns a [`PkiError`] if the certificate is unreadable or was not issued by this CA.
     pub fn serial_of(&self, path: &Path) -> Result<Vec<u8>, PkiError> {
         let (certificate, _) = read(path)?;
         let details = details(&certificate).map_err(|detail| PkiError::NoCertificate {
@@ -35,10 +35,10 @@ impl ClusterCa {
         Ok(details.serial)
     }
 
-    /// Whether the list in `dir` has the certificate in a file.
+    /// Returns whether the revocation list in `dir` includes the certificate at `path`.
     ///
     /// # Errors
-    /// [`PkiError`].
+    /// Returns a [`PkiError`] if either file is unreadable or invalid.
     pub fn has_revoked(&self, dir: &Path, path: &Path) -> Result<bool, PkiError> {
         let revoked = self.revoked(&dir.join(CRL_FILE))?;
         match self.serial_of(path) {
@@ -48,11 +48,11 @@ impl ClusterCa {
         }
     }
 
-    /// Adds certificates to the list `crl.pem` in `dir`, and returns its path. Nodes and clients refuse these certificates
-    /// once the file is beside their `ca.pem`.
+    /// Adds certificates to the revocation list `crl.pem` in `dir` and returns its path. Nodes and
+    /// clients reject these certificates once the file has been placed next to their `ca.pem`.
     ///
     /// # Errors
-    /// [`PkiError`].
+    /// Returns a [`PkiError`] if the list cannot be read, signed or written.
     pub fn revoke(&self, dir: &Path, serials: &[Vec<u8>]) -> Result<PathBuf, PkiError> {
         let path = dir.join(CRL_FILE);
         let mut revoked = self.revoked(&path)?;
@@ -74,7 +74,7 @@ impl ClusterCa {
             });
         let list = CertificateRevocationListParams {
             this_update: at(now_s),
-            // Nobody looks at it: a list holds until there is another one.
+            // This field is never checked. A list stays in effect until it is replaced.
             next_update: at(now_s + u64::from(CA_VALIDITY_DAYS) * 24 * 3600),
             crl_number: SerialNumber::from(now_s),
             issuing_distribution_point: None,
@@ -88,7 +88,7 @@ impl ClusterCa {
         Ok(path)
     }
 
-    /// What this CA has revoked so far.
+    /// Reads the certificates that this CA has revoked so far.
     fn revoked(&self, path: &Path) -> Result<Revoked, PkiError> {
         let text = match fs::read(path) {
             Ok(text) => text,

@@ -1,4 +1,4 @@
-//! The connections of an endpoint, which run over the network or stay within the process.
+//! An endpoint's connections, which run either over the network or within the process.
 
 use crate::conn::{NetworkConn, NetworkRecv, NetworkSend};
 use crate::in_process::{InProcessConn, InProcessRecv, InProcessSend};
@@ -25,12 +25,13 @@ macro_rules! either {
     };
 }
 
-/// A connection between two verified peers. It closes when its last clone and its last stream are dropped.
+/// A connection between two authenticated peers. It closes when its last clone and its last stream
+/// are dropped.
 #[derive(Clone, Debug)]
 pub struct QuicConn(pub(crate) Route<NetworkConn, InProcessConn>);
 
-/// The sending half of a stream. Dropped without [`SendStream::finish`], it resets the stream with
-/// [`code::DROPPED`](crate::code::DROPPED).
+/// The sending half of a stream. Dropping it without calling [`SendStream::finish`] resets the
+/// stream with [`code::DROPPED`](crate::code::DROPPED).
 #[derive(Debug)]
 pub struct QuicSend(Route<NetworkSend, InProcessSend>);
 
@@ -53,7 +54,8 @@ fn in_process((send, recv): (InProcessSend, InProcessRecv)) -> (QuicSend, QuicRe
 }
 
 impl QuicConn {
-    /// The connection's statistics: path, losses, MTU. All zero within a process.
+    /// Returns statistics such as path state, losses and MTU. They are all zero for an in-process
+    /// connection.
     #[must_use]
     pub fn stats(&self) -> quinn::ConnectionStats {
         match &self.0 {

@@ -1,11 +1,13 @@
-//! Resetting connections that outlive the process at their other end.
+//! Resets connections that have outlived the process at one end.
 //!
-//! A killed process closes no connection. Its successor on the same port receives packets of connections that it does
-//! not know, and answers with a stateless reset (RFC 9000, 10.3). So the peer learns at once what it would otherwise
-//! learn from a time-out. A peer accepts a reset only with a token that it got from the predecessor. That is why both
-//! processes derive tokens from the same secrets: the private key of the node's certificate, and its UDP address.
+//! A killed process cannot close its connections. Its successor on the same port receives packets
+//! for unknown connections and responds with a stateless reset (RFC 9000, 10.3), so peers find out
+//! immediately instead of timing out. A peer accepts a reset only if it carries a token issued by
+//! the previous process. Both processes therefore derive their tokens from the same inputs: the
+//! node's private key and its UDP address.
 //!
-//! A renewed certificate has a new key. Connections that are older than that then end by a time-out.
+//! Renewing a certificate changes the key, so connections that predate the renewal time out
+//! instead.
 
 use crate::identity::Identity;
 use crate::lane::{Lane, LaneIds};
@@ -17,23 +19,23 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause between two resets that an endpoint sends. A restarted NameNode has thousands of peers to tell; each costs
-/// one small datagram, smaller than the one it answers.
+/// The minimum interval between resets sent by an endpoint. A restarted NameNode has thousands of
+/// peers to notify. Each reset is a single datagram that is smaller than the one that triggered it.
 const RESET_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The secret that successive processes of one node share.
+/// The secret shared by successive processes of the same node.
 #[derive(Clone)]
 pub(crate) struct ResetKey(hmac::Key);
 
 impl ResetKey {
-    /// Derives it from the private key, so that nobody else can compute the tokens.
+    /// Derives the secret from the private key, so that no other party can compute the tokens.
     pub(crate) fn new(private_key: &[u8]) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA256, private_key))
     }
 
-    /// The key for the tokens of an endpoint that is bound to `local`. The address is part of the secret because the
-    /// clients of one user share a certificate. Otherwise somebody who sees a connection id of one process could get the
-    /// token for it from another (RFC 9000, 21.11).
+    /// Derives the token key for an endpoint bound to `local`. The address is mixed in because all
+    /// of a user's clients share one certificate. Without it, an attacker who saw one process's
+    /// connection ID could get the matching token from another process (RFC 9000, 21.11).
     fn tokens(&self, local: SocketAddr) -> hmac::Key {
         let secret = hmac::sign(
             &self.0,
@@ -43,7 +45,7 @@ impl ResetKey {
     }
 }
 
-/// Makes the tokens, with the key that the identity has at the moment.
+/// Generates reset tokens using the identity's current key.
 struct Tokens {
     identity: Identity,
     local: SocketAddr,
@@ -55,13 +57,14 @@ impl Tokens {
     }
 }
 
-/// A configuration for an endpoint of this node that is bound to `local`.
+/// Builds the configuration for this node's endpoint at `local`.
 pub(crate) fn endpoint_config(
     identity: &Identity,
     local: SocketAddr,
     lane: Lane,
 ) -> EndpointConfig {
-    // By these ids an endpoint recognizes those of its predecessor. They are no secret: who forges one gets a reset.
+    // A deterministic key lets an endpoint recognize its predecessor's connection IDs. It need not
+    // be secret, since forging an ID only earns a reset.
     let node = format!(
         "hadal connection ids of {} at {local}",
         identity.principal()

@@ -1,4 +1,4 @@
-//! TLS settings: version 1.3 only, certificates of the cluster's CA on both sides, never 0-RTT.
+//! TLS settings: TLS 1.3 only, mutual authentication against the cluster's CA, and no 0-RTT.
 
 use crate::credentials::Credentials;
 use crate::driver::Connection;
@@ -10,10 +10,12 @@ use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, ServerConfig, SupportedCipherSuite};
 use std::sync::Arc;
 
-/// What the hand-shake agrees on when both sides speak Hadal, but no common version. They can then tell each other what they speak.
+/// The ALPN protocol negotiated when both sides are Hadal but have no version in common. It lets
+/// them exchange the versions that they support.
 const NO_COMMON_VERSION: &[u8] = b"hadal";
 
-/// The protocols offered and accepted in the hand-shake: `hadal/2`, `hadal/1`, ... The listener chooses the first one that is offered.
+/// Returns the ALPN protocols to offer and accept: `hadal/2`, `hadal/1`, and so on. The listener
+/// picks the first one that the dialer offers.
 fn alpn(formats: FormatRange) -> Vec<Vec<u8>> {
     let versions = formats.newest_first().map(alpn_of);
     versions.chain([NO_COMMON_VERSION.to_vec()]).collect()
@@ -23,7 +25,7 @@ fn alpn_of(version: FormatVersion) -> Vec<u8> {
     format!("hadal/{version}").into_bytes()
 }
 
-/// The version that the hand-shake agreed on; `None` if there is no common one.
+/// Returns the version negotiated in the handshake, or `None` if there is no common version.
 pub(crate) fn version(connection: &Connection, ours: FormatRange) -> Option<FormatVersion> {
     let data = connection.inspect(|it| it.crypto_session().handshake_data())?;
     let data = data.downcast::<quinn::crypto::rustls::HandshakeData>();
@@ -32,9 +34,9 @@ pub(crate) fn version(connection: &Connection, ours: FormatRange) -> Option<Form
         .find(|version| alpn_of(*version) == agreed)
 }
 
-/// Packets are encrypted by the library that is faster on this CPU; peers need not use the same one.
-/// AES-128-GCM comes first. ChaCha20 is not offered, because it takes twice the CPU time on machines
-/// with AES instructions.
+/// Returns a provider that encrypts packets with whichever library is faster on this CPU. Peers do
+/// not have to use the same library. AES-128-GCM is preferred. ChaCha20 is not offered, because it
+/// takes twice the CPU time on machines with AES instructions.
 pub(crate) fn provider() -> CryptoProvider {
     let suites = if is_ring_faster() {
         suites_of_ring()
@@ -43,8 +45,8 @@ pub(crate) fn provider() -> CryptoProvider {
     };
     CryptoProvider {
         cipher_suites: suites.into(),
-        // Whatever needs random numbers comes from `ring`, which asks the kernel. aws-lc first
-        // gathers entropy from CPU jitter, and that takes longer than a whole shell command.
+        // Use `ring` for everything that needs randomness, because it reads from the kernel. aws-lc
+        // first gathers entropy from CPU jitter, which takes longer than an entire shell command.
         kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
         secure_random: ring::default_provider().secure_random,
         key_provider: ring::default_provider().key_provider,
@@ -68,8 +70,9 @@ fn suites_of_ring() -> [SupportedCipherSuite; 2] {
     ]
 }
 
-/// Many processors encrypt several blocks with one instruction (VAES). aws-lc-rs uses that only together with AVX-512, `ring` always:
-/// without AVX-512 it is twice as fast. Where neither uses it, `ring` is a little faster. Figures are in `bench/SCALE.md`.
+/// Many CPUs can encrypt several blocks per instruction (VAES). `ring` always uses VAES, but
+/// aws-lc-rs does so only with AVX-512, so `ring` is twice as fast without AVX-512. If neither uses
+/// VAES, `ring` is slightly faster. See `bench/SCALE.md` for measurements.
 fn is_ring_faster() -> bool {
     #[cfg(target_arch = "x86_64")]
     {
@@ -82,8 +85,8 @@ fn is_ring_faster() -> bool {
     }
 }
 
-/// The listening side. It demands client certificates. It issues no session tickets: a resumed session would skip the
-/// check of a certificate that has expired meanwhile.
+/// Builds the server configuration, which requires client certificates. It issues no session
+/// tickets, because a resumed session would not notice that a certificate had expired since.
 pub(crate) fn server(
     credentials: &Credentials,
     formats: FormatRange,
@@ -94,20 +97,21 @@ pub(crate) fn server(
         .with_client_cert_verifier(Arc::clone(&credentials.verifier))
         .with_cert_resolver(Arc::new(certified));
     config.alpn_protocols = alpn(formats);
-    // Early data (0-RTT) can be replayed by an attacker. quinn's own constructors allow it, with u32::MAX here.
+    // An attacker can replay early data (0-RTT). quinn's own constructors enable it by setting this
+    // to u32::MAX.
     config.max_early_data_size = 0;
     config.send_tls13_tickets = 0;
     Ok(config)
 }
 
-/// The dialling side.
+/// Builds the client configuration.
 pub(crate) fn client(
     credentials: &Credentials,
     formats: FormatRange,
 ) -> Result<ClientConfig, rustls::Error> {
     let provider = Arc::new(provider());
     let roots = Arc::clone(&credentials.roots);
-    // As `Credentials::verifier`, and it also checks the name that is dialled.
+    // This is like `Credentials::verifier`, but also checks the dialed name.
     let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))
         .with_crls(credentials.revoked.iter().cloned())
         .only_check_end_entity_revocation()
@@ -125,7 +129,7 @@ pub(crate) fn client(
     Ok(config)
 }
 
-/// What is wrong with a certificate, as far as the remedy depends on it.
+/// A certificate error, classified by its remedy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CertificateFault {
     Expired,
@@ -144,7 +148,7 @@ impl CertificateFault {
                 Self::NotYetValid
             }
             CertificateError::Revoked => Self::Revoked,
-            // A CA with the same name and another key shows up as a bad signature.
+            // A CA with the same name but a different key shows up as a bad signature.
             CertificateError::UnknownIssuer | CertificateError::BadSignature => Self::ForeignCa,
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
                 Self::WrongRole
@@ -154,7 +158,7 @@ impl CertificateFault {
     }
 }
 
-/// TLS alerts, by number (RFC 8446, 6.2).
+/// TLS alert numbers (RFC 8446, 6.2).
 mod alert {
     pub(super) const BAD_CERTIFICATE: u8 = 42;
     pub(super) const CERTIFICATE_REVOKED: u8 = 44;
@@ -165,8 +169,9 @@ mod alert {
     pub(super) const NO_APPLICATION_PROTOCOL: u8 = 120;
 }
 
-/// Describes a TLS failure with its remedy. `alert` is the TLS alert, and `said` the text of the library that raised
-/// it: here, or at the peer, as QUIC transmits it. `ours`: the peer refused this side.
+/// Describes a TLS failure and its remedy. `alert` is the TLS alert. `said` is the message from the
+/// TLS library that raised it, which QUIC transmits if that happened on the peer. `ours` is set if
+/// the peer rejected this side.
 pub(crate) fn explain(alert: u8, said: &str, ours: bool) -> (NetErrorKind, String) {
     let (whose, where_) = if ours {
         ("our certificate", "at this node")
@@ -218,7 +223,8 @@ mod tests {
     use rustls::quic::Version;
     use std::time::SystemTime;
 
-    /// Neither side offers early data, tickets or resumption. Both use TLS 1.3 with AES-128-GCM first.
+    /// Neither side offers early data, tickets or resumption. Both use TLS 1.3 and prefer
+    /// AES-128-GCM.
     #[test]
     fn zero_rtt_is_off_in_both_configurations() {
         let (ca, _) = ClusterCa::generate("test", Validity::days(1)).unwrap();
@@ -252,7 +258,7 @@ mod tests {
         }
     }
 
-    /// Two nodes whose processors differ may encrypt with different libraries.
+    /// Nodes with different CPUs may use different crypto libraries.
     #[test]
     fn each_library_reads_what_the_other_wrote() {
         let keys = |suite: SupportedCipherSuite, side| {

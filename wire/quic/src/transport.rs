@@ -1,8 +1,9 @@
-//! [`hadal_env::Net`] over quinn.
+//! Implements [`hadal_env::Net`] on top of quinn.
 //!
-//! A handshake ends with a **greeting**: once the listener has verified the peer, it sends the byte [`GREETING`] on
-//! a one-way stream. In TLS 1.3 the dialling side finishes before the listener has looked at its certificate. Without
-//! the greeting, a refused peer would learn of it only at its first call.
+//! The handshake ends with a **greeting**: after verifying the peer, the listener sends the byte
+//! [`GREETING`] on a unidirectional stream. In TLS 1.3, the dialer finishes its handshake before
+//! the listener has checked the dialer's certificate. Without the greeting, a rejected peer would
+//! not find out until its first call.
 
 use crate::certificate::{Holder, holder, role_name};
 use crate::code;
@@ -35,20 +36,21 @@ pub use crate::options::{
     JUMBO_MTU, LONG_PATH_FACTOR, LOOPBACK_MTU, SAFE_MTU, TransportError, TransportOptions,
 };
 
-/// What the listener sends once it has accepted a peer.
+/// The byte that the listener sends once it has accepted a peer.
 pub const GREETING: u8 = 1;
-/// How long the second dial on a long path may take before the first connection is used instead.
+/// How many round trips the second dial on a long path may take before the first connection is used
+/// instead.
 const REDIAL_ROUND_TRIPS: u32 = 10;
-/// Largest datagram payload accepted; the most UDP has.
+/// The largest datagram payload accepted, which is the maximum for UDP.
 const MAX_PAYLOAD: u16 = 65527;
-/// Bytes buffered from peers whose handshake is not admitted yet: for each, and for all together. Only an attacker
-/// sends more than a few datagrams.
+/// Limits on the bytes buffered for handshakes that have not been admitted yet, per peer and in
+/// total. Only an attacker sends more than a few datagrams.
 const INCOMING_BUFFER: u64 = 64 << 10;
 const INCOMING_BUFFERS: u64 = 4 << 20;
 
-/// TLS and transport settings for both directions.
+/// TLS and transport settings for outgoing and incoming connections.
 pub(crate) struct Configs {
-    /// What they are made of.
+    /// The credentials that these settings were built from.
     pub(crate) credentials: Arc<Credentials>,
     client: ClientConfig,
     server: Arc<ServerConfig>,
@@ -97,8 +99,9 @@ impl Configs {
     }
 }
 
-/// One QUIC endpoint. It dials, and listens if asked to. Clones share it. When the last one is dropped, it stops
-/// listening; connections live on until they are dropped or closed.
+/// A QUIC endpoint that dials and optionally listens. Clones share the endpoint. It stops listening
+/// when the last clone is dropped, but existing connections stay open until they are dropped or
+/// closed.
 #[derive(Clone)]
 pub struct QuicNet(Arc<Inner>);
 
@@ -114,11 +117,12 @@ struct Inner {
     endpoint: Endpoint,
     local_addr: SocketAddr,
     shared: Arc<Shared>,
-    /// Empty, and closed, on an endpoint that does not listen.
+    /// Empty and closed if the endpoint does not listen.
     accepted: async_channel::Receiver<QuicConn>,
 }
 
-/// One of several sockets on a port, on its way to the thread that will use it. See [`QuicNet::lanes`].
+/// One of several sockets that share a port, ready to be sent to the thread that will use it. See
+/// [`QuicNet::lanes`].
 pub struct LaneSocket {
     socket: UdpSocket,
     lane: Lane,
@@ -126,29 +130,30 @@ pub struct LaneSocket {
 }
 
 impl LaneSocket {
-    /// Makes its endpoint, which listens. Call it on the runtime's thread.
+    /// Creates a listening endpoint on this socket. Must be called on the runtime's thread.
     ///
     /// # Errors
-    /// [`TransportError`].
+    /// Returns a [`TransportError`] if the socket cannot be used.
     pub fn listen(self) -> Result<QuicNet, TransportError> {
         let socket = self.shared.runtime.wrap_udp_socket(self.socket)?;
         QuicNet::open(socket, self.shared, self.lane, true, None)
     }
 }
 
-/// What the endpoints on a port and their listeners share.
+/// The state shared by all endpoints and listeners on a port.
 pub(crate) struct Shared {
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) identity: Identity,
     pub(crate) options: TransportOptions,
     configs: RwLock<Arc<Configs>>,
-    /// Incoming handshakes under way.
+    /// The number of incoming handshakes in progress.
     pub(crate) half_open: AtomicUsize,
-    /// The connections of each user. Those of nodes are not counted.
+    /// The connection count for each user. Nodes are not counted.
     pub(crate) user_connections: ConnectionCounts<Principal>,
-    /// Limits the lines about what connected peers are refused.
+    /// Rate-limits log lines about requests rejected from connected peers.
     pub(crate) refusal_limit: Arc<LogLimit>,
-    /// Limits those about handshakes. It is another one, so that strangers cannot keep the others out of the log.
+    /// Rate-limits log lines about handshakes. This is a separate limit so that unauthenticated
+    /// hosts cannot crowd the other lines out of the log.
     pub(crate) stranger_limit: LogLimit,
 }
 
@@ -172,7 +177,7 @@ impl Shared {
         }))
     }
 
-    /// The settings for the next connection. They are made again when the identity has changed.
+    /// Returns the settings for the next connection, rebuilding them if the identity has changed.
     pub(crate) fn configs(&self) -> Arc<Configs> {
         let credentials = self.identity.credentials();
         let known = {
@@ -196,12 +201,12 @@ impl Shared {
         }
     }
 
-    /// When a handshake that begins now has failed.
+    /// Returns the deadline for a handshake that starts now.
     pub(crate) fn handshake_deadline(&self) -> Instant {
         self.runtime.now() + Duration::from_millis(self.options.handshake_timeout_ms.into())
     }
 
-    /// `None` if the deadline comes first.
+    /// Awaits `future`, or returns `None` if the deadline passes first.
     pub(crate) async fn until<T>(
         &self,
         deadline: Instant,
@@ -220,12 +225,12 @@ impl Shared {
 }
 
 impl QuicNet {
-    /// An endpoint on a bound, non-blocking UDP socket. Call it on the runtime's thread, where its tasks are spawned.
-    /// `engine/shard` supplies a runtime and a socket with large buffers; `quinn::TokioRuntime` and any other socket
-    /// work, too.
+    /// Creates an endpoint on a bound, non-blocking UDP socket. Must be called on the runtime's
+    /// thread, where the endpoint's tasks are spawned. `engine/shard` provides a runtime and a
+    /// socket with large buffers, but `quinn::TokioRuntime` and any other socket also work.
     ///
     /// # Errors
-    /// [`TransportError`].
+    /// Returns a [`TransportError`] if the socket, identity or options are unusable.
     pub fn new(
         socket: UdpSocket,
         runtime: Arc<dyn Runtime>,
@@ -237,11 +242,11 @@ impl QuicNet {
         Self::on_socket(socket, runtime, identity, options, listen, None)
     }
 
-    /// As [`QuicNet::new`], on any kind of socket. `seed` makes quinn's random choices repeatable: for simulated
-    /// networks only.
+    /// Like [`QuicNet::new`], but accepts any kind of socket. `seed` makes quinn's random choices
+    /// deterministic and is only for simulated networks.
     ///
     /// # Errors
-    /// [`TransportError`].
+    /// See [`QuicNet::new`].
     pub fn on_socket(
         socket: Arc<dyn AsyncUdpSocket>,
         runtime: Arc<dyn Runtime>,
@@ -254,15 +259,16 @@ impl QuicNet {
         Self::open(socket, shared, Lane::ONLY, listen, seed)
     }
 
-    /// Prepares an endpoint for each of the sockets that share a port, in the order in which `hadal_shard::udp::bind_lanes` returned
-    /// them. So a node of several threads needs a single port. The limits of `options` on handshakes and on the connections of a user hold for all
-    /// together.
+    /// Prepares an endpoint for each socket that shares a port, so that a multithreaded node needs
+    /// only one port. The sockets must be in the order in which `hadal_shard::udp::bind_lanes`
+    /// returned them. The handshake and per-user connection limits in `options` apply across all
+    /// the endpoints.
     ///
     /// # Errors
-    /// [`TransportError`].
+    /// Returns a [`TransportError`] if the identity or options are unusable.
     ///
     /// # Panics
-    /// With no sockets, or more than 255.
+    /// Panics if there are no sockets or more than 255.
     pub fn lanes(
         sockets: Vec<UdpSocket>,
         runtime: Arc<dyn Runtime>,
@@ -323,25 +329,25 @@ impl QuicNet {
         })))
     }
 
-    /// Closes every connection of this endpoint and stops listening.
+    /// Closes all of this endpoint's connections and stops listening.
     pub fn close(&self, code: u64, reason: &str) {
         self.0.accepted.close();
         self.0.endpoint.close(var_int(code), reason);
     }
 
-    /// Resolves when every connection is gone and its peer was told. Call it after [`QuicNet::close`], before the
-    /// process exits.
+    /// Waits until every connection has ended and its peer has been notified. Call this after
+    /// [`QuicNet::close`] and before the process exits.
     pub async fn wait_idle(&self) {
         self.0.endpoint.wait_idle().await;
     }
 
-    /// Resolves when every datagram that can be sent now has been, such as those that close a
-    /// connection. Unlike [`QuicNet::wait_idle`], it does not wait to repeat lost ones.
+    /// Waits until all datagrams that can currently be sent have gone out, such as those that close
+    /// a connection. Unlike [`QuicNet::wait_idle`], this does not wait to retransmit lost ones.
     pub async fn flush(&self) {
         self.0.endpoint.flush().await;
     }
 
-    /// Incoming handshakes under way.
+    /// The number of incoming handshakes in progress.
     #[must_use]
     pub fn half_open(&self) -> usize {
         self.0.shared.half_open.load(Ordering::Relaxed)
@@ -367,7 +373,8 @@ impl Net for QuicNet {
         let (path, deadline) = (PathKind::to(addr, false), shared.handshake_deadline());
         match attempt(path, deadline).await {
             Some(Ok(mut conn)) => {
-                // quinn fixes a stream's window in the handshake, before the round trip is known.
+                // quinn fixes the stream window during the handshake, before the round-trip time is
+                // known, so a long path needs a second dial.
                 let round_trip = conn.shortest_round_trip();
                 let deadline = deadline.min(shared.runtime.now() + REDIAL_ROUND_TRIPS * round_trip);
                 if path == PathKind::Local
@@ -451,7 +458,7 @@ async fn dial(
     })?;
     let ours = shared.options.formats;
     let Some(version) = tls::version(&connection, ours) else {
-        // The listener closes the connection with what it speaks.
+        // The listener closes the connection with a code that lists the versions it supports.
         let error = connection.closed().await;
         if let quinn::ConnectionError::ApplicationClosed(close) = &error
             && let Some(theirs) = code::formats(close.error_code.into_inner())
@@ -487,7 +494,7 @@ async fn dial(
     }
 }
 
-/// What the certificate that TLS verified says about the peer.
+/// Returns the peer's identity from the certificate that TLS verified.
 pub(crate) fn verified(connection: &Connection) -> Result<Holder, String> {
     let chain = certificates(connection);
     let Some(certificate) = chain.first() else {

@@ -1,5 +1,5 @@
-//! Counts the copies that the transport makes, as `nodes/README.md` lists them. A copy needs memory to
-//! go to, so this counts allocated bytes, and is alone in its process.
+//! Checks that the transport makes only the copies listed in `nodes/README.md`. Every copy needs a
+//! destination buffer, so this test counts allocated bytes and must run in its own process.
 
 #[allow(dead_code, reason = "the other tests use the rest")]
 #[path = "quic/common.rs"]
@@ -20,7 +20,8 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 const FRAME_BYTES: usize = 1 << 20;
 const FRAMES: usize = 8;
 
-/// Bytes allocated by `work`, as a multiple of the payload. Rounding down drops the bookkeeping.
+/// Returns the bytes allocated by `work` as a multiple of the payload size. Rounding down hides the
+/// bookkeeping overhead.
 async fn copies_in(work: impl Future<Output = ()>) -> usize {
     let region = Region::new(ALLOCATOR);
     work.await;

@@ -1,4 +1,4 @@
-//! The bytes of one block, as one replica sends them.
+//! Streams the contents of one block from one replica.
 
 use crate::checksum;
 use crate::dfs::Shared;
@@ -12,34 +12,35 @@ use hadal_quic::{FrameReceiver, open_read};
 use hadal_types::{BlockPoolId, Planted, Role};
 use std::ops::Range;
 
-/// A stream from one replica. Positions are offsets in the block.
+/// A read stream from one replica. All positions are offsets within the block.
 pub(super) struct Source<R: Runtime> {
     frames: FrameReceiver<<R::Net as Net>::Conn>,
     pub(super) node: ReplicaTarget,
     pub(super) block: LocatedBlock,
     pub(super) bytes_per_checksum: u32,
-    /// Where the next frame starts.
+    /// The offset at which the next frame starts.
     pub(super) next: u64,
-    /// Where the reader stops.
+    /// The offset at which the reader stops.
     pub(super) end: u64,
 }
 
 /// Bytes that match their checksums.
 pub(super) struct Verified {
-    /// Where they are in the block.
+    /// The range of the block that the bytes cover.
     pub(super) range: Range<u64>,
     pub(super) pieces: Vec<Bytes>,
 }
 
-/// Why a replica does not give its bytes.
+/// The reason a replica could not be read.
 pub(super) enum ReadFailure {
-    /// The DataNode does not accept the block token: it may have expired since the locations were fetched.
+    /// The DataNode rejected the block token, which may have expired since the locations were
+    /// fetched.
     Token(String),
-    /// The chunk at this byte of the block does not match its checksum, as this reader sees it.
+    /// The reader found a checksum mismatch in the chunk at this block offset.
     Mismatch(u64),
-    /// The DataNode reports its own replica as corrupt.
+    /// The DataNode reported that its own replica is corrupt.
     Corrupt(String),
-    /// Something else: the node or the connection.
+    /// Any other failure of the node or the connection.
     Other(String),
 }
 
@@ -50,7 +51,8 @@ impl ReadFailure {
 }
 
 impl<R: Runtime> Source<R> {
-    /// Asks `node` for the range `wanted` of the block. The replica may begin before it, with the start of a chunk.
+    /// Requests the range `wanted` of the block from `node`. The stream may start earlier, at a
+    /// chunk boundary.
     pub(super) async fn open(
         shared: &Shared<R>,
         pool: &BlockPoolId,
@@ -107,12 +109,12 @@ impl<R: Runtime> Source<R> {
         })
     }
 
-    /// Whether the reader has everything that it wants from this replica.
+    /// Returns whether the entire requested range has been received.
     pub(super) fn is_at_end(&self) -> bool {
         self.next >= self.end
     }
 
-    /// The next bytes.
+    /// Receives and verifies the next bytes.
     pub(super) async fn next(&mut self, shared: &Shared<R>) -> Result<Verified, ReadFailure> {
         let frame = loop {
             let deadline = shared
@@ -146,7 +148,7 @@ impl<R: Runtime> Source<R> {
         })
     }
 
-    /// What the DataNode says when it gives up.
+    /// Decodes the reason that the DataNode gave for aborting the stream.
     fn reason(&self, encoded: Bytes) -> ReadFailure {
         match decode::<Fault>(encoded, self.frames.version()) {
             Ok(fault) if fault.class == FaultClass::Corrupt => ReadFailure::Corrupt(fault.message),

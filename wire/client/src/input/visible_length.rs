@@ -1,4 +1,4 @@
-//! How far a file can be read whose last block is still being written.
+//! Determines how much of a file is readable while its last block is still being written.
 
 use super::DfsInputStream;
 use crate::error::{Attempt, ClientError};
@@ -7,14 +7,16 @@ use hadal_proto::client::LocatedBlock;
 use hadal_proto::{FaultClass, transfer};
 use hadal_types::Role;
 
-/// Longest wait for one DataNode to report the visible length of an open block.
+/// How long to wait for one DataNode to report the visible length of an open block.
 const VISIBLE_LENGTH_MAX_MS: u64 = 3_000;
 
 impl<R: Runtime> DfsInputStream<R> {
-    /// Finds out how far an open last block can be read. Tries as many rounds as a read does.
+    /// Determines how much of an open last block is readable, using the same number of retry rounds
+    /// as a read.
     ///
     /// # Errors
-    /// [`ClientError::LengthUnknown`]: the file is never shown shorter than what was flushed.
+    /// Returns [`ClientError::LengthUnknown`] if no DataNode reports a length, so that the file
+    /// never appears shorter than what was flushed.
     pub(super) async fn find_visible_length(&mut self) -> Result<(), ClientError> {
         loop {
             let Some(last) = self
@@ -51,8 +53,9 @@ impl<R: Runtime> DfsInputStream<R> {
         }
     }
 
-    /// Asks the replicas of an open block for its visible length. The first answer counts. Unlike
-    /// in HDFS, a block without replicas is empty only if its whole pipeline says so.
+    /// Queries the replicas of an open block for its visible length, and returns the first length
+    /// reported. Unlike in HDFS, a block without replicas is treated as empty only if every node in
+    /// its pipeline confirms this.
     async fn visible_length(&self, block: &LocatedBlock) -> Result<u64, String> {
         let shared = &self.dfs.shared;
         let mut reason = "no DataNode is known to have it".to_owned();
@@ -71,7 +74,8 @@ impl<R: Runtime> DfsInputStream<R> {
                 let client = shared.peers.transfer(address, &expect).await?;
                 Ok::<_, Attempt>(client.call(&request).await?)
             };
-            // A silent DataNode delays the reader only this long: then the next one is asked.
+            // Limit how long an unresponsive DataNode can delay the reader before the next one is
+            // tried.
             let deadline = shared.runtime.now().after_ms(VISIBLE_LENGTH_MAX_MS);
             let why = match until(&shared.runtime, deadline, asked).await {
                 Some(Ok(transfer::Response::VisibleLength { length })) => return Ok(length),

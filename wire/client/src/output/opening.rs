@@ -1,4 +1,4 @@
-//! How an output stream begins: a new file, or the end of one that exists.
+//! Opens an output stream, either on a new file or at the end of an existing one.
 
 use super::{DfsOutputStream, Lease, Place};
 use crate::dfs::{DistributedFileSystem, unexpected};
@@ -77,7 +77,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         if let Some(block) = reopened {
             let outcome = stream.reopen(block, keep).await;
             if outcome.is_err() && keep == Some(KeepStamp::OrClose) {
-                // The caller needs the reason why the append failed, whatever becomes of this.
+                // Ignore the result, because the caller needs the error that made the append fail.
                 drop(stream.complete().await);
             }
             stream.shut_on_error(outcome)?;
@@ -85,8 +85,8 @@ impl<R: Runtime> DfsOutputStream<R> {
         Ok(stream)
     }
 
-    /// Continues in a partial block. Its last chunk is sent again with the new bytes, because a chunk has one
-    /// checksum.
+    /// Resumes writing a partial block. Its last chunk is resent along with the new bytes, because
+    /// each chunk has a single checksum.
     async fn reopen(
         &mut self,
         located: LocatedBlock,
@@ -97,7 +97,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         let mut reader = DfsInputStream::of_block(self.dfs.clone(), &file, located.clone());
         let (chunk, tail) = reader.last_chunk().await?;
         if let Some(chunk) = chunk {
-            // The chunk size that the block was written with.
+            // Keep the chunk size that the block was written with.
             file.bytes_per_checksum = chunk;
         }
         self.packetizer =
@@ -107,7 +107,8 @@ impl<R: Runtime> DfsOutputStream<R> {
         Ok(())
     }
 
-    /// The file is open at the NameNode. `finished` bytes of it precede the bytes to be written.
+    /// Creates the stream for a file that the NameNode has just opened. `finished` is the number of
+    /// bytes that precede the block to be written.
     fn opened(
         dfs: DistributedFileSystem<R>,
         file: FileHandle,

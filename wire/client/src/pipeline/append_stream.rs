@@ -1,4 +1,5 @@
-//! The append stream from the writer to the first DataNode of a pipeline: frames go out, acknowledgements come back.
+//! The append stream between the writer and the first DataNode in a pipeline. It sends frames and
+//! receives acknowledgments.
 
 use crate::checksum;
 use bytes::Bytes;
@@ -11,27 +12,27 @@ use hadal_proto::frame::{Ack, FLAG_HSYNC, FrameKind};
 use hadal_quic::{AckReceiver, AppendSender, OpenedPipeline};
 use std::pin::pin;
 
-/// How long to wait for the reason that a node may have sent before it stopped taking frames.
+/// How long to wait for an error that a node may have sent before it stopped accepting frames.
 const REASON_WAIT_MS: u64 = 500;
 
 type NetConn<R> = <<R as Runtime>::Net as Net>::Conn;
 
-/// Why the stream failed: the pipeline index of the node at fault, if known, and the reason.
+/// A stream failure, with the reason and, if known, the pipeline index of the faulty node.
 pub(super) struct Failure {
     pub(super) bad_node: Option<usize>,
     pub(super) reason: String,
     pub(super) kind: FailureKind,
 }
 
-/// Failures that are not simply the fault of a node.
+/// Distinguishes ordinary node failures from failures that need special handling.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FailureKind {
     Usual,
-    /// The node announced its restart.
+    /// The node announced that it is restarting.
     Restarting,
-    /// The node does not accept the block token, which may have expired.
+    /// The node rejected the block token, which may have expired.
     Token,
-    /// The node has another number of shards than the writer knows of.
+    /// The node's shard count differs from what the writer expected.
     WrongShard,
 }
 
@@ -44,7 +45,7 @@ impl Failure {
         }
     }
 
-    /// The first node of the pipeline is to blame.
+    /// Creates a failure that blames the first node in the pipeline.
     pub(super) fn of_first(reason: String) -> Self {
         Self {
             bad_node: Some(0),
@@ -71,7 +72,7 @@ pub(super) struct OutFrame {
 }
 
 impl OutFrame {
-    /// A packet, with a checksum for each `chunk` bytes.
+    /// Creates a data frame for a packet, with one checksum per `chunk` bytes.
     pub(super) fn data(packet: &Packet, chunk: usize) -> Self {
         Self {
             aux: checksum::compute(&packet.pieces, chunk),
@@ -80,7 +81,7 @@ impl OutFrame {
         }
     }
 
-    /// A frame without data.
+    /// Creates a frame with no data.
     pub(super) fn bare(kind: FrameKind, offset: u64) -> Self {
         Self {
             kind,
@@ -92,18 +93,18 @@ impl OutFrame {
     }
 }
 
-/// An open append stream. Each acknowledgement goes to the [`BlockStream`], which is an argument of every method that
-/// may receive one.
+/// An open append stream. Every method that may receive acknowledgments takes the [`BlockStream`]
+/// and forwards them to it.
 pub(super) struct AppendStream<R: Runtime> {
     runtime: R,
-    /// The stream has failed when nothing moved for so long.
+    /// The stream fails if it makes no progress for this long.
     silence_ms: u64,
     sender: AppendSender<NetConn<R>>,
     acks: Acks<NetConn<R>>,
 }
 
 impl<R: Runtime> AppendStream<R> {
-    /// Takes over a stream that was just opened. Fails if the pipeline has refused it already.
+    /// Wraps a newly opened stream. Fails if the pipeline has already rejected it.
     pub(super) fn new(
         runtime: R,
         silence_ms: u64,
@@ -126,19 +127,21 @@ impl<R: Runtime> AppendStream<R> {
         })
     }
 
-    /// Gives the stream up.
+    /// Aborts the stream.
     pub(super) fn reset(&mut self) {
         self.sender.reset(0);
     }
 
-    /// Waits, without a limit, until the pipeline says that it is set up.
+    /// Waits, with no timeout, until the pipeline reports that it is set up.
     pub(super) async fn established(&mut self, block: &mut BlockStream) -> Result<(), Failure> {
         let ack = self.acks.receiver.next().await;
         self.acks.take(block, ack)
     }
 
-    /// Sends one frame and returns its sequence number. Reads acknowledgements meanwhile, so a failed stream is noticed
-    /// even if the receiver takes no more bytes, and so is one on which nothing moves in either direction.
+    /// Sends one frame and returns its sequence number.
+    ///
+    /// Reads acknowledgments while sending, so that a failure is detected even if the receiver has
+    /// stopped accepting data. Also fails if the stream makes no progress in either direction.
     pub(super) async fn send(
         &mut self,
         block: &mut BlockStream,
@@ -171,14 +174,15 @@ impl<R: Runtime> AppendStream<R> {
         }
     }
 
-    /// Sends the end-of-block frame. No frame follows it. With `durable`, the nodes sync the block to their disks.
+    /// Sends the end-of-block frame, which must be the last frame. If `durable` is set, the nodes
+    /// sync the block to disk.
     pub(super) async fn send_end(
         &mut self,
         block: &mut BlockStream,
         length: u64,
         durable: bool,
     ) -> Result<(), Failure> {
-        // Set before the frame is sent: its acknowledgement may arrive while it is being sent.
+        // Set this first, because the acknowledgment may arrive before `send` returns.
         self.acks.end = Some(self.sender.next_sequence());
         let end = OutFrame {
             flags: if durable { FLAG_HSYNC } else { 0 },
@@ -189,7 +193,7 @@ impl<R: Runtime> AppendStream<R> {
         Ok(())
     }
 
-    /// Takes the acknowledgements that have already arrived.
+    /// Processes the acknowledgments that have already arrived.
     pub(super) fn take_arrived(&mut self, block: &mut BlockStream) -> Result<(), Failure> {
         while !block.is_finished()
             && let Some(ack) = self.acks.receiver.next().now_or_never()
@@ -199,7 +203,7 @@ impl<R: Runtime> AppendStream<R> {
         Ok(())
     }
 
-    /// Takes acknowledgements until `done`.
+    /// Processes acknowledgments until `done` returns `true`.
     pub(super) async fn acknowledged(
         &mut self,
         block: &mut BlockStream,
@@ -218,23 +222,23 @@ impl<R: Runtime> AppendStream<R> {
         }
     }
 
-    /// Whether the frame with this sequence number is acknowledged.
+    /// Returns whether the frame with the given sequence number has been acknowledged.
     pub(super) fn has_acked(&self, sequence: u64) -> bool {
         self.acks.newest.is_some_and(|newest| newest >= sequence)
     }
 }
 
-/// The way back.
+/// The receiving half of the stream, which carries acknowledgments.
 struct Acks<C: Conn> {
     receiver: AckReceiver<C>,
-    /// Sequence number of the end-of-block frame.
+    /// The sequence number of the end-of-block frame.
     end: Option<u64>,
-    /// Sequence number of the newest frame that is acknowledged.
+    /// The sequence number of the latest acknowledged frame.
     newest: Option<u64>,
 }
 
 impl<C: Conn> Acks<C> {
-    /// Passes what was received on to the block.
+    /// Forwards a received acknowledgment to the block, or converts it into a failure.
     fn take(
         &mut self,
         block: &mut BlockStream,
@@ -277,8 +281,8 @@ impl<C: Conn> Acks<C> {
         taken.map_err(|error| Failure::unknown(error.to_string()))
     }
 
-    /// A node that stopped taking frames may have said before why, and which node is to blame. Waits for that, and
-    /// falls back to `failure`.
+    /// Waits briefly for an error that identifies the faulty node, which a node may have sent
+    /// before it stopped accepting frames. Falls back to `failure`.
     async fn reason_before_end<R: Runtime>(
         &mut self,
         runtime: &R,

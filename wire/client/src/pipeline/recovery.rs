@@ -1,4 +1,5 @@
-//! What follows a failure: the same block goes on with the nodes that are left, or another block takes its place.
+//! Pipeline recovery. After a failure, either the block continues on the remaining nodes, or a new
+//! block replaces it.
 
 use super::Pipeline;
 use super::append_stream::{Failure, FailureKind};
@@ -9,22 +10,24 @@ use hadal_env::Runtime;
 use hadal_proto::client::{Request, Response};
 use hadal_proto::transfer::WriteStage;
 
-/// Pause between two attempts to reach a restarting node.
+/// The delay between attempts to reach a restarting node.
 const RESTART_PAUSE_MS: u64 = 500;
 
 impl<R: Runtime> Pipeline<R> {
-    /// After a failure: drops the failed node, and continues with the others or with another block.
+    /// Recovers from a failure by removing the failed node, and continuing on the remaining nodes
+    /// or with a new block.
     pub(super) async fn recover(&mut self, failure: Failure) -> Result<(), ClientError> {
         self.abort();
         tracing::debug!("pipeline of {}: {}", self.state.block(), failure.reason);
         let next = match self.handle_restarting(&failure) {
             Some(next) => {
-                // In a rolling restart, other nodes may have come back since the last acknowledgement.
+                // During a rolling restart, other nodes may have restarted since the last
+                // acknowledgment.
                 self.locate_nodes().await?;
                 next
             }
-            // A file's first block may be written long after its token came. The recovery gets a new one, and if a node
-            // refuses that, too, it counts as failed.
+            // A file's first block may be written long after its token was issued. Recovery fetches
+            // a new token, and a node that rejects the new one too is treated as failed.
             None if failure.kind == FailureKind::Token => {
                 self.dfs.shared.runtime.count_event("block tokens renewed");
                 self.state.handle_interrupted()
@@ -34,7 +37,7 @@ impl<R: Runtime> Pipeline<R> {
         self.recover_by(next).await
     }
 
-    /// Takes the step `next`, and after each one that fails another, until a pipeline is set up.
+    /// Runs recovery steps, starting with `next`, until a pipeline is set up.
     pub(super) async fn recover_by(&mut self, mut next: Recovery) -> Result<(), ClientError> {
         loop {
             let again = match next {
@@ -53,7 +56,8 @@ impl<R: Runtime> Pipeline<R> {
         }
     }
 
-    /// Drops the node at fault, unless one has only moved.
+    /// Removes the faulty node, unless the failure was caused by a node that merely changed its
+    /// address.
     async fn handle_failure(&mut self, failure: &Failure) -> Result<Recovery, ClientError> {
         match self.handle_moved(failure).await? {
             Some(next) => Ok(next),
@@ -61,14 +65,15 @@ impl<R: Runtime> Pipeline<R> {
         }
     }
 
-    /// How to continue if a node has the block at another address by now, as after a restart with another number of
-    /// shards; `None` if none has. The old address may be silent, so only the NameNode can tell.
+    /// Checks whether a node now serves the block at a different address, as happens after a
+    /// restart with a different shard count. Returns the next recovery step if so, and `None`
+    /// otherwise. The old address may not respond at all, so only the NameNode can tell.
     async fn handle_moved(&mut self, failure: &Failure) -> Result<Option<Recovery>, ClientError> {
         if !self.locate_nodes().await? {
             if failure.kind != FailureKind::WrongShard {
                 return Ok(None);
             }
-            // The node answers before it has registered.
+            // The node is already responding but has not registered yet, so give it some time.
             let runtime = &self.dfs.shared.runtime;
             let later = runtime.now().after_ms(RESTART_PAUSE_MS);
             runtime.sleep_until(later).await;
@@ -76,7 +81,8 @@ impl<R: Runtime> Pipeline<R> {
         Ok(self.state.handle_moved())
     }
 
-    /// Asks the NameNode where the nodes are now. Returns what [`hadal_datastream::BlockStream::handle_locations`] does.
+    /// Fetches the nodes' current addresses from the NameNode. Returns the result of
+    /// [`hadal_datastream::BlockStream::handle_locations`].
     async fn locate_nodes(&mut self) -> Result<bool, ClientError> {
         let request = Request::GetAdditionalDatanode {
             path: self.file.path.clone(),
@@ -91,13 +97,14 @@ impl<R: Runtime> Pipeline<R> {
                 block: Some(located),
             }) => Ok(self.state.handle_locations(&located.locations)),
             Ok(other) => Err(unexpected(&other)),
-            // If the refusal matters, the next step of the recovery meets it, too.
+            // Ignore the rejection. If it matters, the next recovery step will run into it too.
             Err(ClientError::Fault(fault)) if !fault.is_retriable() => Ok(false),
             Err(error) => Err(error),
         }
     }
 
-    /// How to continue if the node at fault announced its restart; `None` if it did not, or is not worth waiting for.
+    /// Returns the next recovery step if the faulty node announced a restart. Returns `None` if it
+    /// did not, or if it is not worth waiting for.
     fn handle_restarting(&mut self, failure: &Failure) -> Option<Recovery> {
         if failure.kind != FailureKind::Restarting {
             return None;
@@ -112,8 +119,8 @@ impl<R: Runtime> Pipeline<R> {
         Some(next)
     }
 
-    /// The pipeline could not be set up again. While the stream waits for a restarting node, this is expected: try
-    /// again after a pause, until the time is up.
+    /// Handles a failure to set the pipeline up again. Such failures are expected while waiting for
+    /// a restarting node, so in that case this retries after a delay until the deadline passes.
     async fn handle_recovery_failure(
         &mut self,
         failure: &Failure,
@@ -139,7 +146,8 @@ impl<R: Runtime> Pipeline<R> {
         Ok(self.state.handle_recovery_failure(overdue)?)
     }
 
-    /// Another block takes over all packets. Returns why its pipeline could not be set up, if so.
+    /// Abandons the block and moves all packets to a new one. Returns the failure if the new
+    /// pipeline could not be set up.
     async fn replace_block(&mut self) -> Result<Option<Failure>, ClientError> {
         self.file.abandon(&self.dfs, self.state.block()).await?;
         let bad = self.state.bad_nodes().to_vec();
@@ -152,7 +160,8 @@ impl<R: Runtime> Pipeline<R> {
         Ok(self.set_up(WriteStage::Create, true).await.err())
     }
 
-    /// The block continues under a new generation stamp. Returns why its pipeline could not be set up, if so.
+    /// Resumes the block under a new generation stamp. Returns the failure if the pipeline could
+    /// not be set up.
     pub(super) async fn resume_block(&mut self) -> Result<Option<Failure>, ClientError> {
         self.replace_failed().await?;
         let old = self.state.recorded_block();

@@ -1,5 +1,5 @@
-//! Replacing a failed DataNode of a pipeline: the NameNode picks a new one, a remaining node copies the bytes to it,
-//! and it joins the pipeline.
+//! Replaces a failed DataNode in a pipeline. The NameNode picks a new node, one of the remaining
+//! nodes transfers the data to it, and the new node joins the pipeline.
 
 use super::Pipeline;
 use crate::dfs::unexpected;
@@ -11,7 +11,8 @@ use hadal_proto::transfer;
 use hadal_types::Role;
 
 impl<R: Runtime> Pipeline<R> {
-    /// Adds a node if the policy asks for one. If there is none, the write continues only with `best_effort`.
+    /// Adds a replacement node if the policy requires one. If none is available, the write
+    /// continues only in `best_effort` mode.
     pub(super) async fn replace_failed(&mut self) -> Result<(), ClientError> {
         let replication = self.file.replication;
         if !self.state.wants_replacement(replication) {
@@ -33,7 +34,8 @@ impl<R: Runtime> Pipeline<R> {
         .into())
     }
 
-    /// The inner error says why there is no replacement.
+    /// Finds a replacement node and transfers the block to it. The inner error explains why no
+    /// replacement was found.
     async fn find_replacement(&mut self) -> Result<Result<(), String>, ClientError> {
         let mut tried = Vec::new();
         let mut reason = String::new();
@@ -61,7 +63,7 @@ impl<R: Runtime> Pipeline<R> {
                     || exclude.contains(&node.datanode)
             };
             let Some(fresh) = located.locations.into_iter().find(|node| !known(node)) else {
-                // No other node is left. Nodes that failed earlier may be back by now.
+                // No untried node is left, but nodes that failed earlier may be back by now.
                 let avoided = std::mem::take(&mut self.avoid);
                 if self.state.readmit_failed() || !avoided.is_empty() {
                     continue;
@@ -90,8 +92,8 @@ impl<R: Runtime> Pipeline<R> {
         Ok(Err(reason))
     }
 
-    /// Makes `source` copy its bytes of the block to `target`. That also works, and is needed, when there are none
-    /// yet.
+    /// Tells `source` to transfer its replica of the block to `target`. This works, and is
+    /// required, even if the replica is still empty.
     async fn transfer(
         &self,
         source: &ReplicaTarget,

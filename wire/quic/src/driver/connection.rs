@@ -1,4 +1,4 @@
-//! One connection: the state that its owner shares with the endpoint's task, and the owner's handle.
+//! A connection's handle, and the state that the handle shares with the endpoint task.
 
 use super::lock;
 use super::run_queue::RunQueue;
@@ -15,33 +15,33 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 use tokio::sync::Notify;
 
-/// Why a stream takes no more data.
+/// The reason a stream no longer accepts data.
 pub(crate) enum WriteError {
-    /// The receiver stopped the stream, with this code.
+    /// The receiver stopped the stream with this code.
     Stopped(VarInt),
     /// This side has finished or reset the stream.
     Ended,
     ConnectionLost(ConnectionError),
 }
 
-/// Why a stream delivers no more data.
+/// The reason a stream no longer delivers data.
 #[derive(Clone, Debug)]
 pub(crate) enum ReadError {
-    /// The sender reset the stream, with this code.
+    /// The sender reset the stream with this code.
     Reset(VarInt),
-    /// This side stopped the stream, with this code.
+    /// This side stopped the stream with this code.
     Stopped(VarInt),
     ConnectionLost(ConnectionError),
 }
 
-/// What the owner of a connection shares with the endpoint's task.
+/// The state shared between a connection's handle and the endpoint task.
 pub(super) struct SharedConnection {
     handle: ConnectionHandle,
     state: Mutex<ConnectionState>,
     run_queue: Arc<RunQueue>,
-    /// The handshake is complete, or the connection has ended.
+    /// Notified when the handshake completes or the connection ends.
     phase_changed: Notify,
-    /// A stream can be opened or accepted, or the connection has ended.
+    /// Notified when a stream can be opened or accepted, or the connection ends.
     streams_changed: Notify,
 }
 
@@ -49,7 +49,7 @@ pub(super) struct ConnectionState {
     pub(super) proto: proto::Connection,
     /// Whether the connection is in the run queue.
     pub(super) is_queued: bool,
-    /// The connection's entry among the endpoint's timers. It may be earlier than necessary.
+    /// The connection's deadline in the endpoint's timer set. It may be earlier than necessary.
     pub(super) timer: Option<Instant>,
     is_established: bool,
     error: Option<ConnectionError>,
@@ -62,14 +62,14 @@ impl SharedConnection {
         lock(&self.state)
     }
 
-    /// Asks the endpoint's task to send what the connection has to send.
+    /// Queues the connection so that the endpoint task sends its pending data.
     pub(super) fn schedule(&self, state: &mut ConnectionState) {
         if !mem::replace(&mut state.is_queued, true) {
             self.run_queue.push(self.handle);
         }
     }
 
-    /// Wakes the tasks that wait for what has happened.
+    /// Drains the connection's events and wakes the tasks waiting on them.
     pub(super) fn dispatch_events(&self, state: &mut ConnectionState) {
         let wake = |waker: Option<Waker>| waker.into_iter().for_each(Waker::wake);
         while let Some(event) = state.proto.poll() {
@@ -94,7 +94,7 @@ impl SharedConnection {
         }
     }
 
-    /// Fails all present and future operations. The first reason counts.
+    /// Fails all pending and future operations. Only the first reason is kept.
     pub(super) fn terminate(&self, state: &mut ConnectionState, reason: ConnectionError) {
         state.error.get_or_insert(reason);
         let waiting = [mem::take(&mut state.readers), mem::take(&mut state.writers)];
@@ -115,7 +115,7 @@ impl SharedConnection {
     }
 }
 
-/// A connection. Dropping it closes it with code 0.
+/// A connection handle. Dropping it closes the connection with code 0.
 pub(crate) struct Connection {
     pub(super) shared: Arc<SharedConnection>,
     runtime: Arc<dyn Runtime>,
@@ -152,7 +152,7 @@ impl Connection {
         read(&self.shared.lock().proto)
     }
 
-    /// Changes the state machine, and sends what follows from that.
+    /// Updates the state machine and schedules any resulting transmissions.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut proto::Connection) -> T) -> T {
         let state = &mut *self.shared.lock();
         let result = change(&mut state.proto);
@@ -174,7 +174,7 @@ impl Connection {
         }
     }
 
-    /// Waits for the end of the handshake.
+    /// Waits for the handshake to complete.
     pub(crate) async fn established(&self) -> Result<(), ConnectionError> {
         self.wait_for(&self.shared.phase_changed, |state| {
             let established = state.is_established.then_some(Ok(()));
@@ -197,7 +197,7 @@ impl Connection {
         self.shared.close(self.runtime.now(), code, reason);
     }
 
-    /// Opens a stream, as soon as the peer allows another one.
+    /// Opens a stream as soon as the peer's stream limit allows it.
     pub(crate) async fn open(&self, dir: Dir) -> Result<StreamId, ConnectionError> {
         self.wait_for(&self.shared.streams_changed, |state| match &state.error {
             Some(error) => Some(Err(error.clone())),
@@ -206,7 +206,7 @@ impl Connection {
         .await
     }
 
-    /// The next stream of the peer, even if the connection has ended since the peer opened it.
+    /// Accepts the next stream that the peer opened, even if the connection has since ended.
     pub(crate) async fn accept(&self, dir: Dir) -> Result<StreamId, ConnectionError> {
         self.wait_for(&self.shared.streams_changed, |state| {
             let Some(id) = state.proto.streams().accept(dir) else {
@@ -218,7 +218,7 @@ impl Connection {
         .await
     }
 
-    /// Hands `chunks` to the stream, and removes from them what the stream has taken.
+    /// Writes `chunks` to the stream, advancing the slice past the data that was accepted.
     pub(crate) fn poll_write(
         &self,
         cx: &mut Context<'_>,
@@ -246,7 +246,8 @@ impl Connection {
         Poll::Ready(Ok(()))
     }
 
-    /// Ends the sending half after the data that was written. Does nothing if it has ended.
+    /// Closes the sending half after the data already written. Does nothing if it is already
+    /// closed.
     pub(crate) fn finish(&self, id: StreamId) {
         let state = &mut *self.shared.lock();
         state.writers.remove(&id);
@@ -258,7 +259,7 @@ impl Connection {
         self.shared.schedule(state);
     }
 
-    /// Ends the sending half and discards undelivered data. Does nothing if it has ended.
+    /// Aborts the sending half and discards undelivered data. Does nothing if it is already closed.
     pub(crate) fn reset(&self, id: StreamId, code: VarInt) {
         let state = &mut *self.shared.lock();
         state.writers.remove(&id);
@@ -267,9 +268,9 @@ impl Connection {
         }
     }
 
-    /// Reads the next data of a stream, up to `max_bytes` in all, into `pieces`. Returns how many
-    /// pieces it set, and `None` at the end of the stream. Data that arrived before the connection
-    /// ended is still delivered.
+    /// Reads up to `max_bytes` from a stream into `pieces`. Returns the number of pieces filled, or
+    /// `None` at the end of the stream. Data that arrived before the connection ended is still
+    /// delivered.
     pub(crate) fn poll_read(
         &self,
         cx: &mut Context<'_>,
@@ -338,7 +339,8 @@ impl Drop for Connection {
 #[derive(Debug)]
 pub(crate) struct Inbound {
     id: StreamId,
-    /// How the stream ended. The state machine reports that once, and then forgets the stream.
+    /// How the stream ended. Cached because the state machine reports it only once and then forgets
+    /// the stream.
     end: Option<Result<(), ReadError>>,
 }
 

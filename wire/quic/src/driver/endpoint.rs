@@ -14,15 +14,16 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The owner's handle of an endpoint. When it is dropped, the endpoint stops listening. Its task
-/// ends with the last connection.
+/// A handle to an endpoint. Dropping it stops the endpoint from listening. The endpoint task then
+/// exits when its last connection ends.
 pub(crate) struct Endpoint {
     shared: Arc<SharedEndpoint>,
     is_ipv6: bool,
 }
 
 impl Endpoint {
-    /// Starts the endpoint's task. Without `server`, the endpoint only dials.
+    /// Starts the endpoint task. If `server` is `None`, the endpoint only makes outgoing
+    /// connections.
     pub(crate) fn new(
         config: EndpointConfig,
         server: Option<Arc<ServerConfig>>,
@@ -38,7 +39,7 @@ impl Endpoint {
         Ok(Self { shared, is_ipv6 })
     }
 
-    /// Starts a handshake. [`Connection::established`] waits for its outcome.
+    /// Starts a handshake. Use [`Connection::established`] to wait for the outcome.
     pub(crate) fn connect(
         &self,
         config: ClientConfig,
@@ -59,12 +60,12 @@ impl Endpoint {
         Ok(add(&self.shared, table, started))
     }
 
-    /// Connection attempts for this endpoint.
+    /// Returns a listener for this endpoint's incoming connection attempts.
     pub(crate) fn listener(&self) -> Listener {
         Listener(Arc::clone(&self.shared))
     }
 
-    /// Closes every connection, and refuses new ones.
+    /// Closes every connection and refuses new ones.
     pub(crate) fn close(&self, code: VarInt, reason: &str) {
         let (now, reason) = (self.shared.runtime.now(), Bytes::from(reason.to_owned()));
         let table = &mut *lock(&self.shared.table);
@@ -75,12 +76,12 @@ impl Endpoint {
         self.shared.attempts_changed.notify_waiters();
     }
 
-    /// Waits until every connection has ended and its peer has had time to learn of that.
+    /// Waits until every connection has ended and its peer has had time to be notified.
     pub(crate) async fn wait_idle(&self) {
         self.wait_until(|table| table.connections.is_empty()).await;
     }
 
-    /// Waits until the kernel has every datagram that can be sent now.
+    /// Waits until every datagram that can currently be sent has been handed to the kernel.
     pub(crate) async fn flush(&self) {
         lock(&self.shared.table).is_flush_awaited = true;
         self.shared.run_queue.wake();
@@ -123,13 +124,13 @@ fn add(
     connection
 }
 
-/// Receives the connection attempts of an endpoint.
+/// Receives an endpoint's incoming connection attempts.
 #[derive(Clone)]
 pub(crate) struct Listener(Arc<SharedEndpoint>);
 
 impl Listener {
-    /// The next attempt; `None` once the endpoint is closed. The caller must pass it to one of the
-    /// other methods, which free its buffers.
+    /// Returns the next connection attempt, or `None` once the endpoint is closed. The caller must
+    /// pass the attempt to one of the other methods, which free its buffers.
     pub(crate) async fn next(&self) -> Option<proto::Incoming> {
         loop {
             let changed = self.0.attempts_changed.notified();
@@ -144,7 +145,7 @@ impl Listener {
         }
     }
 
-    /// Continues the handshake. [`Connection::established`] waits for its outcome.
+    /// Continues the handshake. Use [`Connection::established`] to wait for the outcome.
     pub(crate) fn accept(
         &self,
         attempt: proto::Incoming,
@@ -174,7 +175,7 @@ impl Listener {
         lock(&self.0.table).refuse(attempt, &*self.0.socket);
     }
 
-    /// Asks the peer to prove its address and to try again.
+    /// Sends a Retry packet, which makes the peer validate its address and try again.
     pub(crate) fn retry(&self, attempt: proto::Incoming) {
         let (table, mut response) = (&mut *lock(&self.0.table), Vec::new());
         if table.is_closed {

@@ -1,12 +1,12 @@
 //! Drives quinn's protocol state machines with one task per socket.
 //!
-//! quinn's own driver has a task, a timer and a channel per connection, and sends at most ten
-//! datagrams per system call. At Ethernet's MTU those costs exceed that of the encryption. This
-//! driver fills each system call, processes a datagram in the task that received it, and keeps one
-//! timer for all connections. It runs on any [`quinn::Runtime`] and [`quinn::AsyncUdpSocket`], so
-//! shards, applications and the simulator share it.
+//! quinn's own driver uses a task, a timer and a channel per connection, and sends at most ten
+//! datagrams per system call. At the Ethernet MTU, that overhead costs more than the encryption.
+//! This driver fills each system call to capacity, processes each datagram in the task that
+//! received it, and uses one timer for all connections. It runs on any [`quinn::Runtime`] and
+//! [`quinn::AsyncUdpSocket`], so shards, applications and the simulator all use it.
 //!
-//! Locks are taken in this order: the endpoint, a connection, the [`run_queue`].
+//! The lock order is the endpoint, then a connection, then the [`run_queue`].
 
 mod connection;
 mod endpoint;

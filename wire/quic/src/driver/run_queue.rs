@@ -1,4 +1,4 @@
-//! The connections that have work for the endpoint's task.
+//! The queue of connections that have work for the endpoint task.
 
 use super::lock;
 use quinn_proto::ConnectionHandle;
@@ -6,14 +6,14 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::task::Waker;
 
-/// Holds each connection at most once: a connection remembers that it is queued.
+/// Holds each connection at most once, because a connection tracks whether it is already queued.
 #[derive(Default)]
 pub(super) struct RunQueue(Mutex<Inner>);
 
 #[derive(Default)]
 struct Inner {
     connections: VecDeque<ConnectionHandle>,
-    /// Present only while the task is idle.
+    /// The task's waker, set only while the task is idle.
     task: Option<Waker>,
     is_woken: bool,
 }
@@ -23,7 +23,7 @@ impl RunQueue {
         self.wake_after(|inner| inner.connections.push_back(connection));
     }
 
-    /// Makes the task look at the endpoint again.
+    /// Wakes the task so that it rechecks the endpoint's state.
     pub(super) fn wake(&self) {
         self.wake_after(|inner| inner.is_woken = true);
     }
@@ -53,8 +53,8 @@ impl RunQueue {
         inner.is_woken = false;
     }
 
-    /// Wakes `task` as soon as there is work. Queued connections do not count as work while the
-    /// socket is full.
+    /// Arranges for `task` to be woken as soon as there is work. Queued connections do not count as
+    /// work while the socket is full.
     pub(super) fn end_turn(&self, task: &Waker, can_send: bool) {
         let mut inner = lock(&self.0);
         if inner.is_woken || (can_send && !inner.connections.is_empty()) {

@@ -9,12 +9,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-/// The largest payload of one UDP send over IPv4, counting all its segments. The kernel refuses
-/// more with `EMSGSIZE`, which path MTU discovery would take for a black hole.
+/// The maximum payload of one UDP send over IPv4, across all its segments. The kernel rejects
+/// anything larger with `EMSGSIZE`, which path MTU discovery would mistake for a black hole.
 const MAX_SEND_BYTES: usize = 65507;
-/// Room for the largest datagram, and so for the largest batch that the kernel coalesces.
+/// Large enough for the largest datagram, and therefore for the largest batch that the kernel
+/// coalesces.
 const SLOT_BYTES: usize = 64 << 10;
-/// Datagrams or coalesced batches per receive call.
+/// The number of datagrams or coalesced batches per receive call.
 const SLOTS: usize = 4;
 
 fn try_send(socket: &dyn AsyncUdpSocket, transmit: &Transmit, buffer: &[u8]) -> io::Result<()> {
@@ -29,18 +30,19 @@ fn try_send(socket: &dyn AsyncUdpSocket, transmit: &Transmit, buffer: &[u8]) -> 
     })
 }
 
-/// Sends a datagram that belongs to no connection, such as a refusal or a stateless reset.
+/// Sends a datagram that does not belong to a connection, such as a refusal or a stateless reset.
 pub(super) fn respond(socket: &dyn AsyncUdpSocket, transmit: &Transmit, buffer: &[u8]) {
-    // If the socket is full, the peer repeats the datagram that caused this one.
+    // It is safe to drop this if the socket is full, because the peer will resend the datagram that
+    // triggered it.
     drop(try_send(socket, transmit, buffer));
 }
 
-/// The sending half of a socket, with the one buffer in which all connections build their batches.
+/// The sending half of a socket. All connections build their batches in its single buffer.
 pub(super) struct Sender {
     socket: Arc<dyn AsyncUdpSocket>,
     poller: Pin<Box<dyn UdpPoller>>,
     buffer: Vec<u8>,
-    /// Describes the batch in `buffer`, until the socket has taken it.
+    /// Describes the batch in `buffer` until the socket has accepted it.
     unsent: Option<Transmit>,
 }
 
@@ -54,8 +56,8 @@ impl Sender {
         }
     }
 
-    /// Has `build` write the next batch of datagrams of up to `mtu` bytes. `build` is told how many
-    /// fit. Returns whether there is a batch.
+    /// Calls `build` to write the next batch of datagrams, each up to `mtu` bytes. `build` receives
+    /// the maximum number of datagrams. Returns whether it produced a batch.
     pub(super) fn fill(
         &mut self,
         mtu: u16,
@@ -99,7 +101,8 @@ impl Receiver {
         }
     }
 
-    /// Receives once, and calls `handle` for each datagram. Returns the number of bytes.
+    /// Makes one receive call and passes each datagram to `handle`. Returns the number of bytes
+    /// received.
     pub(super) fn poll_receive(
         &mut self,
         cx: &mut Context<'_>,
@@ -115,7 +118,7 @@ impl Receiver {
         };
         for (meta, slot) in metas.iter().zip(&slots).take(filled) {
             let ecn = meta.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8));
-            // Copied, because a small message must not keep a whole slot alive.
+            // Copy the data, so that a small message does not keep a whole slot alive.
             let mut batch = BytesMut::from(&slot[..meta.len]);
             while !batch.is_empty() {
                 handle(meta, ecn, batch.split_to(meta.stride.clamp(1, batch.len())));

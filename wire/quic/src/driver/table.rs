@@ -1,4 +1,4 @@
-//! What the owner of an endpoint shares with its task.
+//! The state shared between an endpoint's handle and its task.
 
 use super::connection::SharedConnection;
 use super::run_queue::RunQueue;
@@ -14,9 +14,9 @@ pub(super) struct SharedEndpoint {
     pub(super) run_queue: Arc<RunQueue>,
     pub(super) socket: Arc<dyn AsyncUdpSocket>,
     pub(super) runtime: Arc<dyn Runtime>,
-    /// There is a new connection attempt, or the endpoint has closed.
+    /// Notified when a connection attempt arrives or the endpoint closes.
     pub(super) attempts_changed: Notify,
-    /// A connection was removed, or an awaited flush is complete.
+    /// Notified when a connection is removed or a requested flush completes.
     pub(super) progressed: Notify,
 }
 
@@ -48,13 +48,13 @@ pub(super) struct ConnectionTable {
     /// Routes datagrams to connections.
     pub(super) proto: proto::Endpoint,
     pub(super) connections: BTreeMap<ConnectionHandle, Arc<SharedConnection>>,
-    /// Bounded by `ServerConfig::max_incoming`.
+    /// Pending connection attempts, bounded by `ServerConfig::max_incoming`.
     pub(super) attempts: VecDeque<proto::Incoming>,
-    /// No connection may be added.
+    /// Whether the endpoint has stopped accepting new connections.
     pub(super) is_closed: bool,
-    /// The owner has dropped the endpoint.
+    /// Whether the endpoint's handle has been dropped.
     pub(super) is_orphaned: bool,
-    /// The owner waits until no connection has anything to send.
+    /// Whether the handle is waiting for all connections to finish sending.
     pub(super) is_flush_awaited: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The task of an endpoint. In each turn it sends, receives and fires timers, each within a budget.
+//! The endpoint task. On each turn, it sends, receives and fires timers, each within a budget.
 
 use super::connection::{ConnectionState, SharedConnection};
 use super::lock;
@@ -16,13 +16,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
-/// Batches that one connection may send before the next one has its turn.
+/// The number of batches that one connection may send before yielding to the next.
 const BATCHES_PER_CONNECTION: usize = 4;
-/// Batches that all connections may send before the thread's other tasks run.
+/// The total number of batches that may be sent before yielding to the thread's other tasks.
 const BATCHES_PER_TURN: usize = 16;
 
-/// Receive calls per turn, and the bytes after which the turn makes no further one. A turn
-/// sends one acknowledgment for all of them, which saves as much as QUIC's ACK frequency extension.
+/// Limits on the receive calls and bytes received per turn. A turn sends one acknowledgment for
+/// everything it received, which saves as much as QUIC's ACK frequency extension would.
 const RECEIVES_PER_TURN: usize = 32;
 const RECEIVE_BYTES_PER_TURN: usize = 512 << 10;
 
@@ -31,11 +31,12 @@ struct Task {
     receiver: Receiver,
     sender: Sender,
     timers: BTreeSet<(Instant, ConnectionHandle)>,
-    /// The runtime's timer, and when it fires.
+    /// The runtime timer and its deadline.
     alarm: Option<(Instant, Pin<Box<dyn AsyncTimer>>)>,
 }
 
-/// Serves the endpoint until its owner and all its connections are gone, or the socket fails.
+/// Drives the endpoint until its handle and all its connections are gone, or until the socket
+/// fails.
 pub(super) fn run(endpoint: &Arc<SharedEndpoint>) -> impl Future<Output = ()> + use<> {
     let mut task = Task {
         endpoint: Arc::clone(endpoint),
@@ -56,8 +57,8 @@ impl Task {
         let endpoint = Arc::clone(&self.endpoint);
         let table = &mut *lock(&endpoint.table);
         endpoint.run_queue.begin_turn();
-        // Other tasks run between receiving and the next sending, so that their responses can carry
-        // the acknowledgments.
+        // Send first and receive second. Other tasks then run before the next send, so
+        // acknowledgments can piggyback on their responses.
         let can_send = self.send(cx, table)?.is_ready();
         let has_more = self.receive(cx, table)?.is_ready();
         self.fire_timers(table);
@@ -76,7 +77,7 @@ impl Task {
         Poll::Pending
     }
 
-    /// Pending once the socket is empty.
+    /// Receives datagrams up to the turn's budget. Returns `Pending` once the socket is empty.
     fn receive(
         &mut self,
         cx: &mut Context<'_>,
@@ -109,8 +110,8 @@ impl Task {
                 Some(DatagramEvent::ConnectionEvent(handle, event)) => {
                     let connection = &table.connections[&handle];
                     let state = &mut *connection.lock();
-                    // A malformed packet would bring a drained connection back to life, after it
-                    // has told the endpoint to forget it. Its timer would then outlive its entry.
+                    // A malformed packet could revive a drained connection after it has told the
+                    // endpoint to forget it. Its timer would then outlive its table entry.
                     if !state.proto.is_drained() {
                         state.proto.handle_event(event);
                     }
@@ -149,7 +150,7 @@ impl Task {
         }
     }
 
-    /// Serves queued connections. Pending if the socket is full.
+    /// Sends data for queued connections. Returns `Pending` if the socket is full.
     fn send(&mut self, cx: &mut Context<'_>, table: &mut ConnectionTable) -> Poll<io::Result<()>> {
         let mut budget = BATCHES_PER_TURN;
         while self.sender.poll_flush(cx)?.is_ready() {
@@ -166,7 +167,7 @@ impl Task {
         Poll::Pending
     }
 
-    /// Sends for one connection and sets its timer. Returns the number of batches.
+    /// Sends one connection's pending data and sets its timer. Returns the number of batches sent.
     fn serve(
         &mut self,
         cx: &mut Context<'_>,
@@ -191,7 +192,7 @@ impl Task {
                 state.proto.poll_transmit(now, segments, buffer)
             });
             if state.proto.is_drained() && table.connections.contains_key(&handle) && !has_batch {
-                // Sending has just ended the connection, and the endpoint has yet to learn of it.
+                // The connection drained during this send. Loop again to notify the endpoint.
                 continue;
             }
             if !has_batch {
@@ -200,7 +201,7 @@ impl Task {
                 self.set_timer(handle, &mut state);
                 return Ok(batches);
             }
-            // Writers on other threads need not wait for the system call.
+            // Release the lock, so that writers on other threads do not wait for the system call.
             drop(state);
             batches += 1;
             if self.sender.poll_flush(cx)?.is_pending() || batches == BATCHES_PER_CONNECTION {
@@ -216,7 +217,8 @@ impl Task {
             .proto
             .poll_timeout()
             .filter(|_| !state.proto.is_drained());
-        // Nearly every packet postpones the deadline. Firing early is cheaper than following it.
+        // Nearly every packet pushes the deadline back. Firing early is cheaper than updating the
+        // timer each time.
         if let (Some(set), Some(wanted)) = (state.timer, wanted)
             && set <= wanted
         {
@@ -228,13 +230,13 @@ impl Task {
         self.timers.extend(wanted.map(|wanted| (wanted, handle)));
     }
 
-    /// Ready if a timer may be due.
+    /// Returns `Ready` if a timer may have expired.
     fn poll_alarm(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(&(first, _)) = self.timers.first() else {
             return Poll::Pending;
         };
         let runtime = &self.endpoint.runtime;
-        // The runtime's timers round up to milliseconds, which would slow pacing down.
+        // The runtime's timers round up to whole milliseconds, which would slow down pacing.
         if first <= runtime.now() {
             return Poll::Ready(());
         }
@@ -250,7 +252,7 @@ impl Task {
 }
 
 impl Drop for Task {
-    /// Nothing can be sent any more, so nobody may wait for the endpoint.
+    /// Fails all connections and wakes all waiters, since nothing more can be sent.
     fn drop(&mut self) {
         let table = &mut *lock(&self.endpoint.table);
         table.is_closed = true;

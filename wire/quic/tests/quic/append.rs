@@ -1,4 +1,4 @@
-//! Append and read streams.
+//! Tests for append and read streams.
 
 use crate::common::{pair, pair_with, patient};
 use crate::memory::MemoryConn;
@@ -110,7 +110,7 @@ async fn frames_arrive_in_order_and_are_acknowledged() {
     assert_eq!(last, Ack::of_frame(frames - 1, frames * length as u64));
 }
 
-/// A relay between a sender and the next hop passes on the same memory.
+/// A relay forwards the same memory that it received from the sender.
 #[tokio::test]
 async fn payload_pieces_are_forwarded_without_a_copy() {
     let (first, relay_in) = MemoryConn::pair();
@@ -143,8 +143,8 @@ async fn payload_pieces_are_forwarded_without_a_copy() {
     }
 }
 
-/// Data from datagrams of 1 452 bytes is sent on in few pieces, because the transport walks along all pieces for each
-/// datagram.
+/// Data that arrives in 1,452-byte datagrams is joined before it is forwarded, because the
+/// transport scans all pieces for each datagram it sends.
 #[tokio::test]
 async fn pieces_of_small_datagrams_are_joined_before_they_go_on() {
     let options = TransportOptions {
@@ -184,7 +184,7 @@ async fn pieces_of_small_datagrams_are_joined_before_they_go_on() {
     assert_eq!(frame.payload.concat(), payload);
 }
 
-/// The sender is never further ahead of the reader than the windows allow.
+/// The sender never gets further ahead of the reader than the windows allow.
 #[tokio::test]
 async fn a_slow_reader_stalls_the_sender() {
     let options = TransportOptions {
@@ -214,7 +214,7 @@ async fn a_slow_reader_stalls_the_sender() {
     let mut read = 0;
     let mut largest_lead = 0;
     loop {
-        // Gives the sender every chance to run ahead.
+        // Give the sender every chance to run ahead.
         for _ in 0..200 {
             tokio::task::yield_now().await;
         }
@@ -227,7 +227,7 @@ async fn a_slow_reader_stalls_the_sender() {
     }
     sending.await.unwrap();
     assert_eq!(read, frames * frame_length as u64);
-    // The limit: what the reader holds, what it may still be sent, and what the sender may hold.
+    // The bound is the reader's buffer, plus the stream window, plus the sender's buffer.
     let bound = (64 << 10) + u64::from(options.stream_window + options.send_window);
     assert!(
         largest_lead <= bound,
@@ -266,7 +266,7 @@ async fn a_fault_arrives_on_the_acks_before_the_stop() {
         acks.send(&failed).await.unwrap();
         acks.finish();
         incoming.stop(code::of(FaultClass::Fenced));
-        // The halves must exist until the sender has seen the stop.
+        // Keep both halves alive until the sender has seen the stop.
         pair.listener.closed().await;
     };
     let sending = async {
@@ -300,7 +300,8 @@ async fn a_dropped_sender_is_told_from_a_finished_one() {
     assert_eq!(error.kind, NetErrorKind::Reset(code::DROPPED));
 }
 
-/// Raw bytes behind a valid prelude and header.
+/// Sends raw bytes after a valid prelude and header, and returns the result of reading the first
+/// frame.
 async fn raw_frames(bytes: Vec<u8>) -> Result<Option<hadal_quic::Frame>, StreamError> {
     let (dialler, listener) = MemoryConn::pair();
     let (mut send, _recv) = dialler.open().await.unwrap();
@@ -377,7 +378,7 @@ async fn frames_that_are_wrong_are_refused_each_by_its_reason() {
     assert_eq!(raw_frames(Vec::new()).await, Ok(None));
 }
 
-/// `next` may be dropped at any point and asked again.
+/// The future from `next` can be dropped at any point without losing data.
 #[tokio::test]
 async fn receiving_is_cancel_safe() {
     let (dialler, listener) = MemoryConn::pair();
@@ -495,7 +496,8 @@ async fn a_reader_that_has_enough_stops_the_sender() {
     assert_eq!(stopped.kind, NetErrorKind::Reset(code::DROPPED));
 }
 
-/// A DataNode puts what a client told it into the headers for the next one.
+/// A DataNode copies client-supplied data into the header for the next node, so an oversized header
+/// must not panic.
 #[tokio::test]
 async fn a_header_that_is_too_long_is_an_error_and_the_connection_goes_on() {
     let pair = pair().await;

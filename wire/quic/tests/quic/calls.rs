@@ -1,4 +1,4 @@
-//! Calls over real loopback UDP.
+//! Tests for calls over real loopback UDP.
 
 use crate::common::{Echo, Pair, pair};
 use bytes::Bytes;
@@ -51,7 +51,7 @@ async fn pipelined_calls_are_answered_out_of_order() {
         while held.len() < 64 {
             held.push(requests.next().await.unwrap());
         }
-        // All are in flight at once: none was answered yet. The last asked is answered first.
+        // All calls are now in flight. Respond to them in reverse order.
         for (request, responder) in held.into_iter().rev() {
             responder.answer(Ok(request));
         }
@@ -122,8 +122,8 @@ async fn large_calls_pass_and_larger_ones_are_refused_here() {
     futures_util::join!(ask, serve);
 }
 
-/// Neither a caller of this program nor one that does not care sends requests above the cap of their protocol. Answers may
-/// be larger.
+/// The client enforces the protocol's request limit, and the server enforces it against clients
+/// that do not. Responses may be larger.
 #[tokio::test]
 async fn each_protocol_has_its_own_cap_of_requests() {
     struct Small;
@@ -180,7 +180,8 @@ async fn an_oversized_answer_becomes_a_fault() {
     );
 }
 
-/// The stream is closed with the code of `BadRequest`, in both directions; the connection goes on.
+/// The stream is reset in both directions with the `BadRequest` code, but the connection stays
+/// open.
 #[tokio::test]
 async fn malformed_call_frames_close_the_stream() {
     let pair = pair().await;
@@ -239,7 +240,7 @@ async fn a_body_that_does_not_decode_is_answered_and_the_stream_goes_on() {
             .await
             .unwrap_err();
         assert_eq!(error.fault().unwrap().class, FaultClass::BadRequest);
-        // To the other side, four bytes of length and four of text are a number.
+        // The server decodes the four length bytes and four data bytes as a valid `u64`.
         client.call(&Bytes::from_static(b"good")).await.unwrap()
     };
     let (answer, _requests) = futures_util::join!(ask, serve);
@@ -316,7 +317,7 @@ async fn a_dropped_call_keeps_its_place_until_it_is_answered() {
         let request = number(1);
         let call = client.call(&request);
         let serving = requests(&pair, 1024);
-        // Started, and dropped before its answer.
+        // Start the call, then drop it before the response arrives.
         futures_util::pin_mut!(call);
         assert!(call.as_mut().now_or_never().is_none());
         serving.await
@@ -362,7 +363,7 @@ async fn pending_calls_fail_when_the_connection_ends() {
     ));
 }
 
-/// A single call has a stream of its own. If the peer refuses that, the caller learns the reason.
+/// `call_once` opens its own stream. If the peer rejects that stream, the caller gets the reason.
 #[tokio::test]
 async fn a_single_call_gets_its_answer_or_the_reason_for_none() {
     let pair = pair().await;
@@ -427,7 +428,7 @@ async fn the_stream_ends_in_order_when_the_last_client_is_dropped() {
     assert_eq!(ended.kind, NetErrorKind::Closed);
 }
 
-/// A delayed answer is delivered even after the reader of requests is gone.
+/// A delayed response is delivered even after the request reader has been dropped.
 #[tokio::test]
 async fn parked_answers_are_delivered_after_the_requests_were_dropped() {
     let pair = pair().await;
@@ -446,7 +447,7 @@ async fn parked_answers_are_delivered_after_the_requests_were_dropped() {
     assert_eq!(answer.unwrap(), request);
 }
 
-/// An answer to an unknown call means that the peer is broken: the stream ends.
+/// A response to an unknown call means that the peer is broken, so the client ends the stream.
 #[tokio::test]
 async fn an_answer_to_no_call_ends_the_stream() {
     let pair = pair().await;

@@ -1,4 +1,4 @@
-//! A CA, identities and connected pairs.
+//! Test helpers: a CA, identities and connected pairs.
 
 use bytes::Bytes;
 use hadal_env::{Expect, Net};
@@ -11,7 +11,7 @@ use std::net::UdpSocket;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-/// A protocol whose messages are bytes.
+/// A protocol whose messages are raw bytes.
 pub(crate) struct Echo;
 
 impl Protocol for Echo {
@@ -42,7 +42,7 @@ impl Cluster {
         self.identity_at(&issued, SystemTime::now())
     }
 
-    /// An identity as it was seen at `at`.
+    /// Loads an identity, validating it as of time `at`.
     pub(crate) fn identity_at(&self, issued: &IssuedCertificate, at: SystemTime) -> Identity {
         Identity::from_pem(
             self.ca.certificate_pem(),
@@ -53,7 +53,7 @@ impl Cluster {
         .unwrap()
     }
 
-    /// An identity whose time is over, or has not come.
+    /// Returns an identity that has expired (if `over` is set) or is not yet valid.
     pub(crate) fn out_of_time(&self, role: Role, name: &str, over: bool) -> Identity {
         let (hour, now) = (Duration::from_secs(3600), SystemTime::now());
         let (not_before, not_after) = if over {
@@ -76,7 +76,7 @@ pub(crate) fn socket() -> UdpSocket {
     socket
 }
 
-/// Options for a machine that is busy with other tests.
+/// Returns options with long timeouts, since the machine may be busy with other tests.
 pub(crate) fn patient() -> TransportOptions {
     TransportOptions {
         handshake_timeout_ms: 60_000,
@@ -104,7 +104,7 @@ pub(crate) fn endpoint_with(
     .unwrap()
 }
 
-/// A dialler and a listener, connected.
+/// Both ends of an established connection.
 pub(crate) struct Pair {
     pub(crate) dialler: QuicConn,
     pub(crate) listener: QuicConn,
@@ -115,7 +115,7 @@ pub(crate) async fn pair() -> Pair {
     pair_with(Role::Datanode, &patient()).await
 }
 
-/// A dialler of this role and a DataNode, connected.
+/// Connects a dialer with the given role to a DataNode.
 pub(crate) async fn pair_with(role: Role, options: &TransportOptions) -> Pair {
     let cluster = Cluster::new();
     let listening = endpoint_with(&cluster.identity(Role::Datanode, "dn1"), true, options);

@@ -1,4 +1,4 @@
-//! Hostile bytes: decoders answer with an error or a value, and never panic.
+//! Checks that decoders return a value or an error on hostile input, and never panic.
 
 use crate::memory::MemoryConn;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ fn requests_and_responses<P: Protocol>(bytes: &Bytes) {
     decode::<Answer<P::Response>>(bytes.clone(), FormatVersion::NEWEST).ok();
 }
 
-/// Cuts `bytes` into chunks of the given lengths, over and over.
+/// Splits `bytes` into chunks, cycling through the given lengths.
 fn cut(mut bytes: Bytes, lengths: &[usize]) -> Vec<Bytes> {
     let mut out = Vec::new();
     let mut lengths = lengths.iter().cycle();
@@ -29,7 +29,7 @@ fn cut(mut bytes: Bytes, lengths: &[usize]) -> Vec<Bytes> {
     out
 }
 
-/// Feeds these bytes to a listener as a stream.
+/// Feeds the chunks to a listener as a stream.
 async fn receive(chunks: Vec<Bytes>) {
     let (dialler, listener) = MemoryConn::pair();
     let (mut send, _recv) = dialler.open().await.unwrap();
@@ -78,7 +78,7 @@ proptest! {
         let prelude = Prelude { kind, protocol: ProtocolId::Transfer };
         let mut all = encode(&prelude, FormatVersion::NEWEST).to_vec();
         if kind == StreamKind::Call {
-            // Frames of plausible length, with any content.
+            // Build frames with plausible lengths and arbitrary contents.
             for body in bytes.chunks(40) {
                 all.extend_from_slice(&(body.len() as u32).to_le_bytes());
                 all.extend_from_slice(body);
@@ -90,8 +90,8 @@ proptest! {
         prop_assert!(receive(cut(Bytes::from(all), &lengths)).now_or_never().is_some());
     }
 
-    /// However the transport cuts the bytes, the frames arrive as they were sent. A flipped bit in a head or its aux
-    /// is an error.
+    /// Frames arrive intact no matter how the transport splits the bytes. A flipped bit in a header
+    /// or its `aux` is an error.
     #[test]
     fn frames_survive_any_cut_and_no_flip(
         payloads in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 1..6),
@@ -114,7 +114,8 @@ proptest! {
             while let Some(chunk) = hadal_env::RecvStream::read_chunk(&mut recv, usize::MAX).await.unwrap() {
                 all.extend_from_slice(&chunk);
             }
-            // Prelude, length and header come first; then head and aux of the first frame.
+            // The first frame's header and `aux` come after the prelude and the length-prefixed
+            // stream header.
             let first_head = Prelude::MIN_LEN + 4 + 8;
             if let Some((at, bit)) = flip {
                 all[first_head + at] ^= 1 << bit;

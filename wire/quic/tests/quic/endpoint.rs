@@ -1,4 +1,4 @@
-//! Endpoints: datagram sizes, hand-shakes side by side, floods, closing.
+//! Tests for endpoints: datagram sizes, concurrent handshakes, floods and shutdown.
 
 use crate::common::{Cluster, Echo, endpoint, endpoint_with, pair_with, patient, socket};
 use bytes::Bytes;
@@ -16,7 +16,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Nodes of different versions speak the newest that both know. If there is none, the error says which side is too old.
+/// Nodes use the newest version that both support. If there is none, the error says which side is
+/// too old.
 #[tokio::test]
 async fn both_sides_agree_on_a_version() {
     let range = |oldest, newest| FormatRange {
@@ -57,7 +58,7 @@ async fn both_sides_agree_on_a_version() {
     }
 }
 
-/// Where users only make calls, they need few streams. Nodes need more.
+/// Users that only make calls need few streams, whereas nodes need more.
 #[tokio::test]
 async fn users_may_open_fewer_streams_than_nodes() {
     let options = TransportOptions {
@@ -75,7 +76,8 @@ async fn users_may_open_fewer_streams_than_nodes() {
     }
 }
 
-/// Each connection takes memory, and one user must not take that of all others. Nodes are trusted with any number.
+/// Connections use memory, so one user must not be able to starve the others. Nodes are trusted and
+/// have no limit.
 #[tokio::test]
 async fn a_user_has_only_so_many_connections() {
     let options = TransportOptions {
@@ -106,7 +108,8 @@ async fn a_user_has_only_so_many_connections() {
     assert!(both.0.is_ok() && both.1.is_some());
 }
 
-/// Large datagrams are sent with as few segments as the kernel takes, and the path never falls back to small ones.
+/// Batches of large datagrams stay within the kernel's size limit, so the path never falls back to
+/// a smaller MTU.
 #[tokio::test]
 async fn every_datagram_size_carries_data() {
     for (mtu, expected) in [
@@ -177,7 +180,7 @@ async fn connects(cluster: &Cluster, addr: SocketAddr, name: &str) -> hadal_quic
         .unwrap()
 }
 
-/// A hand-shake that never continues does not delay the next.
+/// A stalled handshake does not delay later ones.
 #[tokio::test]
 async fn a_slow_handshake_does_not_hold_the_next() {
     let cluster = Cluster::new();
@@ -207,8 +210,8 @@ async fn a_slow_handshake_does_not_hold_the_next() {
     assert_eq!(peers.len(), 16);
 }
 
-/// A recorded first flight that is replayed executes nothing. Above the threshold, peers must prove their address;
-/// honest peers do, and get in.
+/// Replaying a recorded first flight has no effect. Above the threshold, peers must validate their
+/// address, and legitimate peers can still connect.
 #[tokio::test]
 async fn replayed_first_flights_do_nothing_and_hold_nobody_up() {
     let cluster = Cluster::new();
@@ -219,8 +222,8 @@ async fn replayed_first_flights_do_nothing_and_hold_nobody_up() {
         ..patient()
     };
     let listening = endpoint_with(&cluster.identity(Role::Namenode, "nn1"), true, &options);
-    // Replays from one address count as one hand-shake. Those from other addresses count separately, up to the
-    // threshold.
+    // Replays from the same address count as one handshake. Replays from different addresses count
+    // separately, up to the threshold.
     for round in 0..20 {
         let replayer = socket();
         for _ in 0..50 {
@@ -407,13 +410,13 @@ async fn options_out_of_range_are_refused_by_name() {
     }
 }
 
-/// A process is killed and another one takes its port. The new process tells the peers at once, long before a
-/// time-out. A process with another key cannot end their connections.
+/// When a process is killed and a new one takes over its port, the new process notifies peers long
+/// before they would time out. A process with a different key cannot reset their connections.
 #[tokio::test]
 async fn peers_of_a_killed_process_learn_of_it_from_its_successor() {
     let cluster = Cluster::new();
     let identity = cluster.identity(Role::Namenode, "nn1");
-    // An idle peer sends only keep-alives. Nothing times out.
+    // The idle peer sends only keepalives, and nothing times out during the test.
     let options = TransportOptions {
         keep_alive_ms: 50,
         ..patient()
@@ -443,20 +446,20 @@ async fn peers_of_a_killed_process_learn_of_it_from_its_successor() {
                 (net, conns)
             };
             let dead = runtime.block_on(running);
-            // Dropped in this order, nothing is sent, as after SIGKILL.
+            // Dropping the runtime first means that nothing is sent, as after SIGKILL.
             drop(runtime);
             drop(dead);
         });
         is_ready.recv().unwrap();
         (killed, thread)
     };
-    // The socket is kept open, so that no other process gets the port in between.
+    // Keep the socket open so that no other process can take the port in between.
     let again = || port.try_clone().unwrap();
     let (kill, thread) = process(again(), identity.clone(), options.clone());
     let conn = connects_to(&dialling, address).await;
     kill.abort();
     thread.join().unwrap();
-    // A stranger on the port cannot send a reset that the peer believes.
+    // A different node on the same port cannot send a reset that the peer will accept.
     let stranger = cluster.identity(Role::Namenode, "nn2");
     let (kill, thread) = process(again(), stranger, options.clone());
     let told = tokio::time::timeout(Duration::from_millis(300), conn.closed()).await;

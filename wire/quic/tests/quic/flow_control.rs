@@ -1,4 +1,4 @@
-//! Streams of one connection do not wait for each other's readers.
+//! Checks that a slow reader on one stream does not block other streams on the same connection.
 
 use crate::common::{pair_with, patient};
 use bytes::Bytes;
@@ -7,10 +7,11 @@ use hadal_quic::{QuicConn, TransportOptions};
 use hadal_types::Role;
 use std::time::Duration;
 
-/// Ends a deadlock.
+/// A timeout that only a deadlock can reach.
 const NEVER: Duration = Duration::from_secs(120);
 
-/// Fills many streams that nobody reads, and then sends the first byte of the stream that was opened before them.
+/// Fills many streams that are never read, then sends the first byte on a stream that was opened
+/// before them.
 async fn overtake_full_streams(sender: &QuicConn, receiver: &QuicConn) {
     let (mut first, _answers) = sender.open().await.unwrap();
     let window = Bytes::from(vec![7; patient().stream_window as usize]);
@@ -25,7 +26,8 @@ async fn overtake_full_streams(sender: &QuicConn, receiver: &QuicConn) {
     assert_eq!(first.read_chunk(1).await.unwrap().unwrap(), "!");
 }
 
-/// A stream goes unread while the next DataNode of its pipeline is slow, and while a program does not read on in an open file.
+/// A stream goes unread when the next DataNode in its pipeline is slow, or when an application
+/// stops reading an open file.
 #[tokio::test]
 async fn unread_streams_of_a_node_hold_up_no_other_stream() {
     let options = TransportOptions {

@@ -1,4 +1,4 @@
-//! The CA's files and the checks at load.
+//! Tests for the CA's files and for validation at load time.
 
 use crate::common::Cluster;
 use hadal_quic::{ClusterCa, Identity, IdentityError, PkiError, Validity};

@@ -1,4 +1,4 @@
-//! Several sockets on one port, each with an endpoint of its own.
+//! Tests for multiple sockets on one port, each with its own endpoint.
 
 use crate::common::{Cluster, endpoint, patient};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 const THREE: NonZeroU8 = NonZeroU8::new(3).unwrap();
 
-/// The lanes of a NameNode.
+/// A NameNode's port and its lanes.
 struct Port {
     lanes: Vec<QuicNet>,
     address: SocketAddr,
@@ -38,7 +38,7 @@ impl Port {
         Self { lanes, address }
     }
 
-    /// Dials `address`, which leads to this port.
+    /// Dials `address`, which must route to this port.
     async fn connect(&self, from: &QuicNet, address: SocketAddr) -> Result<Connected, NetError> {
         let dialler = from.connect(address, &Expect::role(Role::Namenode)).await?;
         let accepting = self.lanes.iter().map(|lane| Box::pin(lane.accept()));
@@ -60,10 +60,10 @@ impl Connected {
     }
 }
 
-/// Passes datagrams on from another address, as a NAT does.
+/// Forwards datagrams from a different source address, like a NAT.
 struct Nat {
     address: SocketAddr,
-    /// Makes it use a new address from the next datagram on.
+    /// Switches the NAT to a new source address, starting with the next datagram.
     rebind: async_channel::Sender<()>,
     task: JoinHandle<()>,
 }
@@ -117,12 +117,13 @@ async fn the_connections_of_a_process_use_all_lanes() {
             connected.carries_bytes().await;
             counts[connected.lane] += 1;
         }
-        // Not exactly four each: the counter of dials wraps around, and another test may share it.
+        // The counts may not be exactly four each, because the dial counter wraps around and
+        // another test may share it.
         assert!(!counts.contains(&0), "{counts:?}");
     }
 }
 
-/// If the kernel chose the socket by addresses, two of three connections would be lost at each change.
+/// If the kernel chose the socket by address, each change would break two out of three connections.
 #[tokio::test]
 async fn connections_survive_changes_of_the_client_s_address() {
     let cluster = Cluster::new();

@@ -1,4 +1,5 @@
-//! The transport over real loopback UDP. What is generic also runs over connections in memory.
+//! Transport tests over real loopback UDP. The generic code is also tested over in-memory
+//! connections.
 
 mod append;
 mod calls;

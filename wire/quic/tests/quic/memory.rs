@@ -1,4 +1,4 @@
-//! Connections in memory: chunks arrive as the very `Bytes` that were sent.
+//! In-memory connections that deliver the same `Bytes` values that were sent, without copying.
 
 use async_channel::{Receiver, Sender, unbounded};
 use bytes::Bytes;
@@ -54,7 +54,7 @@ fn closed() -> NetError {
 }
 
 impl MemoryConn {
-    /// Two ends; the first is a DataNode to the second.
+    /// Creates both ends of a connection. The second end sees the first as a DataNode.
     pub(crate) fn pair() -> (Self, Self) {
         let (there, here) = (unbounded(), unbounded());
         let peer = |role| {

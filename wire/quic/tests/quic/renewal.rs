@@ -1,4 +1,4 @@
-//! Certificates, CAs and revocations that change while endpoints use them.
+//! Tests for certificates, CAs and revocation lists that change while endpoints are using them.
 
 use crate::common::{Cluster, endpoint};
 use hadal_env::{Conn, Expect, Net, NetError, NetErrorKind};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 
-/// A directory with a CA and certificates, as on a host.
+/// A directory with a CA and certificates, like the one on a real host.
 struct Dir {
     dir: TempDir,
     ca: ClusterCa,
@@ -45,14 +45,15 @@ impl Dir {
     }
 }
 
-/// Connects to a NameNode. Returns both ends.
+/// Connects to a NameNode and returns both ends of the connection.
 async fn connect(from: &QuicNet, to: &QuicNet) -> Result<(QuicConn, QuicConn), NetError> {
     let expect = Expect::node(Role::Namenode, "nn1");
     let dialled = from.connect(to.local_addr(), &expect).await?;
     Ok((dialled, to.accept().await.expect("it listens")))
 }
 
-/// The CA is replaced step by step, and no endpoint is made again. While both CAs are trusted, connections stay open.
+/// Rotates the CA step by step without recreating any endpoint. Connections stay open while both
+/// CAs are trusted.
 #[tokio::test]
 async fn a_ca_and_its_certificates_are_replaced_while_endpoints_live() {
     let old = Dir::new();
@@ -84,7 +85,7 @@ async fn a_ca_and_its_certificates_are_replaced_while_endpoints_live() {
     let (second, _second) = connect(&dialling, &listening).await.unwrap();
     assert!(!first.is_closed() && !second.is_closed());
 
-    // Nobody trusts the old CA any more. Only connections with its certificates end.
+    // Stop trusting the old CA. Only connections that use its certificates are closed.
     std::fs::write(old.file("ca.pem"), new_ca).unwrap();
     refresh();
     let error = first.closed().await;
@@ -93,7 +94,8 @@ async fn a_ca_and_its_certificates_are_replaced_while_endpoints_live() {
     connect(&dialling, &listening).await.unwrap();
 }
 
-/// One of two sides learns of a revocation: it refuses the other, whoever dials, and ends what is open.
+/// Once one side learns of a revocation, it closes open connections to the revoked peer and rejects
+/// new ones, no matter which side dials.
 #[tokio::test]
 async fn a_revoked_certificate_is_refused_until_it_is_renewed() {
     let dir = Dir::new();
@@ -125,7 +127,8 @@ async fn a_revoked_certificate_is_refused_until_it_is_renewed() {
     }
 }
 
-/// A peer that renewed its certificate stays connected with the old one until that expires, and then dials again.
+/// A peer that has renewed its certificate stays connected with the old one until it expires, and
+/// then reconnects.
 #[tokio::test]
 async fn a_connection_ends_when_the_certificate_of_the_peer_does() {
     let cluster = Cluster::new();
@@ -144,7 +147,8 @@ async fn a_connection_ends_when_the_certificate_of_the_peer_does() {
     connect(&dialling, &listening).await.unwrap();
 }
 
-/// Whatever is wrong with new files, the endpoint goes on with what it had, and takes them once they are right.
+/// If the new files are invalid in any way, the endpoint keeps its current credentials until the
+/// files are fixed.
 #[tokio::test]
 async fn unusable_new_files_change_nothing() {
     let dir = Dir::new();
@@ -173,7 +177,7 @@ async fn unusable_new_files_change_nothing() {
         }
         assert!(!nn1.refresh(SystemTime::now()).unwrap(), "as before");
     }
-    // A good certificate of somebody else.
+    // A valid certificate that belongs to a different principal.
     for end in [".pem", "-key.pem"] {
         let of = |name: &str| dir.file(&format!("{name}{end}"));
         std::fs::copy(of("alice"), of("nn1")).unwrap();
@@ -219,6 +223,6 @@ fn a_renewed_certificate_is_for_the_same_holder() {
     let certificate = CertificateDer::from_pem_slice(&after[0]).unwrap();
     let has = |bytes: &[u8]| certificate.windows(bytes.len()).any(|part| part == bytes);
     assert!(has(b"dn7.example.com") && has(&[10, 0, 0, 7]));
-    // Nothing else is left behind.
+    // No temporary files are left behind.
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 8);
 }

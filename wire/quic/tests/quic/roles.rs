@@ -1,4 +1,4 @@
-//! Which role may open streams of which protocol.
+//! Checks which roles may open streams for each protocol.
 
 use crate::common::{pair_with, patient};
 use bytes::Bytes;
@@ -20,7 +20,7 @@ macro_rules! protocols {
 }
 protocols!(ToNamenode = Client, ToJournal = Qjournal);
 
-/// Of all pairs of role and protocol, exactly the allowed ones pass.
+/// Tries every combination of role and protocol, and checks that only the allowed ones succeed.
 #[tokio::test]
 async fn exactly_the_allowed_roles_may_open_a_protocol() {
     for role in Role::ALL {
@@ -68,7 +68,7 @@ async fn a_refused_caller_learns_why() {
     };
     assert_eq!(error.fault().unwrap().class, FaultClass::Forbidden);
     assert!(!error.is_retriable());
-    // The connection goes on.
+    // The connection is still usable.
     let (client, driver) = CallClient::<ToNamenode>::open(&pair.dialler).await.unwrap();
     tokio::spawn(driver);
     let serve = async {
@@ -109,7 +109,7 @@ async fn noise_on_a_stream_ends_only_the_stream() {
     assert!(!pair.dialler.is_closed());
 }
 
-/// A peer can be refused as often as it likes, but not all of that is logged.
+/// A peer can trigger any number of rejections, but only some of them are logged.
 #[tokio::test]
 async fn refusals_do_not_flood_the_log() {
     let pair = pair_with(Role::Client, &patient()).await;
@@ -124,6 +124,7 @@ async fn refusals_do_not_flood_the_log() {
             _ = accept(&pair.listener) => panic!("it must be refused"),
         }
     }
-    // A line or two may have become due since the last refusal. Without the refusals there would be 19.
+    // The limit may have refilled by a line or two since the last rejection. Without the
+    // rejections, 19 lines would be available.
     assert!((0..5).any(|_| limit.admit(uptime()).is_none()));
 }

@@ -1,5 +1,5 @@
-//! Peers without a valid certificate of the right role are refused, by the dialler and by the listener, and learn
-//! why.
+//! Checks that both dialers and listeners reject peers that lack a valid certificate for the right
+//! role, and that the error explains why.
 
 use crate::common::{Cluster, endpoint, socket};
 use futures_util::FutureExt;
@@ -13,7 +13,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Dials `expect` at `addr` as `identity`, and returns the error.
+/// Dials `expect` at `addr` as `identity` and returns the resulting error.
 async fn dial(identity: &Identity, addr: SocketAddr, expect: &Expect) -> NetError {
     match endpoint(identity, false).connect(addr, expect).await {
         Ok(conn) => panic!("{} must not be reached", conn.peer()),
@@ -28,7 +28,7 @@ fn assert_untrusted(error: &NetError, words: &[&str]) {
     }
 }
 
-/// No earlier connection was accepted, and an honest peer still gets in.
+/// Asserts that no earlier connection was accepted and that a legitimate peer can still connect.
 async fn assert_only_the_honest_get_in(cluster: &Cluster, listening: &QuicNet) {
     let honest = endpoint(&cluster.identity(Role::Client, "honest"), false);
     let expect = Expect::role(listening_role());
@@ -78,7 +78,7 @@ fn raw_client(
     config
 }
 
-/// A foreign dialler: connects as far as it gets, and returns how that ended.
+/// Dials with a plain quinn client and returns the error that ends the attempt.
 async fn raw_dial(config: rustls::ClientConfig, addr: SocketAddr) -> quinn::ConnectionError {
     let endpoint = quinn::Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
     let config = QuicClientConfig::try_from(config).unwrap();
@@ -126,7 +126,7 @@ async fn the_listener_refuses_another_alpn() {
 async fn the_listener_refuses_a_certificate_that_names_no_role() {
     let cluster = Cluster::new();
     let listening = listen(&cluster);
-    // Issued with the right key, but by hand: it has no organizational unit.
+    // Build a certificate by hand that is signed with the right key but has no organizational unit.
     let (ca, ca_key) = hadal_quic::ClusterCa::generate("test cluster", Validity::days(1)).unwrap();
     let by_hand = {
         let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
@@ -171,7 +171,7 @@ async fn the_listener_refuses_out_of_time_and_foreign_diallers_and_says_why() {
         &dial(&early, addr, &expect).await,
         &["our certificate is not yet valid", "clocks"],
     );
-    // A dialler that trusts this CA, but holds a certificate of another one.
+    // This dialer trusts the cluster's CA but has a certificate from a different one.
     let foreign = other.issue(Role::Client, "mallory");
     let config = raw_client(&cluster, Some(&foreign), b"hadal/1");
     let error = raw_dial(config, addr).await;
@@ -225,7 +225,8 @@ async fn the_dialler_refuses_wrong_listeners_and_says_why() {
     .await;
 }
 
-/// The name is checked after TLS: the listener has the right role, but is another node.
+/// The name is checked after the TLS handshake. Here the listener has the right role but is a
+/// different node.
 #[tokio::test]
 async fn the_dialler_refuses_another_name() {
     let cluster = Cluster::new();
@@ -286,7 +287,7 @@ async fn both_sides_know_each_other() {
     assert_eq!(accepted.remote_addr(), dialling.local_addr());
 }
 
-/// A client that asks for 0-RTT never gets a session that allows it.
+/// A client that requests 0-RTT never gets a session that allows it.
 #[tokio::test]
 async fn no_early_data_is_accepted() {
     let cluster = Cluster::new();
