@@ -1,4 +1,5 @@
-//! Measures the namespace by itself: operations per CPU second and bytes per inode. Run with `--release`.
+//! Benchmarks the namespace in isolation, measuring operations per CPU second and bytes per inode.
+//! Run with `--release`.
 //!
 //! `cargo run --release -p hadal-namesystem --example ops -- [COUNT]`
 
@@ -9,10 +10,10 @@ use hadal_proto::client::{ClientCall, Request};
 use hadal_types::{CallId, ClientId, Epoch, InodeId, Tick, TxId};
 use std::time::Duration;
 
-/// Calls between two polls, as with a busy driver.
+/// The number of calls between polls, which simulates a busy driver.
 const BURST: u64 = 64;
 
-/// CPU time of this thread, so that a busy machine does not matter.
+/// This thread's CPU time, which is unaffected by other load on the machine.
 struct Instant(Duration);
 
 impl Instant {
@@ -98,7 +99,7 @@ fn main() {
     let count = std::env::args()
         .nth(1)
         .map_or(200_000, |count| count.parse().expect("a number"));
-    // A bounded retry cache, so that the image is mostly the namespace.
+    // Bound the retry cache so that the image consists mostly of the namespace.
     let config = NamesystemConfig {
         retry_cache_max: 100_000,
         ..NamesystemConfig::default()
@@ -117,7 +118,7 @@ fn main() {
         calls: 0,
         edit_bytes: 0,
     };
-    // As NNThroughputBenchmark: a hundred entries per directory.
+    // Use a hundred entries per directory, as NNThroughputBenchmark does.
     let dir = |at: u64| format!("/nnThroughputBenchmark/mkdirs/dir-{:06}/d{at:08}", at / 100);
     let file = |at: u64| {
         format!(

@@ -1,7 +1,8 @@
-//! The way from an inode up to the root.
+//! Traverses the path from an inode up to the root.
 //!
-//! A rename does not look at what it moves, so a tree can get deeper than any path: as deep as it has inodes. What serves
-//! calls therefore climbs no more than [`PATH_DEPTH_MAX`] directories.
+//! A rename does not inspect the subtree that it moves, so the tree can grow deeper than any valid
+//! path, up to one level per inode. Code that serves calls therefore climbs at most
+//! [`PATH_DEPTH_MAX`] directories.
 
 use crate::tree::Tree;
 use alloc::string::String;
@@ -10,21 +11,24 @@ use hadal_proto::client::{PATH_DEPTH_MAX, PATH_LEN_MAX};
 use hadal_proto::inode_path;
 use hadal_types::InodeId;
 
-/// So many steps up count as one visited inode. Many inodes share their ancestors, so these are in the processor's cache.
+/// The number of upward steps that count as visiting one inode. Steps are cheap because many inodes
+/// share the same ancestors, which stay in the CPU cache.
 const STEPS_PER_VISIT: usize = 16;
 
-/// Where an inode is, seen from a directory.
+/// An inode's position relative to a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Whereabouts {
-    /// It is that directory, or below it.
+    /// The inode is the directory itself or one of its descendants.
     Within,
     Outside,
-    /// It has more ancestors than a path can name, and the directory is not among the nearest.
+    /// The inode has more ancestors than a path can name, and the directory is not among the
+    /// nearest ones.
     TooDeep,
 }
 
 impl Tree {
-    /// `id` and its ancestors. The last one is the root, or an id that does not exist.
+    /// Iterates over `id` and its ancestors. The last item is either the root or an ID that does
+    /// not exist.
     pub(crate) fn upwards(&self, id: InodeId) -> impl Iterator<Item = InodeId> + '_ {
         core::iter::successors(Some(id), |at| {
             let inode = self.inode(at.0).filter(|_| *at != InodeId::ROOT)?;
@@ -32,12 +36,13 @@ impl Tree {
         })
     }
 
-    /// Whether `id` is `ancestor` or below it. This climbs all the way: it is for inodes that a path led to, and for tools.
+    /// Returns whether `id` is `ancestor` or one of its descendants. The climb is unbounded, so use
+    /// this only in tools or for inodes that were resolved from a path.
     pub(crate) fn is_within(&self, id: InodeId, ancestor: InodeId) -> bool {
         self.upwards(id).any(|at| at == ancestor)
     }
 
-    /// As [`Self::is_within`], for any inode.
+    /// Like [`Self::is_within`], but with a bounded climb, so it is safe for any inode.
     pub(crate) fn whereabouts(&self, id: InodeId, ancestor: InodeId) -> Whereabouts {
         for (steps, at) in self.upwards(id).enumerate() {
             if at == ancestor {
@@ -50,29 +55,32 @@ impl Tree {
         Whereabouts::Outside
     }
 
-    /// What it costs to visit an inode and its ancestors, for budgets that count inodes.
+    /// Returns the cost of visiting an inode and its ancestors, for budgets that are measured in
+    /// inodes.
     pub(crate) fn cost_with_ancestors(&self, id: InodeId) -> u64 {
         let steps = self.upwards(id).take(PATH_DEPTH_MAX).count();
         1 + (steps / STEPS_PER_VISIT) as u64
     }
 
-    /// Whether an inode is known to be deleted, and only waits for its removal. One that is too deep counts as there until
-    /// it is removed. No path leads to it, so only the writer of an open file can notice.
+    /// Returns whether an inode is known to have been deleted and is only waiting to be reclaimed.
+    /// An inode that is too deep to check is treated as present until it is reclaimed. No path
+    /// leads to such an inode, so only the writer of an open file could notice.
     pub(crate) fn is_detached(&self, id: InodeId) -> bool {
         !self.detached().is_empty() && self.whereabouts(id, InodeId::ROOT) == Whereabouts::Outside
     }
 
-    /// The absolute path of an inode; `None` if it is longer or deeper than a path may be.
+    /// Returns an inode's absolute path, or `None` if it exceeds the path length or depth limit.
     pub(crate) fn valid_path_of(&self, id: InodeId) -> Option<String> {
         self.path_up_to(id, PATH_DEPTH_MAX, PATH_LEN_MAX)
     }
 
-    /// An inode's name in messages and lists: its path, or else its number (`/.reserved/.inodes/N`).
+    /// Returns the name to use for an inode in messages and listings. This is its path if that is
+    /// valid, and `/.reserved/.inodes/N` otherwise.
     pub(crate) fn path_of(&self, id: InodeId) -> String {
         self.valid_path_of(id).unwrap_or_else(|| inode_path(id))
     }
 
-    /// The absolute path of an inode, however long it is. For tools.
+    /// Returns an inode's absolute path regardless of its length. Intended for tools.
     pub(crate) fn whole_path_of(&self, id: InodeId) -> String {
         let path = self.path_up_to(id, usize::MAX, usize::MAX);
         path.expect("there is no limit")

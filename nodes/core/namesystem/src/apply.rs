@@ -1,7 +1,9 @@
-//! Applies edits. Active, standby and replay use this same code, and nothing else changes the namespace.
+//! Applies edits. The active, the standby and replay all use this code, and nothing else modifies
+//! the namespace.
 //!
-//! An edit that does not fit the state is a bug or undetected damage. To go on would let active and standby drift
-//! apart, so every impossible edit is a panic that names it.
+//! An edit that is inconsistent with the current state indicates a bug or undetected corruption.
+//! Continuing would let the active and the standby diverge, so any such edit causes a panic that
+//! identifies it.
 
 use crate::effect::Effect;
 use crate::inode::{BlockList, Body, FileBody, Inode};
@@ -16,16 +18,17 @@ use hadal_proto::upgrade::OpenUpgrade;
 use hadal_types::{Block, BlockId, ClientId, GenerationStamp, InodeId, TxId, U48};
 
 impl State {
-    /// Applies the next edit and returns its txid. Appends to `effects` what the block manager must know.
+    /// Applies the next edit and returns its txid. Changes that the block manager needs to know
+    /// about are appended to `effects`.
     ///
     /// # Panics
-    /// If the edit does not fit the state.
+    /// Panics if the edit is inconsistent with the current state.
     pub(crate) fn apply(&mut self, edit: &Edit, effects: &mut Vec<Effect>) -> TxId {
         let txid = self.counters.txid.next();
         self.counters.txid = txid;
         let time_ms = edit.time_ms.min(U48::MAX);
         let op = &edit.op;
-        // Every edit is named here, so that the compiler asks where a new one belongs.
+        // List every variant explicitly, so that adding a new one causes a compile error here.
         match op {
             EditOp::EndSegment | EditOp::Outcome => {}
             EditOp::StartSegment { .. }
@@ -71,7 +74,7 @@ impl State {
         txid
     }
 
-    /// Applies edits about the epochs of the journal, and about newer metadata that were lost or given up.
+    /// Applies edits that record journal epochs, or newer metadata that was lost or discarded.
     fn apply_to_history(&mut self, op: &EditOp, time_ms: u64) {
         match op {
             EditOp::StartSegment { epoch } => {
@@ -192,7 +195,7 @@ impl State {
         }
     }
 
-    /// Applies edits of what an inode says of itself.
+    /// Applies edits that change an inode's attributes.
     fn apply_to_attributes(&mut self, op: &EditOp, effects: &mut Vec<Effect>) {
         match op {
             EditOp::SetPermission { inode, permission } => {
@@ -227,7 +230,7 @@ impl State {
         }
     }
 
-    /// Applies edits of a file's blocks, and of who may write them.
+    /// Applies edits that change a file's blocks or its lease.
     fn apply_to_file(&mut self, op: &EditOp, time_ms: u64, effects: &mut Vec<Effect>) {
         match op {
             EditOp::AddBlock {
@@ -393,7 +396,7 @@ impl State {
                     cut.id == last.id && start + cut.length == length,
                     "{cut} is not where inode {inode} is cut at {length}"
                 );
-                // The replicas keep the old generation stamp until the recovery ends.
+                // The replicas keep the old generation stamp until recovery finishes.
                 let block = Block {
                     length: cut.length,
                     ..last
@@ -440,7 +443,7 @@ impl State {
             assert!(!is_open, "inode {source} is open, it cannot be moved");
             let changes = file.read().replication != replication;
             let blocks = file.take_blocks();
-            // The blocks were taken out above, so they are not counted as removed.
+            // The blocks were already taken above, so they are not counted as removed.
             parent = Some(self.tree.remove(*source, |_, _| {}));
             let mut joined = self.file(target);
             let blocks = blocks.as_slice();
@@ -500,7 +503,8 @@ impl State {
     }
 }
 
-/// Handles a removed inode: reports its blocks as removed, and drops its lease if it was open.
+/// Cleans up after a removed inode by reporting its blocks as removed and dropping its lease if it
+/// was open.
 fn release(id: InodeId, inode: InodeRef<'_>, leases: &mut Leases, effects: &mut Vec<Effect>) {
     let Some(file) = inode.file() else {
         return;

@@ -1,6 +1,8 @@
-//! The commit barrier: no client gets an answer before all edits that it could have seen are committed.
+//! The commit barrier, which holds back each response until every edit that the call could have
+//! observed is committed.
 //!
-//! With several shards, answers to clients leave here at once, and wait in the driver (`nodes/daemons/namenode/src/calls/outbox.rs`).
+//! With multiple shards, client responses pass through immediately and wait in the driver instead
+//! (`nodes/daemons/namenode/src/calls/outbox.rs`).
 
 use crate::output::{Answer, Output};
 use alloc::collections::VecDeque;
@@ -10,25 +12,29 @@ use hadal_proto::codec::put_kept;
 use hadal_proto::edit::Edit;
 use hadal_types::{FormatVersion, TxId};
 
-/// Edits on their way to the journal, and the answers that wait for them.
+/// Edits on their way to the journal, and the responses that are waiting for them.
 #[derive(Default)]
 pub(crate) struct Barrier {
     committed: TxId,
-    /// Batches that a segment roll closed early, and the rolls themselves. They leave before the open batch.
+    /// Segment rolls, and the batches that they closed early. These are emitted before the open
+    /// batch.
     journal: VecDeque<Output>,
-    /// The open batch: its first txid, its encoded edits, and where each of them ends.
+    /// The open batch's first txid. `buffer` holds its encoded edits, and `ends` holds each edit's
+    /// end offset.
     first: TxId,
     buffer: Vec<u8>,
     ends: Vec<usize>,
-    /// Waiting answers: the last edit that each could have seen, ticket, answer. The txids never decrease.
+    /// Waiting responses, each stored with the last edit that it could have observed and its
+    /// ticket. The txids never decrease.
     awaiting_commit: VecDeque<(TxId, u64, Answer)>,
-    /// Answers to clients do not wait here: the driver holds them back.
+    /// Whether the driver holds back client responses, so that they do not wait here.
     pub(crate) driver_holds: bool,
-    /// How many answers the driver holds back for each edit that is not known here to be committed.
+    /// The number of responses that the driver is holding for each edit that is not yet known to be
+    /// committed.
     held: VecDeque<(TxId, usize)>,
-    /// The sum of these counts.
+    /// The sum of the counts in `held`.
     held_count: usize,
-    /// Answers and events that wait for nothing but the driver.
+    /// Responses and events that are ready for the driver to collect.
     ready: VecDeque<Output>,
 }
 
@@ -38,17 +44,17 @@ impl Barrier {
         self.committed
     }
 
-    /// How many answers wait for edits, here and at the driver.
+    /// Returns the number of responses waiting for edits to commit, both here and in the driver.
     pub(crate) fn awaiting_commit(&self) -> usize {
         self.awaiting_commit.len() + self.held_count
     }
 
-    /// Whether answers wait here.
+    /// Returns whether any responses are waiting here.
     pub(crate) fn holds_answers(&self) -> bool {
         !self.awaiting_commit.is_empty()
     }
 
-    /// Adds an applied edit to the open batch, in the namespace's version.
+    /// Adds an applied edit to the open batch, encoded in the namespace's format version.
     pub(crate) fn push_edit(&mut self, txid: TxId, edit: &Edit, version: FormatVersion) {
         if self.ends.is_empty() {
             self.first = txid;
@@ -62,7 +68,7 @@ impl Barrier {
         if self.ends.is_empty() {
             return None;
         }
-        // The batch takes its buffer along. The new one begins with room for a few edits.
+        // The batch takes ownership of the buffer. The new buffer starts with room for a few edits.
         let buffer = core::mem::replace(&mut self.buffer, Vec::with_capacity(1024));
         let buffer = Bytes::from(buffer);
         let mut start = 0;
@@ -81,7 +87,7 @@ impl Barrier {
         })
     }
 
-    /// Ends the journal segment after the edits made so far.
+    /// Ends the journal segment after the edits added so far.
     pub(crate) fn roll(&mut self, next: TxId) {
         if let Some(batch) = self.take_batch() {
             self.journal.push_back(batch);
@@ -89,7 +95,8 @@ impl Barrier {
         self.journal.push_back(Output::RollSegment { next });
     }
 
-    /// Answers a call that could have seen edits up to `seen`: now, or when they are committed.
+    /// Responds to a call that could have observed edits up to `seen`, as soon as those edits are
+    /// committed.
     pub(crate) fn answer(&mut self, seen: TxId, ticket: u64, answer: Answer) {
         if seen <= self.committed {
             self.send(ticket, answer);
@@ -114,7 +121,7 @@ impl Barrier {
         }
     }
 
-    /// Answers at once. Only for answers that show nothing uncommitted.
+    /// Sends a response immediately. Use this only for responses that reveal no uncommitted state.
     pub(crate) fn send(&mut self, ticket: u64, answer: Answer) {
         self.ready.push_back(Output::Reply {
             ticket,
@@ -128,7 +135,8 @@ impl Barrier {
         self.ready.push_back(output);
     }
 
-    /// Everything up to `txid` is committed: releases the answers that waited for it.
+    /// Records that all edits up to `txid` are committed and releases the responses that were
+    /// waiting for them.
     pub(crate) fn commit(&mut self, txid: TxId) {
         self.committed = self.committed.max(txid);
         while let Some((seen, ..)) = self.awaiting_commit.front()
@@ -145,13 +153,14 @@ impl Barrier {
         }
     }
 
-    /// Forgets the answers that the driver holds back, and returns how many they were.
+    /// Stops tracking the responses that the driver is holding, and returns how many there were.
     pub(crate) fn forget_held(&mut self) -> usize {
         self.held.clear();
         core::mem::take(&mut self.held_count)
     }
 
-    /// Drops the edits that were not handed out, and returns the waiting answers so that the caller can fail them.
+    /// Drops the edits that have not been passed to the driver, and returns the waiting responses
+    /// so that the caller can fail them.
     pub(crate) fn abandon(&mut self) -> impl Iterator<Item = (u64, Answer)> + use<> {
         self.journal.clear();
         self.buffer.clear();
@@ -161,7 +170,8 @@ impl Barrier {
             .map(|(_, ticket, answer)| (ticket, answer))
     }
 
-    /// The next output for the driver. Edits come first, so that replies cannot overtake them.
+    /// Returns the next output for the driver. Edits come first, so that replies cannot overtake
+    /// them.
     pub(crate) fn poll(&mut self) -> Option<Output> {
         self.journal
             .pop_front()

@@ -1,17 +1,20 @@
-//! [`CallIndex`]: where the retry cache has the calls of one client.
+//! [`CallIndex`] locates one client's calls in the retry cache.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use hadal_types::CallId;
 
-/// Most calls in [`CallIndex::ascending`]. It is moved as a whole when it grows, and every caller waits for that.
+/// Maximum number of calls in [`CallIndex::ascending`]. Growing the queue copies all of it, which
+/// stalls every caller.
 const ASCENDING_MAX: usize = 1 << 16;
 
-/// The number of the newest entry for each call. Entries are added and removed in the order of their numbers.
+/// Maps each call to the number of its newest entry. Entries are added and removed in numerical
+/// order.
 #[derive(Default)]
 pub(crate) struct CallIndex {
-    /// Calls that came in the order of their ids, as nearly all do. They are added and removed without a search.
+    /// Calls that arrived in ID order, as nearly all do. These can be added and removed without a
+    /// search.
     ascending: VecDeque<(CallId, u64)>,
-    /// All other calls. If one is in both, the entry here is the newer one.
+    /// All other calls. If a call is in both collections, the entry here is newer.
     others: BTreeMap<CallId, u64>,
 }
 
@@ -40,7 +43,7 @@ impl CallIndex {
         }
     }
 
-    /// Removes the client's oldest entry. A newer one for the same call stays.
+    /// Removes the client's oldest entry. Any newer entry for the same call is kept.
     pub(crate) fn remove_oldest(&mut self, call: CallId, number: u64) {
         if self.ascending.front() == Some(&(call, number)) {
             self.ascending.pop_front();
@@ -61,7 +64,7 @@ impl CallIndex {
 mod tests {
     use super::*;
 
-    /// Every sequence of seven calls with four ids, in a cache of three entries.
+    /// Tries every sequence of seven calls over four IDs, with a cache that holds three entries.
     #[test]
     fn the_newest_entry_is_found_in_whatever_order_calls_come() {
         for sequence in 0..1 << 14 {

@@ -1,24 +1,25 @@
-//! The user behind a call.
+//! The identity of the user making a call.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_types::ClientId;
 use sha2::{Digest, Sha256};
 
-/// A user as the driver resolved it: the name from the certificate, the groups from `cluster.groups` or the operating
-/// system.
+/// A user as resolved by the driver. The name comes from the certificate, and the groups come from
+/// `cluster.groups` or the operating system.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Caller {
     /// User name.
     pub user: String,
     /// Groups the user is a member of.
     pub groups: Vec<String>,
-    /// The user is `cluster.superuser` or in the superuser group: permissions do not apply.
+    /// Whether the user is `cluster.superuser` or is in the superuser group, and so bypasses
+    /// permission checks.
     pub superuser: bool,
 }
 
 impl Caller {
-    /// A superuser of that name.
+    /// Creates a superuser with the given name.
     #[must_use]
     pub fn superuser(user: impl Into<String>) -> Self {
         Self {
@@ -28,7 +29,7 @@ impl Caller {
         }
     }
 
-    /// An ordinary user.
+    /// Creates an ordinary user.
     #[must_use]
     pub fn user(user: impl Into<String>, groups: &[&str]) -> Self {
         Self {
@@ -38,14 +39,14 @@ impl Caller {
         }
     }
 
-    /// The id under which a client of this user holds leases and has its calls remembered.
+    /// Returns the ID under which one of this user's clients holds leases and retry cache entries.
     ///
-    /// Clients choose their ids, and others come to know them: messages and logs name the holder of a lease. So the user is a
-    /// part of what counts. With the id alone nobody can write to a file that another user has open, or have the outcome of
-    /// another user's call.
+    /// Clients choose their own IDs, and those IDs are not secret, because messages and logs name
+    /// lease holders. Mixing in the user name means that knowing a client ID is not enough to write
+    /// to another user's open file or to retrieve the result of another user's call.
     pub(crate) fn holder(&self, client: ClientId) -> ClientId {
         if client == ClientId::default() {
-            // No id at all, which is refused where one is needed.
+            // The client sent no ID. Calls that require one will reject it.
             return client;
         }
         let digest = Sha256::new()
@@ -57,7 +58,7 @@ impl Caller {
         ClientId(u128::from_le_bytes(half))
     }
 
-    /// Whether the user is in that group.
+    /// Returns whether the user is a member of `group`.
     #[must_use]
     pub fn is_in(&self, group: &str) -> bool {
         self.groups.iter().any(|own| own == group)

@@ -1,36 +1,41 @@
-//! Decides when a NameNode saves an image, to which NameNodes it uploads it, and whose images it accepts. The driver
-//! saves, sends and receives.
+//! Decides when a NameNode saves an image, which NameNodes it uploads the image to, and which
+//! incoming images it accepts. The driver does the actual saving and transfer.
 //!
-//! Some rules differ from HDFS, to avoid endless checkpoints:
+//! Some rules differ from HDFS to avoid checkpointing in a loop:
 //!
-//! * Every clock starts when work is complete. So an image that took longer than the period is not followed by another
-//!   one at once.
-//! * Saving and uploading are separate. A failed upload is tried again with the same image, after a back-off of that
-//!   target. It never causes another image, and a NameNode that is down costs the others nothing.
-//! * A refusal is an answer, not a failure: a NameNode with an image as new needs none.
+//! * Every timer starts when the work completes, so a checkpoint that takes longer than the period
+//!   is not immediately followed by another.
+//! * Saving and uploading are independent. A failed upload is retried with the same image after a
+//!   per-target backoff. It never triggers a new image, and a NameNode that is down does not affect
+//!   the others.
+//! * A rejected upload is not a failure: a NameNode that has an equally recent image does not need
+//!   this one.
 //!
-//! With two NameNodes the standby uploads what it saves. With more, one of them is the *primary checkpointer*. A
-//! successful upload makes it so, and any other answer ends it. The others save images too, but upload only if they
-//! have neither uploaded nor received one for the quiet period.
+//! With two NameNodes, the standby uploads every image it saves. With more, one standby is the
+//! *primary checkpointer*. A standby becomes primary when an upload succeeds, and steps down when
+//! an upload is rejected. The other standbys also save images, but upload only if they have neither
+//! uploaded nor received an image during the quiet period.
 
 use alloc::vec::Vec;
 use hadal_types::{Tick, TxId};
 
-/// Shortest time between two checks.
+/// Minimum interval between checks.
 const CHECK_MIN_MS: u64 = 1_000;
-/// Doublings after which the back-off stops growing.
+/// Maximum number of times the backoff doubles.
 const BACKOFF_MAX: u32 = 10;
 
-/// Settings, with HDFS's defaults.
+/// Checkpoint settings. The defaults match HDFS.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CheckpointConfig {
-    /// Edits after which an image is due (`dfs.namenode.checkpoint.txns`).
+    /// Number of edits that triggers a checkpoint (`dfs.namenode.checkpoint.txns`).
     pub txns: u64,
-    /// Milliseconds after which an image is due if there was any edit (`dfs.namenode.checkpoint.period`).
+    /// Milliseconds between checkpoints, provided there are new edits
+    /// (`dfs.namenode.checkpoint.period`).
     pub period_ms: u64,
-    /// Time between two checks in milliseconds; at most the period (`dfs.namenode.checkpoint.check.period`).
+    /// Milliseconds between checks, capped at the period (`dfs.namenode.checkpoint.check.period`).
     pub check_ms: u64,
-    /// The quiet period in percent of the period (`dfs.namenode.checkpoint.check.quiet-multiplier` 1.5).
+    /// The quiet period as a percentage of the checkpoint period
+    /// (`dfs.namenode.checkpoint.check.quiet-multiplier`, 1.5 in HDFS).
     pub quiet_percent: u64,
 }
 
@@ -45,50 +50,51 @@ impl Default for CheckpointConfig {
     }
 }
 
-/// What the driver is to do next.
+/// The next action for the driver to take.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CheckpointOrder {
-    /// Save an image of everything applied. The result goes to [`Checkpointer::handle_saved`] or
-    /// [`Checkpointer::handle_save_failed`].
+    /// Save an image that includes all applied edits. Report the result with
+    /// [`Checkpointer::handle_saved`] or [`Checkpointer::handle_save_failed`].
     Save,
-    /// Send image `txid` to these NameNodes, all at the same time. Each result goes to
+    /// Upload image `txid` to the target NameNodes concurrently. Report each result with
     /// [`Checkpointer::handle_uploaded`].
     Upload {
-        /// The newest image here.
+        /// The txid of the newest local image.
         txid: TxId,
-        /// Indices of the other NameNodes.
+        /// Indices of the NameNodes to upload to.
         targets: Vec<usize>,
     },
 }
 
-/// How an upload to one NameNode ended.
+/// The result of an upload to one NameNode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UploadOutcome {
-    /// It is durable and published there.
+    /// The image is durable and published on the target.
     Published,
-    /// The NameNode already has an image as new, of this txid.
+    /// The target already has an image that is at least as recent, with this txid.
     HasOne(TxId),
-    /// The NameNode wants no image now. Offer one again after this many milliseconds.
+    /// The target does not want an image yet. Retry after this many milliseconds.
     Later(u64),
-    /// The NameNode did not answer, or the transfer failed.
+    /// The target did not respond, or the transfer failed.
     Failed,
-    /// Cancelled here, because the role changed.
+    /// The upload was canceled locally because the HA state changed.
     Cancelled,
 }
 
-/// Why an image that another NameNode offers is refused. Neither reason is an error for the sender.
+/// The reason for rejecting an image offered by another NameNode. The sender does not treat either
+/// reason as an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unwanted {
-    /// This NameNode already has an image as new, of this txid.
+    /// This NameNode already has an image that is at least as recent, with this txid.
     HasOne(TxId),
-    /// The last image that arrived is too recent. Worth another offer after this many milliseconds.
+    /// The previous image arrived too recently. The sender can retry after this many milliseconds.
     TooFresh(u64),
 }
 
-/// What is known of another NameNode's images.
+/// Upload state for one peer NameNode.
 #[derive(Clone, Debug)]
 struct Target {
-    /// The newest image that it has, as far as known.
+    /// The newest image the peer is known to have.
     has: TxId,
     not_before: Tick,
     failures: u32,
@@ -97,7 +103,7 @@ struct Target {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Work {
     Saving,
-    /// Uploads that have not ended yet.
+    /// Targets whose uploads are still in progress.
     Uploading(Vec<usize>),
 }
 
@@ -105,13 +111,13 @@ enum Work {
 #[derive(Clone, Debug)]
 pub struct Checkpointer {
     config: CheckpointConfig,
-    /// Newest image here.
+    /// The txid of the newest local image.
     image: TxId,
-    /// When that image was saved or arrived, or when the role began.
+    /// When that image was saved or received, or when this NameNode became standby.
     image_at: Tick,
-    /// When an own upload last succeeded, another NameNode's image last arrived, or the role began.
+    /// The time of the last successful upload, received image, or transition to standby.
     upload_at: Tick,
-    /// When the last image arrived from another NameNode.
+    /// When an image was last received from another NameNode.
     received_at: Option<Tick>,
     primary: bool,
     targets: Vec<Target>,
@@ -123,7 +129,8 @@ pub struct Checkpointer {
 }
 
 impl Checkpointer {
-    /// A policy that orders nothing before [`Self::handle_standby`]. `targets` is the number of other NameNodes.
+    /// Creates a policy that stays idle until [`Self::handle_standby`] is called. `targets` is the
+    /// number of other NameNodes.
     #[must_use]
     pub fn new(config: CheckpointConfig, targets: usize) -> Self {
         let target = Target {
@@ -147,8 +154,8 @@ impl Checkpointer {
         }
     }
 
-    /// This NameNode is a standby from now on, with `image` the newest on its disk. All clocks start now, so that
-    /// nothing is due at once.
+    /// Handles a transition to standby. `image` is the newest image on disk. Restarts all timers,
+    /// so no checkpoint starts immediately.
     pub fn handle_standby(&mut self, now: Tick, image: TxId) {
         self.image = self.image.max(image);
         self.image_at = now;
@@ -164,17 +171,18 @@ impl Checkpointer {
         self.schedule_check(now);
     }
 
-    /// This NameNode is no longer a standby. Nothing more is ordered, and the driver should cancel what is under way.
+    /// Handles a transition out of standby. The policy issues no further commands, and the driver
+    /// should cancel any work in progress.
     pub fn handle_role_ended(&mut self) {
         self.next_check = Tick::NEVER;
     }
 
-    /// A failover is likely: nothing starts before `until`.
+    /// Prevents new work from starting before `until`, because a failover is likely.
     pub fn prevent(&mut self, until: Tick) {
         self.prevented_until = self.prevented_until.max(until);
     }
 
-    /// The next thing to do. `applied` is the last edit applied here.
+    /// Returns the next command for the driver, if any. `applied` is the last edit applied locally.
     pub fn poll_order(&mut self, now: Tick, applied: TxId) -> Option<CheckpointOrder> {
         if self.work.is_some() || self.next_check == Tick::NEVER || now < self.prevented_until {
             return None;
@@ -192,7 +200,7 @@ impl Checkpointer {
         self.schedule_check(now);
         let edits = applied.0.saturating_sub(self.image.0);
         let due = edits >= self.config.txns || now.ms_since(self.image_at) >= self.config.period_ms;
-        // Without new edits the last image is still good.
+        // Without new edits, the last image is still current.
         if edits == 0 || !due {
             return None;
         }
@@ -200,7 +208,7 @@ impl Checkpointer {
         Some(CheckpointOrder::Save)
     }
 
-    /// When [`Self::poll_order`] may have something next, if nothing else happens.
+    /// Returns when [`Self::poll_order`] should be called next if no other event occurs.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Tick> {
         if self.work.is_some() || self.next_check == Tick::NEVER {
@@ -231,7 +239,7 @@ impl Checkpointer {
             / 100
     }
 
-    /// Whether this NameNode is the primary checkpointer, which uploads its images.
+    /// Returns whether this NameNode is the primary checkpointer, which uploads its images.
     #[must_use]
     pub fn is_primary(&self) -> bool {
         self.primary || self.targets.len() == 1
@@ -250,7 +258,7 @@ impl Checkpointer {
         (!due.is_empty()).then_some(due)
     }
 
-    /// The ordered image is published here.
+    /// Records that the requested image was saved and published locally.
     pub fn handle_saved(&mut self, now: Tick, txid: TxId) {
         self.work = None;
         self.save_failures = 0;
@@ -258,26 +266,26 @@ impl Checkpointer {
         self.schedule_check(now);
     }
 
-    /// An image was made here by an operator's order (`-saveNamespace`), not by this policy.
+    /// Records an image that an operator saved with `-saveNamespace`, outside this policy.
     pub fn note_image(&mut self, now: Tick, txid: TxId) {
         self.image = self.image.max(txid);
         self.image_at = now;
     }
 
-    /// The ordered image could not be saved.
+    /// Records that the requested image could not be saved.
     pub fn handle_save_failed(&mut self, now: Tick) {
         self.work = None;
         self.next_check = now.after_ms(self.backoff_ms(self.save_failures));
         self.save_failures += 1;
     }
 
-    /// The work under way was cancelled. This does not delay the next.
+    /// Records that the work in progress was canceled. This does not delay the next checkpoint.
     pub fn handle_cancelled(&mut self) {
         self.cancelled += 1;
         self.work = None;
     }
 
-    /// An upload ended.
+    /// Records the result of an upload.
     pub fn handle_uploaded(
         &mut self,
         now: Tick,
@@ -289,8 +297,9 @@ impl Checkpointer {
             left.retain(|other| *other != number);
             if left.is_empty() {
                 self.work = None;
-                // If an image became due meanwhile, do not wait a whole check period for it. But order nothing once the
-                // role has ended: the driver would cancel such an upload at once, and get the order again without end.
+                // Do not wait a full check period if a checkpoint became necessary during the
+                // upload. Schedule nothing after leaving standby, though: the driver would cancel
+                // each upload immediately and be told to start it again, forever.
                 if self.next_check != Tick::NEVER {
                     self.next_check = self.next_check.min(now.after_ms(self.check_ms()));
                 }
@@ -324,15 +333,16 @@ impl Checkpointer {
         }
     }
 
-    /// Another NameNode offers image `txid`. To be asked before any byte of it is sent.
+    /// Decides whether to accept image `txid` from another NameNode. Call this before the transfer
+    /// starts.
     ///
     /// # Errors
-    /// [`Unwanted`] if the image is refused.
+    /// Returns [`Unwanted`] if the image is rejected.
     pub fn judge(&self, now: Tick, txid: TxId) -> Result<(), Unwanted> {
         if txid <= self.image {
             return Err(Unwanted::HasOne(self.image));
         }
-        // As in HDFS: not before three quarters of the period, unless it has many new edits.
+        // As in HDFS, wait three quarters of the period unless the image has many new edits.
         let fresh_ms = self.config.period_ms / 4 * 3;
         if let Some(received) = self.received_at
             && now.ms_since(received) < fresh_ms
@@ -343,8 +353,8 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Another NameNode's image was published here. It replaces an own one, and its sender uploads it to the others as
-    /// well.
+    /// Records that an image from another NameNode was published locally. It counts as a local
+    /// checkpoint, and the sender also uploads it to the other NameNodes.
     pub fn handle_received(&mut self, now: Tick, txid: TxId) {
         self.note_image(now, txid);
         self.received_at = Some(now);
@@ -355,13 +365,13 @@ impl Checkpointer {
         }
     }
 
-    /// The newest image here.
+    /// Returns the txid of the newest local image.
     #[must_use]
     pub fn image(&self) -> TxId {
         self.image
     }
 
-    /// How often work was cancelled by a role change.
+    /// Returns how many times an HA state change has canceled work in progress.
     #[must_use]
     pub fn cancelled(&self) -> u64 {
         self.cancelled

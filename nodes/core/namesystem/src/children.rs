@@ -1,21 +1,22 @@
-//! The entries of one directory: inode ids in the order of their names.
+//! The entries of a directory, stored as inode IDs sorted by name.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-/// Most entries in one chunk of a large directory.
+/// Maximum number of entries in one chunk of a large directory.
 const CHUNK_MAX: usize = 256;
 const ID_BITS: u32 = 48;
 const ID_MASK: u64 = (1 << ID_BITS) - 1;
-/// Entries with the same fingerprint that a look-up compares one by one before it searches by name. Normally one or two
-/// in a chunk share a fingerprint, but somebody may choose names that all do.
+/// How many entries with a matching fingerprint a lookup compares before it falls back to a binary
+/// search by name. Normally only one or two entries in a chunk share a fingerprint, but a user
+/// could choose names that all collide.
 const ALIKE_MAX: usize = 4;
-/// Entries that a look-up compares before it looks whether one matched.
+/// How many entries a lookup scans before it checks for a match.
 const SCANNED_AT_ONCE: usize = 32;
 
-/// The order of names in a directory. HDFS compares Java's signed bytes, so names that are not ASCII
-/// come first.
+/// Compares two names in directory order. HDFS compares Java's signed bytes, so non-ASCII names
+/// sort first.
 pub(crate) fn name_order(a: &[u8], b: &[u8]) -> Ordering {
     match a.iter().zip(b).find(|(a, b)| a != b) {
         Some((a, b)) => a.cast_signed().cmp(&b.cast_signed()),
@@ -23,27 +24,29 @@ pub(crate) fn name_order(a: &[u8], b: &[u8]) -> Ordering {
     }
 }
 
-/// An inode id with 16 bits of its name's hash above it. A look-up scans these and then reads one inode. A binary
-/// search would read eight or more, each with several cache misses.
+/// Packs an inode ID together with 16 bits of its name's hash. A lookup scans these entries and
+/// then reads a single inode. A binary search would read eight or more inodes, with several cache
+/// misses each.
 pub(crate) fn entry(id: u64, name: &[u8]) -> u64 {
     fingerprint(name) | id & ID_MASK
 }
 
-/// The id of an [`entry`].
+/// Extracts the inode ID from an [`entry`].
 pub(crate) const fn id_of(entry: u64) -> u64 {
     entry & ID_MASK
 }
 
-/// A hash in the bits above an id.
+/// Hashes a name into the bits above the inode ID.
 fn fingerprint(name: &[u8]) -> u64 {
     hash_of(name) & !ID_MASK
 }
 
-/// A hash whose upper bits are the best ones. It takes eight bytes at a time, and the last eight of a longer name together. It
-/// is never written to disk, so it may change.
+/// Hashes a name, with the best mixing in the upper bits. Reads eight bytes at a time, finishing
+/// with the last eight bytes of a long name. The hash is never persisted, so it is safe to change.
 pub(crate) fn hash_of(name: &[u8]) -> u64 {
     const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
-    // A multiplication moves bits upwards only, so mix the upper half back down before the next one.
+    // Multiplication only carries bits upward, so fold the upper half back down before the next
+    // round.
     let mix = |hash: u64, word: u64| {
         let hash = (hash ^ word).wrapping_mul(FACTOR);
         hash ^ hash >> 32
@@ -61,22 +64,23 @@ pub(crate) fn hash_of(name: &[u8]) -> u64 {
     hash.wrapping_mul(FACTOR)
 }
 
-/// Entries sorted by name. Small directories are one vector. Large ones are a vector of shared chunks: an insertion
-/// moves a few KiB at most, whatever the size, and a view shares all chunks that are not changed.
+/// Directory entries sorted by name. A small directory is a single vector, and a large one is a
+/// vector of shared chunks. An insertion therefore moves at most a few KiB regardless of directory
+/// size, and a view shares all unmodified chunks.
 #[derive(Clone)]
 pub(crate) enum Children {
     /// At most [`CHUNK_MAX`] entries.
     Few(Vec<u64>),
-    /// More entries. No chunk is empty.
+    /// A larger directory, split into non-empty chunks.
     Many {
-        /// Entries in all chunks.
+        /// Total number of entries across all chunks.
         count: usize,
-        /// The entries.
+        /// The chunks, in name order.
         chunks: Vec<Arc<Vec<u64>>>,
     },
 }
 
-/// A position among the entries; by default the first.
+/// A position in a directory. The default is the first entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Place {
     chunk: usize,
@@ -84,14 +88,15 @@ pub(crate) struct Place {
 }
 
 impl Children {
-    /// One entry.
+    /// Creates a directory with a single entry.
     pub(crate) fn one(id: u64, name: &[u8]) -> Self {
         let mut ids = Vec::with_capacity(2);
         ids.push(entry(id, name));
         Self::Few(ids)
     }
 
-    /// Makes a directory of [`entry`]s that are already sorted by name (image load).
+    /// Builds a directory from [`entry`] values that are already sorted by name. Used when loading
+    /// an image.
     pub(crate) fn from_sorted(ids: Vec<u64>) -> Self {
         if ids.len() <= CHUNK_MAX {
             return Self::Few(ids);
@@ -120,7 +125,7 @@ impl Children {
         }
     }
 
-    /// The chunk in which `name` stands or would stand.
+    /// Returns the chunk that contains `name`, or the chunk where it would be inserted.
     fn chunk_of<'a>(&self, name: &[u8], name_of: &impl Fn(u64) -> &'a [u8]) -> usize {
         let Self::Many { chunks, .. } = self else {
             return 0;
@@ -135,9 +140,9 @@ impl Children {
             .saturating_sub(1)
     }
 
-    /// The id of the entry of that name.
+    /// Returns the inode ID of the entry called `name`.
     pub(crate) fn get<'a>(&self, name: &[u8], name_of: impl Fn(u64) -> &'a [u8]) -> Option<u64> {
-        // Every processor can compare several 32-bit numbers at a time.
+        // Every CPU can compare several 32-bit integers in one instruction.
         let upper = |entry: u64| (entry >> ID_BITS) as u32;
         let wanted = upper(fingerprint(name));
         let mut compared = 0;
@@ -145,7 +150,7 @@ impl Children {
             .chunk(self.chunk_of(name, &name_of))
             .chunks(SCANNED_AT_ONCE)
         {
-            // Without an early exit the compiler makes use of that.
+            // Avoid an early exit so that the compiler can vectorize the scan.
             let alike = entries
                 .iter()
                 .map(|entry| u32::from(upper(*entry) == wanted));
@@ -165,8 +170,8 @@ impl Children {
         None
     }
 
-    /// Looks for `name`. `Ok` holds the entry's place and id, `Err` the place where it would stand. `name_of` returns
-    /// the name of an id.
+    /// Searches for `name`. Returns `Ok` with the entry's position and ID, or `Err` with the
+    /// position where it would be inserted. `name_of` maps an ID to its name.
     pub(crate) fn find<'a>(
         &self,
         name: &[u8],
@@ -190,7 +195,7 @@ impl Children {
         }
     }
 
-    /// Inserts an entry at a free place that [`Self::find`] returned.
+    /// Inserts an entry at a vacant position returned by [`Self::find`].
     pub(crate) fn insert(&mut self, place: Place, id: u64, name: &[u8]) {
         let id = entry(id, name);
         match self {
@@ -211,7 +216,8 @@ impl Children {
                 let last = chunks.len() - 1;
                 let full = chunks[place.chunk].len() >= CHUNK_MAX;
                 if full && place.chunk == last && place.at == CHUNK_MAX {
-                    // Names added in order fill their chunks this way, instead of leaving half of each empty.
+                    // Start a new chunk instead of splitting, so that names added in order do not
+                    // leave every chunk half empty.
                     chunks.push(Arc::new(alloc::vec![id]));
                     return;
                 }
@@ -226,7 +232,7 @@ impl Children {
         }
     }
 
-    /// Removes the entry at a place that [`Self::find`] returned.
+    /// Removes the entry at a position returned by [`Self::find`].
     pub(crate) fn remove(&mut self, place: Place) -> u64 {
         match self {
             Self::Few(ids) => {
@@ -252,7 +258,7 @@ impl Children {
         }
     }
 
-    /// The ids from a place on, in name order.
+    /// Iterates over the IDs in name order, starting at `place`.
     pub(crate) fn from(&self, place: Place) -> impl Iterator<Item = u64> + '_ {
         let chunks = match self {
             Self::Few(_) => 1,
@@ -266,12 +272,12 @@ impl Children {
         })
     }
 
-    /// All ids in name order.
+    /// Iterates over all IDs in name order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = u64> + '_ {
         self.from(Place::default())
     }
 
-    /// The id at a place, and the next place, for a caller that goes on later.
+    /// Returns the ID at `place` and the next position, so that the caller can resume later.
     pub(crate) fn step(&self, mut place: Place) -> Option<(u64, Place)> {
         loop {
             let chunk = self.chunk(place.chunk);
@@ -289,7 +295,7 @@ impl Children {
         }
     }
 
-    /// The last ids in name order: at least one, and a bounded number of them.
+    /// Returns a bounded, non-empty batch of IDs from the end of the directory, in name order.
     pub(crate) fn last_ids(&self) -> impl DoubleEndedIterator<Item = u64> + '_ {
         let last = match self {
             Self::Few(_) => 0,
@@ -298,7 +304,7 @@ impl Children {
         self.chunk(last).iter().map(|entry| id_of(*entry))
     }
 
-    /// Removes the last `count` entries, at most as many as [`Self::last_ids`] returns.
+    /// Removes the last `count` entries. `count` must not exceed the length of [`Self::last_ids`].
     pub(crate) fn drop_last(&mut self, count: usize) {
         let cut = |ids: &mut Vec<u64>| {
             let left = ids.len().checked_sub(count);
@@ -317,7 +323,7 @@ impl Children {
         }
     }
 
-    /// Number of entries before a place.
+    /// Returns the number of entries before `place`.
     pub(crate) fn before(&self, place: Place) -> usize {
         (0..place.chunk)
             .map(|chunk| self.chunk(chunk).len())
@@ -325,7 +331,7 @@ impl Children {
             + place.at
     }
 
-    /// Heap bytes.
+    /// Returns the heap usage in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
         match self {
             Self::Few(ids) => ids.capacity() * 8,
@@ -340,8 +346,8 @@ impl Children {
     }
 }
 
-/// Makes room for one more entry. Grows by a quarter instead of doubling, since entries are a seventh of the tree's
-/// memory.
+/// Reserves space for one more entry. Grows by a quarter instead of doubling, because entries
+/// account for a seventh of the tree's memory.
 fn make_room(ids: &mut Vec<u64>) {
     if ids.len() == ids.capacity() {
         ids.reserve_exact((ids.len() / 4).clamp(2, 32));
@@ -362,7 +368,7 @@ mod tests {
                 .iter()
                 .map(|name| fingerprint(name.as_bytes()))
                 .collect();
-            // Of 4 096 random values among 65 536, about 4 000 differ.
+            // Drawing 4,096 random values from 65,536 yields about 4,000 distinct ones.
             assert!(
                 prints.len() * 100 >= names.len() * 95,
                 "{} of {}",
@@ -375,7 +381,7 @@ mod tests {
     use alloc::collections::BTreeMap;
     use alloc::string::String;
 
-    /// Names chosen to share one fingerprint are all found, without comparing each with all others.
+    /// Names crafted to share a fingerprint can all be found without a linear scan.
     #[test]
     fn names_of_one_fingerprint_are_found_by_a_search() {
         let mut names: Vec<[u8; 4]> = (0..3_000_000u32)
@@ -396,7 +402,8 @@ mod tests {
         let look_up = |name: &[u8]| {
             looks.set(0);
             let found = children.get(name, name_of);
-            // The greatest name, the ones compared first, and the steps of a binary search in a chunk.
+            // Allow for the last name, the fingerprint matches, and a binary search within the
+            // chunk.
             assert!(looks.get() <= ALIKE_MAX + 11, "{} looks", looks.get());
             found
         };

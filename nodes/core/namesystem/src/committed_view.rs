@@ -1,9 +1,10 @@
-//! [`CommittedView`]: the committed namespace, while newer edits are applied already.
+//! [`CommittedView`] provides the committed namespace after newer edits have already been applied.
 //!
-//! The tree holds all edits made, committed or not. While no majority of JournalNodes answers, some stay uncommitted
-//! for long. A NameNode without a peer still answers reads then, as of the last committed edit. For that it keeps a
-//! copy-on-write snapshot of some committed txid, and the encoded edits after it. The namespace at a later committed
-//! txid is that snapshot with those edits applied. It is built when the first read asks for it.
+//! The tree includes every edit, committed or not. Without a JournalNode quorum, edits can stay
+//! uncommitted for a long time. A NameNode with no peer keeps serving reads during such an outage,
+//! as of the last committed edit. To do so, it keeps a copy-on-write snapshot at some committed
+//! txid, plus the encoded edits that follow. Applying those edits to the snapshot yields the
+//! namespace at any later committed txid. That state is built lazily, on the first read.
 
 use crate::history::History;
 use crate::lease::{Leases, OpenFiles};
@@ -17,8 +18,8 @@ use hadal_proto::decode_kept;
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_types::{FormatRange, InodeId, TxId};
 
-/// Edits from one snapshot to the next. With more, the first read of an outage takes longer and more copied pages are
-/// held. With fewer, pages are copied more often.
+/// Number of edits between snapshots. A larger value slows the first read of an outage and retains
+/// more copied pages. A smaller value copies pages more often.
 const INTERVAL: u64 = 2_048;
 
 struct Snapshot {
@@ -57,7 +58,7 @@ impl Snapshot {
     }
 }
 
-/// Encoded edits, in order.
+/// A batch of encoded edits, in txid order.
 struct Records {
     first: TxId,
     records: Vec<Bytes>,
@@ -69,22 +70,23 @@ impl Records {
     }
 }
 
-/// What reads see while no majority of JournalNodes answers: a committed snapshot, and the edits after it.
+/// A committed snapshot plus the edits that follow it. Serves reads while the JournalNode quorum is
+/// unavailable.
 pub(crate) struct CommittedView {
-    /// At or below the committed txid.
+    /// A snapshot at or below the committed txid.
     base: Snapshot,
-    /// Becomes the base once it is committed.
+    /// A newer snapshot, which becomes the base once it is committed.
     next: Option<Snapshot>,
-    /// All edits after the base that were handed to the journal.
+    /// All edits after the base that have been sent to the journal.
     batches: VecDeque<Records>,
-    /// The state built for the last read, as of the txid in its counters.
+    /// The state built for the most recent read. Its counters record the txid.
     built: Option<State>,
-    /// Edits since the last snapshot. Large ones count several times.
+    /// Number of edits since the last snapshot. Large edits are weighted more heavily.
     edits: u64,
 }
 
 impl CommittedView {
-    /// Starts from a committed state.
+    /// Creates a view from a committed state.
     pub(crate) fn new(committed: &State) -> Self {
         Self {
             base: Snapshot::of(committed),
@@ -95,9 +97,10 @@ impl CommittedView {
         }
     }
 
-    /// Counts an applied edit, and takes the next snapshot if it is due.
+    /// Counts an applied edit, and takes a new snapshot once enough edits have accumulated.
     pub(crate) fn edited(&mut self, state: &State, op: &EditOp) {
-        // A snapshot keeps alive what these edits remove, and frees all of it at once. So take the next one sooner.
+        // A snapshot keeps everything these edits remove alive and later frees it all at once, so
+        // take the next snapshot sooner.
         let is_large = matches!(op, EditOp::Reclaim { .. });
         self.edits += if is_large { INTERVAL / 32 } else { 1 };
         if self.next.is_none() && self.edits >= INTERVAL {
@@ -106,7 +109,7 @@ impl CommittedView {
         }
     }
 
-    /// Keeps edits that were handed to the journal.
+    /// Retains edits that were sent to the journal.
     pub(crate) fn handed_out(&mut self, first: TxId, records: &[Bytes]) {
         self.batches.push_back(Records {
             first,
@@ -114,7 +117,7 @@ impl CommittedView {
         });
     }
 
-    /// Everything up to `txid` is committed: moves the base forward if possible.
+    /// Records that all edits up to `txid` are committed, and advances the base if possible.
     pub(crate) fn committed(&mut self, txid: TxId) {
         self.built = None;
         if let Some(next) = self.next.take_if(|next| next.counters.txid <= txid) {
@@ -130,8 +133,8 @@ impl CommittedView {
         }
     }
 
-    /// The namespace at `txid`, the last one committed. The caller returns it with [`Self::keep`], so that the next
-    /// read need not build it again.
+    /// Returns the namespace at `txid`, which must be the last committed txid. Pass the result back
+    /// to [`Self::keep`] so that the next read does not have to rebuild it.
     pub(crate) fn state_at(&mut self, txid: TxId) -> State {
         if let Some(state) = self.built.take_if(|state| state.counters.txid == txid) {
             return state;
@@ -154,7 +157,7 @@ impl CommittedView {
         state
     }
 
-    /// Keeps a state from [`Self::state_at`] for the next read.
+    /// Caches a state returned by [`Self::state_at`] for the next read.
     pub(crate) fn keep(&mut self, state: State) {
         self.built = Some(state);
     }

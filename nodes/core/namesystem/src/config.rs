@@ -1,4 +1,4 @@
-//! Settings of the namespace, with HDFS's defaults.
+//! Namespace settings. The defaults match HDFS.
 
 use crate::impersonation::ProxyUser;
 use alloc::collections::BTreeSet;
@@ -6,83 +6,89 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use hadal_types::{FormatRange, FormatVersion, NamespaceInfo};
 
-/// Settings of a namespace. The retry cache's bounds decide what replaying an edit does, so they must be the same on
-/// all NameNodes. The other settings only decide which edits are made.
+/// Namespace settings. The retry cache limits affect edit replay, so they must be the same on all
+/// NameNodes. The other settings only affect which edits are generated.
 #[derive(Clone, PartialEq, Debug)]
 pub struct NamesystemConfig {
-    /// This NameNode's id (`nn1`).
+    /// This NameNode's ID, such as `nn1`.
     pub name: String,
-    /// Software version, shown in status answers.
+    /// The software version reported in status responses.
     pub software: String,
-    /// Identity of the namespace, fixed when it was formatted.
+    /// The namespace's identity, assigned at format time.
     pub info: NamespaceInfo,
-    /// The versions that this NameNode reads and can write.
+    /// The format versions this NameNode can read and write.
     pub formats: FormatRange,
-    /// The version in which a new namespace is stored. A formatted one has its own.
+    /// The format version for a new namespace. An existing namespace records its own version.
     pub format_version: FormatVersion,
-    /// No other NameNode is configured. Reads then go on while no majority of JournalNodes answers, because nobody else
-    /// can have become active. This costs a copy-on-write snapshot of a committed state.
+    /// Whether this is the only configured NameNode. If so, no other NameNode can become active, so
+    /// reads can continue without a JournalNode quorum. The cost is a copy-on-write snapshot of a
+    /// committed state.
     pub alone: bool,
-    /// Owner of the root directory at format (`cluster.superuser`).
+    /// Initial owner of the root directory (`cluster.superuser`).
     pub superuser: String,
-    /// Group of the root directory at format (`dfs.permissions.superusergroup`).
+    /// Initial group of the root directory (`dfs.permissions.superusergroup`).
     pub supergroup: String,
-    /// DataNodes let clients write only the blocks that a NameNode gave them. If not, the ids of replicas prove nothing.
+    /// Whether DataNodes restrict clients to writing blocks that a NameNode allocated to them.
+    /// Without this check, replica IDs cannot be trusted.
     pub block_tokens: bool,
-    /// Whether permissions are checked at all (`dfs.permissions.enabled`).
+    /// Whether permission checking is enabled (`dfs.permissions.enabled`).
     pub permissions_enabled: bool,
-    /// Directories that cannot be deleted or renamed while they have entries, as canonical paths
+    /// Canonical paths of directories that cannot be deleted or renamed unless they are empty
     /// (`fs.protected.directories`).
     pub protected_directories: BTreeSet<String>,
-    /// Extends that protection to all directories below them
+    /// Whether subdirectories of protected directories are also protected
     /// (`dfs.protected.subdirectories.enable`).
     pub protect_subdirectories: bool,
-    /// The services that may act for other users (`hadoop.proxyuser.*`).
+    /// Services that may impersonate other users (`hadoop.proxyuser.*`).
     pub proxy_users: Vec<ProxyUser>,
-    /// Opening a file updates its access time if that is older than this, in ms; 0 for never
-    /// (`dfs.namenode.accesstime.precision`).
+    /// Opening a file updates its access time if the stored time is older than this many
+    /// milliseconds. 0 disables updates (`dfs.namenode.accesstime.precision`).
     pub access_time_precision_ms: u64,
-    /// Lease soft limit in ms: once a lease is older, another client may take the file over.
+    /// Lease soft limit in milliseconds. Once it expires, another client may take over the file.
     pub lease_soft_limit_ms: u64,
-    /// Lease hard limit in ms: once a lease is older, the NameNode closes the file.
+    /// Lease hard limit in milliseconds. Once it expires, the NameNode closes the file.
     pub lease_hard_limit_ms: u64,
-    /// Period of the lease monitor in ms.
+    /// Interval between lease monitor runs, in milliseconds.
     pub lease_check_ms: u64,
-    /// Most files that the monitor recovers before other callers have their turn.
+    /// Maximum number of files the lease monitor recovers before yielding to other calls.
     pub lease_checks_max: usize,
-    /// How long an outcome stays in the retry cache, in ms of edit time. Must be the same on all NameNodes.
+    /// How long an outcome stays in the retry cache, in milliseconds as measured by edit
+    /// timestamps. Must be the same on all NameNodes.
     pub retry_cache_ms: u64,
-    /// Most outcomes in the retry cache; beyond that, the oldest goes first. Must be the same on all NameNodes.
+    /// Maximum number of outcomes in the retry cache. The oldest is evicted first. Must be the same
+    /// on all NameNodes.
     pub retry_cache_max: usize,
-    /// Most replies that wait behind the commit barrier. Beyond that, new calls get `Busy`.
+    /// Maximum number of replies waiting at the commit barrier. Further calls fail with `Busy`.
     pub awaiting_commit_max: usize,
-    /// How long a standby or observer lets a read wait for edits that its client has seen, in ms. Then it sends the
-    /// client to the active NameNode.
+    /// How long a standby or observer holds a read while catching up to the edits the client has
+    /// seen, in milliseconds. After that, it redirects the client to the active NameNode.
     pub standby_read_wait_ms: u64,
-    /// Most reads that wait like this. Further ones are sent to the active NameNode at once.
+    /// Maximum number of held reads. Further reads are redirected to the active NameNode
+    /// immediately.
     pub standby_reads_max: usize,
-    /// Fewest bytes per block (`dfs.namenode.fs-limits.min-block-size`).
+    /// Minimum block size in bytes (`dfs.namenode.fs-limits.min-block-size`).
     pub min_block_size: u64,
-    /// Most bytes per block.
+    /// Maximum block size in bytes.
     pub max_block_size: u64,
-    /// Most blocks in a file (`dfs.namenode.fs-limits.max-blocks-per-file`).
+    /// Maximum number of blocks per file (`dfs.namenode.fs-limits.max-blocks-per-file`).
     pub max_blocks_per_file: usize,
-    /// Fewest copies a file may ask for (`dfs.namenode.replication.min`).
+    /// Minimum replication factor (`dfs.namenode.replication.min`).
     pub min_replication: u16,
-    /// Most copies a file may ask for (`dfs.replication.max`).
+    /// Maximum replication factor (`dfs.replication.max`).
     pub max_replication: u16,
-    /// Most entries per listing page (`dfs.ls.limit`). All other callers wait while one page is made.
+    /// Maximum number of entries per listing page (`dfs.ls.limit`). Building a page blocks all
+    /// other calls.
     pub listing_limit: u32,
-    /// Default bytes per block of new files.
+    /// Default block size for new files, in bytes.
     pub block_size: u64,
-    /// Default data bytes per checksum.
+    /// Default number of data bytes per checksum.
     pub bytes_per_checksum: u32,
-    /// Default data bytes per packet.
+    /// Default number of data bytes per packet.
     pub packet_size: u32,
-    /// Default copies of new files.
+    /// Default replication factor for new files.
     pub replication: u16,
-    /// Most inodes and blocks that one call visits or removes before other calls get their turn. Longer walks run on
-    /// another core; larger removals are split into several edits.
+    /// Maximum number of inodes and blocks that a call visits or removes before yielding to other
+    /// calls. Longer walks run on another core, and larger removals are split into several edits.
     pub inodes_at_once: u64,
 }
 

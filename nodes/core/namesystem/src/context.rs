@@ -1,24 +1,24 @@
-//! Who calls, and when.
+//! The per-call context.
 
 use crate::caller::Caller;
 use core::cell::OnceCell;
 use hadal_types::{CallId, ClientId, Tick};
 
-/// Who calls, when, and under which call id: what every operation needs to know.
+/// The information every operation needs: the caller, the current time, and the call ID.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) now: Tick,
     pub(crate) wall_ms: u64,
     pub(crate) caller: &'a Caller,
-    /// See [`Self::client`]. `None`: no client.
+    /// Caches the result of [`Self::client`]. `None` if there is no client.
     holder: Option<&'a OnceCell<ClientId>>,
-    /// The id that the client gives itself.
+    /// The ID the client chose for itself.
     pub(crate) own_id: ClientId,
     pub(crate) call: CallId,
 }
 
 impl<'a> Context<'a> {
-    /// The context of one call. `holder` is an empty cell.
+    /// Creates the context for one call. `holder` must be an empty cell.
     pub(crate) fn new(
         now: Tick,
         wall_ms: u64,
@@ -37,15 +37,17 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The client, as leases and the retry cache know it: see [`Caller::holder`]. Most reads do not ask, and it takes a digest.
+    /// Returns the client ID used by leases and the retry cache (see [`Caller::holder`]). The ID is
+    /// computed lazily because it requires a digest and most reads do not need it.
     pub(crate) fn client(&self) -> ClientId {
         self.holder.map_or_else(ClientId::default, |holder| {
             *holder.get_or_init(|| self.caller.holder(self.own_id))
         })
     }
 
-    /// For an edit that prepares the call's own one. A retry must not find it in the retry cache, because the journal may end
-    /// between the two.
+    /// Returns a context for a preparatory edit that precedes the call's main edit. A retry must
+    /// not find the preparatory edit in the retry cache, because the journal may end between the
+    /// two edits.
     pub(crate) fn without_call(self) -> Self {
         Self {
             holder: None,

@@ -1,8 +1,9 @@
-//! A digest of the whole namespace, to compare active and standby at equal txid.
+//! A digest of the whole namespace, used to compare the active and the standby at the same txid.
 //!
-//! It is the sum modulo 2^128 of a keyed hash of each inode (with its lease, if it is open) and of the id counters. So it
-//! does not depend on any order, on owner numbers, or on how the tree came to be. The hash finds bugs and damage. It
-//! does not resist somebody who crafts collisions.
+//! The digest is the sum, modulo 2^128, of keyed hashes of the ID counters and of every inode
+//! (including its lease, if the file is open). It is therefore independent of iteration order,
+//! owner numbering, and the edits that produced the tree. The hash detects bugs and corruption, but
+//! does not resist deliberate collisions.
 
 use crate::lease::Lease;
 use crate::state::{Counters, View};
@@ -21,7 +22,8 @@ fn fold(a: u64, b: u64) -> u64 {
     (product as u64) ^ ((product >> 64) as u64)
 }
 
-/// 128 bits of `bytes` under the fixed key: two lanes of folded multiplication, finished against each other.
+/// Computes a 128-bit hash of `bytes` with a fixed key. Runs two lanes of folded multiplication and
+/// mixes them together at the end.
 fn hash(bytes: &[u8]) -> u128 {
     let mut low = KEYS[0] ^ bytes.len() as u64;
     let mut high = KEYS[1];
@@ -71,17 +73,18 @@ fn inode(out: &mut Vec<u8>, tree: &Tree, entry: Entry<'_>, lease: Option<&Lease>
 }
 
 impl View {
-    /// The digest of inodes, leases and id counters. Equal namespaces at equal txid have equal digests. Visits the
-    /// whole tree.
+    /// Computes the digest of the inodes, leases and ID counters by walking the whole tree.
+    /// Identical namespaces at the same txid have the same digest.
     #[must_use]
     pub fn digest(&self) -> [u8; 16] {
         let mut bytes = Vec::with_capacity(256);
-        // The patterns have no `..`, so new state cannot stay out of the digest unnoticed.
+        // Destructure without `..` so that a new field cannot be accidentally left out of the
+        // digest.
         let Self {
             tree,
             open,
             counters,
-            // Has a digest of its own.
+            // The retry cache has its own digest.
             retry: _,
             // These two describe the storage and the journal, not the namespace.
             format: _,
@@ -105,7 +108,7 @@ impl View {
         sum.to_le_bytes()
     }
 
-    /// The digest of the retry cache, including its order and its clock.
+    /// Computes the digest of the retry cache, including its entry order and clock.
     #[must_use]
     pub fn retry_digest(&self) -> [u8; 16] {
         let mut bytes = Vec::with_capacity(256);

@@ -1,40 +1,42 @@
-//! What applied edits mean for the block manager.
+//! The effects of applied edits on the block manager.
 
 use hadal_blocks::{BlockManager, Pipeline};
 use hadal_types::{Block, BlockId, InodeId, TxId};
 
-/// A consequence of an applied edit outside the tree.
+/// A side effect of an applied edit on state outside the tree.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Effect {
-    /// A new block, the last one of an open file.
+    /// A new block was appended to an open file.
     Allocated {
         inode: InodeId,
         block: Block,
         replication: u16,
     },
-    /// A block's generation stamp and length are final: the client went on to the next block.
+    /// A block's generation stamp and length are final because the client moved on to the next
+    /// block.
     Committed { block: Block },
-    /// The file is closed, and its last block has its final generation stamp and length.
+    /// The file was closed, so its last block's generation stamp and length are final.
     Completed { block: Block },
     /// The last block of an open file has a new generation stamp or length.
     Updated { block: Block },
     /// The last block of an open file has a new pipeline.
     Pipeline { block: BlockId, pipeline: Pipeline },
-    /// A closed file's last block is open again.
+    /// The last block of a closed file was reopened.
     Reopened { block: Block },
     /// A block was removed from its file. Its replicas can be deleted.
     Removed { block: BlockId },
-    /// A block's file wants another number of replicas.
+    /// The replication factor of a block's file changed.
     Replication { block: BlockId, replication: u16 },
-    /// Blocks now belong to another file.
+    /// Blocks were moved to another file.
     Moved {
         blocks: alloc::vec::Vec<BlockId>,
         inode: InodeId,
     },
 }
 
-/// Passes the effects of edit `txid` on to the block manager. The block manager sends nothing that follows from them to
-/// a DataNode before that edit is committed: a replica deleted too early would be lost if a failover undid the delete.
+/// Forwards the effects of edit `txid` to the block manager. The block manager holds back any
+/// resulting DataNode commands until the edit is committed. Otherwise, a replica deleted too early
+/// would be lost if a failover undid the delete.
 pub(crate) fn forward(
     effects: &mut alloc::vec::Vec<Effect>,
     txid: TxId,

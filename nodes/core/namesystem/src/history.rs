@@ -1,5 +1,5 @@
-//! Metadata that are older than what DataNodes know: an old backup was restored. The namespace stays read-only and
-//! deletes no replica until an operator decides.
+//! Handles stale metadata: the NameNode was restored from an old backup, and DataNodes have seen a
+//! newer state. The namespace stays read-only and deletes no replicas until an operator intervenes.
 
 use crate::namesystem::Namesystem;
 use crate::output::Event;
@@ -10,33 +10,38 @@ use hadal_proto::datanode::Newest;
 use hadal_proto::edit::EditOp;
 use hadal_types::{BlockId, Epoch, GenerationStamp, HaState, Tick, TxId};
 
-/// How far above the highest ids seen new block ids and generation stamps go on. DataNodes that were away may know
-/// higher ones.
+/// The gap between the highest known block ID or generation stamp and the next one allocated.
+/// DataNodes that are down may have seen higher values.
 const MARGIN: u64 = 1 << 20;
-/// The same for a rollback. An upgrade can stay open for weeks, and nothing is read of what was written since: it may be what the rollback
-/// is for.
+/// The equivalent gap for a rollback. An upgrade can stay open for weeks, and a rollback reads
+/// nothing written since the upgrade began, because that data may be the reason for rolling back.
 const UPGRADE_MARGIN: u64 = 1 << 32;
-/// Most given-up metadata that are remembered. Each comes from a decision of an operator, so there are few.
+/// Maximum number of discarded histories to remember. Each one requires an operator decision, so
+/// they are rare.
 const GIVEN_UP_MAX: usize = 16;
 
-/// What this namespace knows of newer histories of itself. It is journaled and part of images.
+/// What the namespace knows about newer histories of itself. This state is journaled and stored in
+/// images.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct History {
-    /// The highest epoch that wrote here, was given up, or is known to DataNodes without having left anything newer.
+    /// The highest epoch that wrote to this namespace, was discarded, or was seen by DataNodes
+    /// without producing any newer state.
     pub(crate) epoch: Epoch,
-    /// The newest ids that DataNodes knew when they showed that this namespace is too old. Set until an operator
-    /// decides.
+    /// The newest IDs that DataNodes had seen when the metadata was found to be stale. Remains set
+    /// until an operator intervenes.
     pub(crate) set_back: Option<Newest>,
-    /// Newer metadata that operators gave up, oldest first.
+    /// Newer histories that operators have discarded, oldest first.
     pub(crate) given_up: Vec<GivenUpMetadata>,
 }
 
 impl History {
-    /// Notes what DataNodes know beyond this namespace. If it is only an epoch, nothing is lost: older metadata were in
-    /// use for a while, and then these were brought back. It is enough to claim the journal above that epoch.
+    /// Records that DataNodes have seen a newer state than this namespace. If only the epoch is
+    /// newer, nothing was lost: older metadata was in use for a while, and then the current
+    /// metadata was put back. In that case, it is enough to claim the journal with a higher epoch.
     ///
-    /// A history that is really newer shows by its txids: it went on from the backup by at least one edit per epoch,
-    /// and a restored NameNode makes hardly any edits before DataNodes talk to it.
+    /// A history that really is newer can be recognized by its txids. It advanced past the backup
+    /// by at least one edit per epoch, whereas a restored NameNode writes hardly any edits before
+    /// DataNodes contact it.
     pub(crate) fn learn_of_newer(&mut self, newest: Newest, counters: &Counters) {
         let is_nothing_lost = newest.txid <= counters.txid
             && newest.block <= counters.block
@@ -48,7 +53,8 @@ impl History {
         }
     }
 
-    /// Drops the newer history: block ids and generation stamps go on from those given. `upgrade` is the one that is taken back by this.
+    /// Discards the newer history and resumes allocating block IDs and generation stamps from the
+    /// given values. `upgrade` identifies the upgrade being rolled back, if any.
     pub(crate) fn keep_older(
         &mut self,
         counters: &mut Counters,
@@ -78,7 +84,7 @@ impl History {
         counters.generation_stamp = generation_stamp;
     }
 
-    /// The last epoch that was given up.
+    /// Returns the most recently discarded epoch.
     fn given_up_epoch(&self) -> Epoch {
         self.given_up
             .last()
@@ -88,20 +94,23 @@ impl History {
 }
 
 impl Namesystem {
-    /// The highest epoch that this namespace knows of. The next claim must be above it, even in a new journal.
+    /// Returns the highest epoch this namespace knows about. The next claim must use a higher
+    /// epoch, even in a new journal.
     #[must_use]
     pub fn known_epoch(&self) -> Epoch {
         self.state.history.epoch
     }
 
-    /// The metadata are known to be older than what DataNodes have seen, and no operator has decided yet what to do.
+    /// Returns whether the metadata is known to be older than what DataNodes have seen and no
+    /// operator has intervened yet.
     #[must_use]
     pub fn is_set_back(&self) -> bool {
         self.state.history.set_back.is_some()
     }
 
-    /// DataNodes have seen an epoch as high as that of this NameNode, from metadata that an operator discarded. They ignore this
-    /// NameNode until it claims the journal with a higher one.
+    /// Returns whether DataNodes have seen an epoch at least as high as this NameNode's, from
+    /// metadata that an operator discarded. If so, they ignore this NameNode until it claims the
+    /// journal with a higher epoch.
     #[must_use]
     pub fn needs_higher_epoch(&self) -> bool {
         let history = &self.state.history;
@@ -115,16 +124,17 @@ impl Namesystem {
             .set_history(history.epoch, history.set_back.as_ref(), &history.given_up);
     }
 
-    /// As active, journals that DataNodes know newer things than this namespace. A deposed NameNode hears of newer
-    /// things too, but its edit never commits, so it does no harm.
+    /// On the active NameNode, journals the fact that DataNodes have seen a newer state than this
+    /// namespace. A deposed NameNode also hears about newer state, but that is harmless because its
+    /// edit never commits.
     pub(crate) fn journal_newer_history(&mut self, wall_ms: u64) {
         if self.ha != HaState::Active || !self.blocks.datanodes_know_newer() {
             return;
         }
         let newest = self.blocks.newest();
-        // Every DataNode hears txids from NameNodes, with each heartbeat. Ids of replicas may come from any client. But a DataNode
-        // that restarts forgets the txids, so only replicas that appeared while this NameNode watched are known not to be of newer
-        // metadata.
+        // DataNodes learn txids from NameNodes on every heartbeat, whereas replica IDs can come
+        // from any client. However, a DataNode forgets the txids when it restarts. We can therefore
+        // rule out newer metadata only for replicas that appeared while this NameNode was watching.
         let may_be_invented = !self.config.block_tokens
             && !self.blocks.datanodes_brought_newer()
             && newest.txid <= self.applied()
@@ -147,8 +157,8 @@ impl Namesystem {
         self.own_edit(wall_ms, op);
     }
 
-    /// `dfsadmin -safemode forceExit`: leaves safe mode whatever is missing. An active NameNode whose metadata are too
-    /// old goes on with them.
+    /// Implements `dfsadmin -safemode forceExit`, which leaves safe mode regardless of what is
+    /// missing. An active NameNode with stale metadata continues with that metadata.
     pub(crate) fn force_exit(&mut self, now: Tick, wall_ms: u64) {
         if self.ha == HaState::Active && self.is_set_back() {
             let newest = self.blocks.newest();
@@ -158,7 +168,8 @@ impl Namesystem {
         self.blocks.leave_safe_mode(now);
     }
 
-    /// Drops everything newer that DataNodes know, up to this epoch. Ids go on above theirs.
+    /// Discards all newer state that DataNodes have seen, up to `epoch`. New IDs start above the
+    /// highest ones they reported.
     fn go_on_above(&mut self, wall_ms: u64, epoch: Epoch) {
         let (newest, counters) = (self.blocks.newest(), self.state.counters);
         let op = EditOp::KeepOlder {
@@ -171,8 +182,9 @@ impl Namesystem {
         self.own_edit(wall_ms, op);
     }
 
-    /// The first edit of a new journal that an operator starts from an image (`namenode -initializeSharedEdits`,
-    /// `-recover`). Whatever the old journal had after that image is dropped.
+    /// Writes the first edit of a new journal that an operator starts from an image
+    /// (`namenode -initializeSharedEdits` or `-recover`). Any edits in the old journal after that
+    /// image are discarded.
     pub fn begin_new_journal(&mut self, wall_ms: u64) -> TxId {
         let counters = self.state.counters;
         let op = EditOp::KeepOlder {
@@ -183,7 +195,8 @@ impl Namesystem {
         self.own_edit(wall_ms, op)
     }
 
-    /// The first edit of the journal that begins when an operator takes the open upgrade back (`namenode -rollingUpgrade rollback`).
+    /// Writes the first edit of the new journal when an operator rolls back the open upgrade
+    /// (`namenode -rollingUpgrade rollback`).
     pub fn roll_back(&mut self, wall_ms: u64) -> TxId {
         let counters = self.state.counters;
         let op = EditOp::RollBack {

@@ -1,14 +1,14 @@
-//! [`Holders`]: who recent callers are.
+//! [`Holders`], a cache of the lease holder IDs of recent callers.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_types::ClientId;
 
-/// The number of clients remembered.
+/// Number of clients the cache can hold.
 const SLOTS: usize = 1_024;
 
-/// Remembers what [`Caller::holder`](crate::caller::Caller::holder) returned for recent clients, because it takes a digest to find
-/// out.
+/// Caches the result of [`Caller::holder`](crate::caller::Caller::holder) for recent clients, to
+/// avoid computing a digest on every call.
 #[derive(Default)]
 pub(crate) struct Holders(Vec<Option<Known>>);
 
@@ -19,18 +19,18 @@ struct Known {
 }
 
 fn slot(own_id: ClientId) -> usize {
-    // Clients choose their ids at random. One that does not only loses the benefit.
+    // Clients choose their IDs at random. A client that does not just gets more cache misses.
     own_id.0 as usize % SLOTS
 }
 
 impl Holders {
-    /// The holder, if it is known.
+    /// Returns the cached holder ID, if any.
     pub(crate) fn get(&self, user: &str, own_id: ClientId) -> Option<ClientId> {
         let known = self.0.get(slot(own_id))?.as_ref()?;
         (known.own_id == own_id && known.user == user).then_some(known.holder)
     }
 
-    /// Remembers a holder, in place of an older one.
+    /// Caches a holder ID, evicting the previous entry in its slot.
     pub(crate) fn keep(&mut self, user: &str, own_id: ClientId, holder: ClientId) {
         if self.0.is_empty() {
             self.0.resize_with(SLOTS, || None);

@@ -1,9 +1,10 @@
-//! The namespace as bytes, as checkpoints store it. `engine/store/fsimage` has the container: files, checksums,
-//! publication. Here an image is a sequence of chunks, and each chunk belongs to a [`Section`].
+//! The serialized form of the namespace, as stored in checkpoints. `engine/store/fsimage`
+//! implements the container (files, checksums and publication). At this level, an image is a
+//! sequence of chunks, each of which belongs to a [`Section`].
 //!
-//! Every chunk can be read by itself: no record crosses a chunk, and differences start anew in each. So several cores
-//! can write sections and decode chunks. Numbers are LEB128 varints unless stated otherwise. Text is a varint length
-//! and UTF-8.
+//! Every chunk can be decoded independently: records never span chunks, and delta encoding restarts
+//! in each chunk. This lets several cores write sections and decode chunks in parallel. Numbers are
+//! LEB128 varints unless stated otherwise. Strings are a varint length followed by UTF-8 bytes.
 
 mod loader;
 mod locations;
@@ -25,57 +26,65 @@ use hadal_types::FormatVersion;
 use hadal_types::{FormatRange, InodeId};
 use thiserror::Error;
 
-/// A chunk ends once it is this long. It can be longer by one record.
+/// Target chunk size. A chunk can exceed it by one record.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Most entries per record, so that a huge directory can span several chunks.
+/// Maximum number of entries per record, so that a huge directory can span several chunks.
 const ENTRIES_PER_RECORD: usize = 16_384;
-/// Most inodes and entries visited for one chunk of directories, even if it stays short, so that a chunk is never much
-/// work.
+/// Maximum number of inodes and entries visited for one directory chunk. This bounds the work per
+/// chunk, even if the chunk ends up short.
 const CHUNK_VISITS: usize = 16_384;
 
-/// The parts of an image, in the order in which they are read.
+/// The sections of an image, in the order they are read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Section {
-    /// One chunk of numbers:
+    /// A single chunk of numbers:
     ///
-    /// * format version, txid, last inode id, last block id, last generation stamp;
-    /// * the counts that the other sections must add up to: directories, files, blocks, owners, open files, retry
-    ///   entries;
-    /// * the retry cache's clock: its time, then 1 and the last edit's timestamp, or just 0 if there is none;
-    /// * the highest epoch known; then 1 and the fields of [`hadal_proto::datanode::Newest`] if DataNodes know a newer
-    ///   history, else 0; then the count and the fields of each [`hadal_blocks::GivenUpMetadata`], 0 for no
-    ///   upgrade;
-    /// * 1 and the fields of [`hadal_proto::upgrade::OpenUpgrade`] if a rolling upgrade is open, else 0;
-    /// * the ids of detached directories, up to the end of the chunk.
+    /// * The format version, txid, last inode ID, last block ID and last generation stamp.
+    /// * The totals that the other sections must match: directories, files, blocks, owners, open
+    ///   files and retry entries.
+    /// * The retry cache clock: its time, followed by 1 and the last edit's timestamp, or by 0 if
+    ///   there is no such edit.
+    /// * The highest known epoch.
+    /// * 1 and the fields of [`hadal_proto::datanode::Newest`] if DataNodes have seen a newer
+    ///   history, or 0 otherwise.
+    /// * A count, followed by the fields of each [`hadal_blocks::GivenUpMetadata`] (0 means no
+    ///   upgrade).
+    /// * 1 and the fields of [`hadal_proto::upgrade::OpenUpgrade`] if a rolling upgrade is open, or
+    ///   0 otherwise.
+    /// * The IDs of detached directories, which fill the rest of the chunk.
     Header = 1,
-    /// (owner, group) pairs in the order of their numbers.
+    /// (owner, group) pairs, ordered by owner number.
     Owners = 2,
-    /// Inodes in the order of their ids: id (as the difference to the one before in the chunk), kind (0 directory, 1
-    /// file, 3 open file), parent, name, permission, owner number, modification time, access time (zigzag difference to
-    /// the modification time). A file also has replication, block size, number of blocks, and id, stamp and length of
-    /// each block.
+    /// Inodes in ID order. Each record holds the ID (as a delta from the previous ID in the chunk),
+    /// kind (0 for a directory, 1 for a file, 3 for an open file), parent, name, permission, owner
+    /// number, modification time and access time (as a zigzag delta from the modification time). A
+    /// file record continues with the replication factor, block size and block count, followed by
+    /// each block's ID, generation stamp and length.
     Inodes = 3,
-    /// Entries of directories in name order, so that loading need not sort: directory id, count, then the inode id of
-    /// each entry (zigzag difference to the one before, the first to the directory's id). A directory may go on in the
-    /// next record. Directories come in the order of their ids.
+    /// Directory entries in name order, so that the loader does not have to sort them. Each record
+    /// holds the directory ID, a count, and the inode ID of each entry (as a zigzag delta from the
+    /// previous entry, or from the directory ID for the first). A directory may continue in the
+    /// next record. Directories appear in ID order.
     Directories = 4,
-    /// Open files: inode id, holder (16 bytes, little-endian), the generation stamp that the holder
-    /// kept (0: none), and the number of pipeline members. Each member is its storage, as in
-    /// [`Self::Storages`], and its name.
+    /// Open files. Each record holds the inode ID, the lease holder (16 bytes, little-endian), the
+    /// generation stamp that the holder kept (0 if none), and the number of pipeline members. Each
+    /// member is stored as its storage, encoded as in [`Self::Storages`], followed by its name.
     OpenFiles = 5,
-    /// Retry cache, oldest first: client (16 bytes, little-endian), call, txid, time, time of the cache's clock,
-    /// outcome.
+    /// Retry cache entries, oldest first. Each record holds the client ID (16 bytes,
+    /// little-endian), call ID, txid, timestamp, cache clock time and outcome.
     RetryCache = 6,
-    /// Optional side section: the storages to which [`Self::Locations`] refers by their index here, from 0. Each is the
-    /// DataNode's uuid and the storage's uuid (16 bytes each, little-endian).
+    /// Optional side section that lists the storages. [`Self::Locations`] refers to them by
+    /// zero-based index. Each record holds the DataNode UUID and the storage UUID (16 bytes each,
+    /// little-endian).
     Storages = 7,
-    /// Optional side section: where blocks were last known to be. After a restart a location counts only once its
-    /// DataNode has confirmed it.
+    /// Optional side section with the last known block locations. After a restart, a location is
+    /// trusted only once its DataNode has confirmed it.
     ///
-    /// Files come in the order of their ids, without those that have no known replica: id (as the difference to the one
-    /// before in the chunk), then for each of its blocks the count of storages and their indices. This section is
-    /// written while the namespace changes, so it may be a little newer than the image's txid.
+    /// Files appear in ID order, and files with no known replicas are omitted. Each record holds
+    /// the file ID (as a delta from the previous ID in the chunk), followed by a storage count and
+    /// the storage indices for each block. The namespace keeps changing while this section is
+    /// written, so the locations may be slightly newer than the image's txid.
     Locations = 8,
 }
 
@@ -92,13 +101,14 @@ impl Section {
         Self::Locations,
     ];
 
-    /// Whether it is outside the content that two NameNodes compare at equal txid. Each knows replicas in its own way.
+    /// Returns whether this is a side section. Side sections are excluded when two NameNodes
+    /// compare images at the same txid, because each NameNode has its own view of the replicas.
     #[must_use]
     pub fn is_side(self) -> bool {
         matches!(self, Self::Storages | Self::Locations)
     }
 
-    /// The section with that number.
+    /// Returns the section with the given number, if any.
     #[must_use]
     pub fn from_u8(number: u8) -> Option<Self> {
         Self::ALL
@@ -107,79 +117,80 @@ impl Section {
     }
 }
 
-/// Why these bytes are no image of a namespace. The container has already verified checksums, so this is a bug or a
-/// newer version, not a torn write.
+/// An error decoding a namespace image. The container has already verified the checksums, so this
+/// indicates a bug or a newer version, not a torn write.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ImageError {
-    /// A chunk ends inside a record, or holds a value out of range.
+    /// A chunk ends in the middle of a record or contains an out-of-range value.
     #[error("malformed {what} in section {section:?} of the image")]
     Malformed {
-        /// The section.
+        /// The section that contains the chunk.
         section: Section,
-        /// The value.
+        /// The name of the malformed field.
         what: &'static str,
     },
-    /// It was written by software that is too new, or too old.
+    /// The image was written by software that is too new or too old.
     #[error(
         "the image is stored in format version {found}, and this software reads {readable}: start the newer software"
     )]
     Version {
-        /// The version found.
+        /// The format version in the image header.
         found: u64,
-        /// What can be read.
+        /// The format versions this software can read.
         readable: FormatRange,
     },
-    /// A section came before one that it needs.
+    /// A section appears before one that it depends on.
     #[error("section {section:?} of the image comes after {after:?}")]
     Order {
-        /// The section.
+        /// The section that appears too late.
         section: Section,
-        /// The one before it.
+        /// The section that precedes it.
         after: Section,
     },
-    /// There is no header.
+    /// The header section is missing.
     #[error("the image has no header section")]
     NoHeader,
     /// The sections do not match the counts in the header.
     #[error("the image's header says {expected} {what}, its sections hold {found}")]
     Count {
-        /// What is counted.
+        /// The kind of item being counted, such as "files".
         what: &'static str,
         /// The count in the header.
         expected: u64,
-        /// The count found.
+        /// The count found in the sections.
         found: u64,
     },
-    /// An entry of a directory contradicts its inode.
+    /// A directory entry is inconsistent with the inode it refers to.
     #[error("inode {inode} is not a valid entry of directory {directory}")]
     Entry {
-        /// The directory.
+        /// The directory that lists the entry.
         directory: InodeId,
-        /// The entry.
+        /// The inode the entry refers to.
         inode: InodeId,
     },
 }
 
-/// Range of inode ids or entry numbers in one [`ImagePiece`]: whole pages of inodes.
+/// Number of inode IDs or entries covered by one [`ImagePiece`]. Always a whole number of inode
+/// pages.
 const PIECE: u64 = 256 * PAGE_IDS;
 
-/// Yields the image of a view chunk by chunk, in section order. It can run on another thread while the namespace
-/// changes. [`LocationSource`] yields the side sections.
+/// Serializes a view chunk by chunk, in section order. It can run on another thread while the
+/// namespace changes. The side sections come from [`LocationSource`].
 ///
-/// Where chunks end depends on the view alone. So NameNodes write the same image, whether one core does it
-/// ([`Iterator`]) or several do ([`Self::next_piece`]).
+/// Chunk boundaries depend only on the view, so the image is identical whether it is written on one
+/// core ([`Iterator`]) or on several ([`Self::next_piece`]).
 pub struct ImageSource {
     view: View,
     section: Option<Section>,
     last: Section,
-    /// Where the next piece begins.
+    /// The first inode ID or entry index of the next piece.
     from: u64,
     /// The piece whose chunks the iterator is yielding.
     piece: Option<ImagePiece>,
 }
 
 impl ImageSource {
-    /// The whole image.
+    /// Creates a source for the whole image.
     #[must_use]
     pub fn new(view: View) -> Self {
         Self {
@@ -191,7 +202,7 @@ impl ImageSource {
         }
     }
 
-    /// One section only.
+    /// Creates a source for a single section.
     #[must_use]
     pub fn section(view: View, section: Section) -> Self {
         Self {
@@ -201,7 +212,8 @@ impl ImageSource {
         }
     }
 
-    /// The next piece of the image. Any core may write it. The chunks of all pieces, in order, are the image.
+    /// Returns the next piece of the image, which can be serialized on any core. The image consists
+    /// of the chunks of all pieces, in order.
     pub fn next_piece(&mut self) -> Option<ImagePiece> {
         loop {
             let section = self.section?;
@@ -223,7 +235,8 @@ impl ImageSource {
         }
     }
 
-    /// The first used inode id or entry number from `from` on, or an earlier one on the same page.
+    /// Returns the first inode ID or entry index in use at or after `from`. May return an earlier
+    /// ID from the same page.
     fn used(&self, section: Section) -> Option<u64> {
         let (view, from) = (&self.view, self.from);
         let number = usize::try_from(from).expect("counts entries");
@@ -254,25 +267,26 @@ impl Iterator for ImageSource {
     }
 }
 
-/// Part of one section, chunk by chunk. A chunk of directories can be empty and need not be written then.
+/// Yields part of one section, chunk by chunk. Directory chunks can be empty, and empty chunks do
+/// not need to be written.
 pub struct ImagePiece {
     view: View,
     section: Section,
-    /// Next inode id (Inodes, OpenFiles, Directories) or entry number (Owners, RetryCache).
+    /// The next inode ID (Inodes, OpenFiles, Directories) or entry index (Owners, RetryCache).
     next: u64,
-    /// Where the next piece begins.
+    /// The first inode ID or entry index of the next piece.
     end: u64,
-    /// Number of entries of the directory `next` that are already written.
+    /// Number of entries already written for directory `next`.
     within: usize,
 }
 
 impl ImagePiece {
-    /// Number of entries left to write.
+    /// Returns the number of entries left to write.
     fn left(&self) -> usize {
         usize::try_from(self.end.saturating_sub(self.next)).unwrap_or(usize::MAX)
     }
 
-    /// Fills one chunk. The piece has ended if the chunk stays empty and this returns `false`.
+    /// Fills one chunk. The piece is finished when this returns `false` and leaves the chunk empty.
     fn fill(&mut self, out: &mut Vec<u8>) -> bool {
         match self.section {
             Section::Header if self.next == 0 => {
@@ -377,7 +391,8 @@ impl ImagePiece {
         }
     }
 
-    /// Fills a chunk of directories. Returns whether the piece goes on although the chunk may be empty.
+    /// Fills a directory chunk. Returns whether the piece has more data, which is possible even if
+    /// the chunk is empty.
     fn directories(&mut self, out: &mut Vec<u8>) -> bool {
         let mut budget = CHUNK_VISITS;
         while let Some((base, page)) = page_before(&self.view, self.next, self.end) {
@@ -428,13 +443,13 @@ impl Iterator for ImagePiece {
     }
 }
 
-/// The first page of inodes from `next` on, if it begins before `end`.
+/// Returns the first inode page at or after `next`, provided it starts before `end`.
 fn page_before(view: &View, next: u64, end: u64) -> Option<(u64, &InodePage)> {
     let page = view.tree.next_page(next);
     page.filter(|(base, _)| *base < end)
 }
 
-/// The kind of an inode in its record: see [`Section::Inodes`].
+/// Returns the kind code for an inode record. See [`Section::Inodes`].
 pub(crate) fn kind_of(inode: InodeRef<'_>) -> u64 {
     match inode.file() {
         None => 0,

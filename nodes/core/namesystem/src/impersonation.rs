@@ -1,5 +1,5 @@
-//! The rights of a user who arrives through one of Hadoop's protocols, where clients state their own
-//! names.
+//! Determines the privileges of users who connect over Hadoop protocols, where clients assert their
+//! own identity.
 
 use crate::caller::Caller;
 use crate::config::NamesystemConfig;
@@ -12,12 +12,12 @@ use hadal_proto::client::ProxiedUser;
 use hadal_proto::{Fault, FaultClass};
 use ipnet::IpNet;
 
-/// Either anything (`*` in the configuration) or the items of a list.
+/// An allowlist, or the wildcard `*` from the configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Allowed<T> {
-    /// There is no restriction.
+    /// Allows everything.
     Any,
-    /// An empty list allows nothing.
+    /// Allows only the listed items. An empty list allows nothing.
     Only(Vec<T>),
 }
 
@@ -30,26 +30,26 @@ impl<T> Allowed<T> {
     }
 }
 
-/// A service that may act for other users, as Hive and Oozie do (`hadoop.proxyuser.NAME.*`).
+/// A service, such as Hive or Oozie, that may impersonate other users (`hadoop.proxyuser.NAME.*`).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ProxyUser {
-    /// The service's own user name.
+    /// The user name that the service runs as.
     pub name: String,
-    /// Where the service may run.
+    /// The hosts that the service may connect from.
     pub hosts: Allowed<IpNet>,
-    /// The users that it may act for.
+    /// The users that the service may impersonate.
     pub users: Allowed<String>,
-    /// The groups whose members it may act for, in addition to `users`.
+    /// The groups whose members the service may impersonate, in addition to `users`.
     pub groups: Allowed<String>,
 }
 
 impl NamesystemConfig {
-    /// The caller with the rights that a call may use. `proxied` is what the node that relays the
-    /// call knows about its client.
+    /// Returns the caller with the privileges that apply to this call. `proxied` is the client
+    /// information supplied by the node that relays the call.
     ///
     /// # Errors
-    /// `Forbidden` if a service acts for a user without a rule that allows it, and `AccessDenied` if
-    /// the superuser comes from a host where that is not allowed.
+    /// Returns `Forbidden` if no rule allows the service to impersonate the user, and
+    /// `AccessDenied` if the superuser connects from a host that is not allowed.
     pub fn effective_caller<'a>(
         &self,
         caller: &'a Caller,
@@ -63,7 +63,8 @@ impl NamesystemConfig {
         if proxied.is_none_or(|user| user.may_be_superuser) {
             return Ok(Cow::Borrowed(caller));
         }
-        // Taking only the privilege away would not do: that user and group own most of the tree.
+        // Dropping the superuser privilege is not enough, because that user and group own most of
+        // the tree.
         if caller.user == self.superuser {
             let message = format!(
                 "{} is the superuser, who may not connect from this host (hadoop.remote_superuser)",
@@ -80,7 +81,8 @@ impl NamesystemConfig {
         }))
     }
 
-    /// The rules and messages are those of Hadoop's `DefaultImpersonationProvider`.
+    /// Checks that `service` may impersonate `caller`. The rules and messages match Hadoop's
+    /// `DefaultImpersonationProvider`.
     fn check_impersonation(
         &self,
         service: &str,

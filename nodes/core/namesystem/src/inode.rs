@@ -1,18 +1,19 @@
-//! The types in which inodes are created and read. [`crate::inode_page`] holds them in memory, in a denser form.
+//! Types for creating and reading inodes. [`crate::inode_page`] stores inodes in memory in a more
+//! compact form.
 
 use crate::packed::PackedBlock;
 use alloc::vec::Vec;
 use hadal_types::Block;
 
-/// Permission bits that are kept: rwx for user, group and other, and the sticky bit (as HDFS's
+/// The stored permission bits: rwx for user, group and other, plus the sticky bit (as in HDFS's
 /// `FsPermission`).
 pub(crate) const PERMISSION_MASK: u16 = 0o1777;
 /// The sticky bit.
 pub(crate) const STICKY: u16 = 0o1000;
-/// The largest replication a file can have.
+/// The highest replication factor that an inode can store.
 pub(crate) const REPLICATION_MAX: u16 = (1 << 15) - 1;
 
-/// A new inode, without its name. Its numbers fit [`hadal_types::U48`].
+/// A new inode, without its name. Its numeric fields fit in a [`hadal_types::U48`].
 #[derive(Clone, Debug)]
 pub(crate) struct Inode {
     pub(crate) parent: u64,
@@ -24,39 +25,39 @@ pub(crate) struct Inode {
     pub(crate) body: Body,
 }
 
-/// What kind of inode.
+/// The part of an inode that depends on its type.
 #[derive(Clone, Debug)]
 pub(crate) enum Body {
     /// An empty directory.
     Directory,
-    /// A file.
+    /// A regular file.
     File(FileBody),
 }
 
-/// A file's own fields.
+/// The fields specific to files.
 #[derive(Clone, Debug)]
 pub(crate) struct FileBody {
     pub(crate) block_size: u64,
-    /// Number of replicas wanted.
+    /// The replication factor.
     pub(crate) replication: u16,
-    /// Open for write; who holds the lease stands in the lease table.
+    /// Whether the file is open for write. The lease table records the holder.
     pub(crate) is_open: bool,
     pub(crate) blocks: BlockList,
 }
 
-/// A file's blocks; most files have one.
+/// A file's blocks. Most files have exactly one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum BlockList {
-    /// No block yet.
+    /// No blocks.
     Empty,
-    /// One.
+    /// A single block, stored inline.
     One(Block),
-    /// Several.
+    /// Two or more blocks, stored on the heap.
     Many(Vec<Block>),
 }
 
 impl BlockList {
-    /// Appends one.
+    /// Appends a block.
     pub(crate) fn push(&mut self, block: Block) {
         match self {
             Self::Empty => *self = Self::One(block),
@@ -65,7 +66,7 @@ impl BlockList {
         }
     }
 
-    /// All of them in order.
+    /// Returns the blocks in file order.
     pub(crate) fn as_slice(&self) -> &[Block] {
         match self {
             Self::Empty => &[],
@@ -76,7 +77,7 @@ impl BlockList {
 }
 
 impl Inode {
-    /// A directory or file without content, of no directory yet.
+    /// Creates an inode that has no parent yet.
     pub(crate) fn new(permission: u16, owner: u32, time_ms: u64, body: Body) -> Self {
         Self {
             parent: 0,
@@ -94,30 +95,30 @@ impl Inode {
     }
 }
 
-/// A file as it is read.
+/// A read-only view of a file.
 #[derive(Clone, Copy)]
 pub(crate) struct FileRef<'a> {
     pub(crate) block_size: u64,
-    /// Number of replicas wanted.
+    /// The replication factor.
     pub(crate) replication: u16,
-    /// Open for write.
+    /// Whether the file is open for write.
     pub(crate) is_open: bool,
     pub(crate) blocks: BlocksRef<'a>,
 }
 
-/// A file's blocks as they are read.
+/// A read-only view of a file's blocks.
 #[derive(Clone, Copy)]
 pub(crate) enum BlocksRef<'a> {
-    /// No block yet.
+    /// No blocks.
     Empty,
-    /// One.
+    /// A single block, copied from the inode record.
     One(PackedBlock),
-    /// Several.
+    /// Two or more blocks, borrowed from the page.
     Many(&'a [Block]),
 }
 
 impl<'a> BlocksRef<'a> {
-    /// How many.
+    /// Returns the number of blocks.
     pub(crate) fn len(self) -> usize {
         match self {
             Self::Empty => 0,
@@ -126,7 +127,7 @@ impl<'a> BlocksRef<'a> {
         }
     }
 
-    /// The block at that place.
+    /// Returns the block at index `at`.
     pub(crate) fn get(self, at: usize) -> Option<Block> {
         match self {
             Self::Empty => None,
@@ -135,22 +136,22 @@ impl<'a> BlocksRef<'a> {
         }
     }
 
-    /// The last one.
+    /// Returns the last block.
     pub(crate) fn last(self) -> Option<Block> {
         self.get(self.len().checked_sub(1)?)
     }
 
-    /// The one before the last.
+    /// Returns the second-to-last block.
     pub(crate) fn penultimate(self) -> Option<Block> {
         self.get(self.len().checked_sub(2)?)
     }
 
-    /// All of them in order.
+    /// Iterates over the blocks in file order.
     pub(crate) fn iter(self) -> impl Iterator<Item = Block> + 'a {
         (0..self.len()).filter_map(move |at| self.get(at))
     }
 
-    /// Bytes in all of them.
+    /// Returns the total length of the blocks in bytes.
     pub(crate) fn length(self) -> u64 {
         self.iter().map(|block| block.length).sum()
     }

@@ -1,9 +1,10 @@
-//! Inodes in memory: pages of [`PAGE_IDS`] consecutive ids, 32 bytes per inode. There are hundreds of millions of
-//! files, so every byte counts.
+//! The in-memory inode layout: pages of [`PAGE_IDS`] consecutive IDs, with 32 bytes per inode. A
+//! namespace can hold hundreds of millions of files, so every byte counts.
 //!
-//! What the inodes of a directory usually share (parent, owner, permission, replication, block size) is stored once per
-//! page. What does not fit 32 bytes is stored beside the records: the entries of directories, and the blocks of files
-//! with more than one. Names are stored one after the other in slot order, so their lengths tell where each begins.
+//! Attributes that inodes in a directory usually share (parent, owner, permission, replication and
+//! block size) are stored once per page. Directory entries and multi-block lists do not fit in 32
+//! bytes, so they are stored separately from the records. Names are concatenated in slot order, so
+//! each name's offset can be computed from the lengths.
 
 mod change;
 
@@ -19,12 +20,13 @@ use hadal_types::{Block, BlockId, GenerationStamp, U48};
 
 const SLOTS: usize = PAGE_IDS as usize;
 
-/// One inode.
+/// The fixed-size part of an inode.
 #[derive(Clone, Copy)]
 struct Record {
     modified: U48,
     accessed: U48,
-    /// The block of a file that has one. Otherwise its id is an index into [`InodePage::overflow`], or 0.
+    /// The block of a single-block file. For other inodes, the block ID field holds an index into
+    /// [`InodePage::overflow`], or 0.
     content: PackedBlock,
     kind: Kind,
     /// Index into [`InodePage::common`].
@@ -33,12 +35,12 @@ struct Record {
 
 const _: () = assert!(size_of::<Record>() == 32);
 
-/// What an inode is, and where its content is stored.
+/// An inode's type, which also determines where its content is stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 enum Kind {
     EmptyDirectory,
-    /// Its entries are in [`InodePage::overflow`].
+    /// A directory whose entries are in [`InodePage::overflow`].
     Directory,
     EmptyFile,
     /// A file with one block.
@@ -47,14 +49,14 @@ enum Kind {
     LongFile,
 }
 
-/// Attributes that many inodes of a page share.
+/// Attributes shared by many inodes in a page.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Common {
     parent: U48,
     block_size: U48,
     owner: u32,
     permission: u16,
-    /// Replication and [`OPEN`]; 0 for a directory.
+    /// The replication factor and the [`OPEN`] bit, or 0 for a directory.
     flags: u16,
 }
 
@@ -63,25 +65,25 @@ const _: () = assert!(size_of::<Common>() == 20);
 /// Set if the file is open for write.
 const OPEN: u16 = 1 << 15;
 
-/// Content that does not fit a record.
+/// Content that does not fit in a record.
 #[derive(Clone)]
 enum Overflow {
     Children(Children),
     Blocks(Vec<Block>),
 }
 
-/// The inodes of a page with their names.
+/// A page of inodes and their names.
 #[derive(Clone)]
 pub(crate) struct InodePage {
     present: u64,
     /// Length of each slot's name.
     name_lens: [u8; SLOTS],
-    /// One per inode, in slot order.
+    /// One record per inode, in slot order.
     records: Vec<Record>,
     names: Vec<u8>,
-    /// No duplicates, and none that no record uses.
+    /// Shared attributes. Every entry is unique and used by at least one record.
     common: Vec<Common>,
-    /// Each belongs to one record.
+    /// Out-of-line content. Each entry belongs to exactly one record.
     overflow: Vec<Overflow>,
 }
 
@@ -104,12 +106,12 @@ impl Page for InodePage {
     }
 }
 
-/// Converts an index within a page, which has at most 64 inodes.
+/// Narrows an index within a page to a `u8`. A page holds at most 64 inodes.
 fn place(at: usize) -> u8 {
     u8::try_from(at).expect("a page has 64 inodes")
 }
 
-/// The content field of a record whose content is at that index of [`InodePage::overflow`].
+/// Builds the content field for a record whose content is at index `at` in [`InodePage::overflow`].
 const fn overflow_at(at: usize) -> PackedBlock {
     PackedBlock::new(Block {
         id: BlockId(at as u64),
@@ -122,7 +124,7 @@ const fn overflow_at(at: usize) -> PackedBlock {
 const NOTHING: PackedBlock = overflow_at(0);
 
 impl Record {
-    /// Its index into [`InodePage::overflow`], if it has any content there.
+    /// Returns the record's index into [`InodePage::overflow`], if it has content there.
     fn overflow(&self) -> Option<usize> {
         matches!(self.kind, Kind::Directory | Kind::LongFile)
             .then(|| self.content.get().id.0 as usize)
@@ -159,7 +161,7 @@ fn flags(replication: u16, is_open: bool) -> u16 {
     replication | if is_open { OPEN } else { 0 }
 }
 
-/// An inode, to read.
+/// A read-only reference to an inode.
 #[derive(Clone, Copy)]
 pub(crate) struct InodeRef<'a> {
     page: &'a InodePage,
@@ -171,17 +173,17 @@ impl<'a> InodeRef<'a> {
         &self.page.common[usize::from(self.record.common)]
     }
 
-    /// The id of the directory it is in.
+    /// Returns the ID of the parent directory.
     pub(crate) fn parent(self) -> u64 {
         self.common().parent.get()
     }
 
-    /// Modification time.
+    /// Modification time, in milliseconds since the Unix epoch.
     pub(crate) fn modified_ms(self) -> u64 {
         self.record.modified.get()
     }
 
-    /// Access time.
+    /// Access time, in milliseconds since the Unix epoch.
     pub(crate) fn accessed_ms(self) -> u64 {
         self.record.accessed.get()
     }
@@ -196,9 +198,10 @@ impl<'a> InodeRef<'a> {
         self.common().owner
     }
 
-    /// Every stored attribute except the name, the owner and the content, for the digest.
+    /// Returns every stored attribute except the name, owner and content, for use in the digest.
     pub(crate) fn attributes(self) -> [u64; 6] {
-        // The patterns have no `..`, so a new field cannot stay out of the digest unnoticed.
+        // Destructure without `..` so that a new field cannot be accidentally left out of the
+        // digest.
         let Record {
             modified,
             accessed,
@@ -225,7 +228,7 @@ impl<'a> InodeRef<'a> {
         ]
     }
 
-    /// Whether it is a directory.
+    /// Returns whether the inode is a directory.
     pub(crate) fn is_dir(self) -> bool {
         matches!(self.record.kind, Kind::EmptyDirectory | Kind::Directory)
     }
@@ -234,7 +237,7 @@ impl<'a> InodeRef<'a> {
         Some(&self.page.overflow[self.record.overflow()?])
     }
 
-    /// The file's fields, `None` for a directory.
+    /// Returns the file's fields, or `None` for a directory.
     pub(crate) fn file(self) -> Option<FileRef<'a>> {
         if self.is_dir() {
             return None;
@@ -259,7 +262,7 @@ impl<'a> InodeRef<'a> {
         }
     }
 
-    /// The directory's children, `None` for a file and for an empty directory.
+    /// Returns the directory's children, or `None` for a file or an empty directory.
     pub(crate) fn children(self) -> Option<&'a Children> {
         match self.overflow() {
             Some(Overflow::Children(children)) => Some(children),
@@ -267,7 +270,7 @@ impl<'a> InodeRef<'a> {
         }
     }
 
-    /// How many entries a directory has.
+    /// Returns the number of entries in the directory.
     pub(crate) fn child_count(self) -> usize {
         self.children().map_or(0, Children::len)
     }
@@ -285,9 +288,11 @@ impl InodePage {
         }
     }
 
-    /// Where the name of a slot begins: after the names of all slots before it.
+    /// Returns the offset of a slot's name, which is the total length of the names in earlier
+    /// slots.
     fn name_at(&self, slot: u32) -> usize {
-        // Sums eight lengths at a time in lanes of 16 bits. 64 names of 255 bytes fit one lane.
+        // Sum eight lengths at a time in 16-bit lanes. Even 64 names of 255 bytes cannot overflow a
+        // lane.
         const LANES: u64 = 0x00ff_00ff_00ff_00ff;
         let lanes = |word: u64| (word & LANES) + (word >> 8 & LANES);
         let (words, _) = self.name_lens.as_chunks::<8>();
@@ -304,32 +309,34 @@ impl InodePage {
         &self.names[at..at + usize::from(self.name_lens[slot as usize])]
     }
 
-    /// An inode without its name.
+    /// Returns the inode in `slot`, without its name.
     pub(crate) fn inode_at(&self, slot: u32) -> Option<InodeRef<'_>> {
         Some(self.inode(self.at(slot)?))
     }
 
-    /// An inode and its name, not checked to be UTF-8.
+    /// Returns the inode in `slot` and its name, without UTF-8 validation.
     pub(crate) fn raw(&self, slot: u32) -> Option<(InodeRef<'_>, &[u8])> {
         Some((self.inode(self.at(slot)?), self.name_of(slot)))
     }
 
-    /// The bytes of an inode's name alone.
+    /// Returns just the name of the inode in `slot`, as bytes.
     pub(crate) fn name(&self, slot: u32) -> Option<&[u8]> {
         (self.present >> slot & 1 == 1).then(|| self.name_of(slot))
     }
 
-    /// As [`Self::name`], for a caller who will most likely read the inode next. Its parts lie apart, and each is found through the
-    /// one before. Reading them all now lets the processor wait for memory once instead of three times.
+    /// Like [`Self::name`], but also prefetches the inode for a caller that is likely to read it
+    /// next. The parts of an inode are stored separately, and each is located through the previous
+    /// one. Touching them all now lets the CPU wait for memory once instead of three times.
     pub(crate) fn name_before_inode(&self, slot: u32) -> Option<&[u8]> {
         let at = self.at(slot)?;
-        // A guess: mostly a page has one entry of common attributes, or one for each inode.
+        // Guess the index: a page usually has either one set of shared attributes or one set per
+        // inode.
         let common = &self.common[at.min(self.common.len() - 1)];
         black_box((self.records[at].common, common.owner));
         Some(self.name_of(slot))
     }
 
-    /// An inode, to change.
+    /// Returns a mutable reference to the inode in `slot`.
     pub(crate) fn get_mut(&mut self, slot: u32) -> Option<InodeMut<'_>> {
         let at = self.at(slot)?;
         Some(InodeMut { page: self, at })
@@ -347,7 +354,8 @@ impl InodePage {
         }
     }
 
-    /// Adds the inodes of another page, whose slots all come after these (image load).
+    /// Appends the inodes of another page, whose slots must all come after this page's. Used when
+    /// loading an image.
     pub(crate) fn append(&mut self, behind: &Self) {
         assert!(
             behind.present.trailing_zeros() >= 64 - self.present.leading_zeros(),
@@ -368,7 +376,7 @@ impl InodePage {
         self.present |= behind.present;
     }
 
-    /// Makes a record, and stores its shared attributes and its overflow.
+    /// Builds a record, and stores its shared attributes and overflow content in the page.
     fn new_record(&mut self, inode: Inode) -> Record {
         let common = self.intern(Common::of(&inode));
         let (kind, content) = match inode.body {
@@ -390,7 +398,7 @@ impl InodePage {
         }
     }
 
-    /// The index of these attributes. Adds them if they are new.
+    /// Returns the index of these attributes, adding them if they are new.
     fn intern(&mut self, common: Common) -> u8 {
         let known = self.common.iter().rposition(|other| *other == common);
         place(known.unwrap_or_else(|| {
@@ -402,7 +410,7 @@ impl InodePage {
         }))
     }
 
-    /// Drops shared attributes if no inode uses them any more.
+    /// Drops a set of shared attributes if no inode uses it anymore.
     fn release(&mut self, common: u8) {
         if self.records.iter().any(|record| record.common == common) {
             return;
@@ -425,7 +433,7 @@ impl InodePage {
         overflow_at(self.overflow.len() - 1)
     }
 
-    /// Removes the overflow of a record and gives the record another kind and content.
+    /// Removes and returns a record's overflow content, and sets the record's new kind and content.
     fn take_overflow(&mut self, at: usize, kind: Kind, content: PackedBlock) -> Option<Overflow> {
         let from = self.records[at].overflow();
         let record = &mut self.records[at];
@@ -440,7 +448,7 @@ impl InodePage {
         Some(overflow)
     }
 
-    /// Removes an inode. Returns whether there was one.
+    /// Removes the inode in `slot`. Returns whether the slot was occupied.
     pub(crate) fn remove(&mut self, slot: u32) -> bool {
         let Some(at) = self.at(slot) else {
             return false;
@@ -450,7 +458,8 @@ impl InodePage {
         self.present &= !(1 << slot);
         let record = self.records.remove(at);
         self.release(record.common);
-        // Ids are never used again, so a page that has lost most of its inodes will not fill up. Free its memory.
+        // IDs are never reused, so a mostly empty page will not fill up again. Release its spare
+        // capacity.
         let room = self.records.capacity();
         if room > 8 && self.records.len() * 4 <= room {
             self.shrink();
@@ -469,11 +478,12 @@ impl InodePage {
         let at = self.name_at(slot);
         let len = self.names.len();
         if self.names.capacity() < len + name.len() {
-            // Little slack instead of doubling, since names are a quarter of the tree's memory.
+            // Grow in small steps instead of doubling, because names account for a quarter of the
+            // tree's memory.
             self.names.reserve_exact(name.len() + (len / 4).max(256));
         }
         if at == len {
-            // The usual case, a new inode, is much faster this way.
+            // Fast path for the common case of a new inode.
             self.names.extend_from_slice(name);
         } else {
             self.names.splice(at..at, name.iter().copied());
@@ -488,8 +498,8 @@ impl InodePage {
         self.names.drain(at..at + usize::from(len));
     }
 
-    /// Frees unused capacity: a full page never grows again. Copies the buffers, because many allocators free nothing
-    /// when a buffer shrinks in place.
+    /// Releases unused capacity, since a full page never grows again. Copies the buffers, because
+    /// many allocators free nothing when a buffer shrinks in place.
     fn shrink(&mut self) {
         if self.records.capacity() > self.records.len() {
             self.records = self.records.as_slice().into();
@@ -502,7 +512,7 @@ impl InodePage {
         }
     }
 
-    /// All inodes with their slots and names.
+    /// Iterates over all inodes with their slots and names.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, InodeRef<'_>, &str)> {
         let mut from = 0;
         self.inodes().map(move |(slot, inode)| {
@@ -513,7 +523,7 @@ impl InodePage {
         })
     }
 
-    /// All inodes with their slots.
+    /// Iterates over all inodes with their slots.
     pub(crate) fn inodes(&self) -> impl Iterator<Item = (u32, InodeRef<'_>)> {
         (0..PAGE_IDS as u32)
             .filter(|slot| self.present >> slot & 1 == 1)
@@ -521,14 +531,14 @@ impl InodePage {
             .map(|(slot, record)| (slot, InodeRef { page: self, record }))
     }
 
-    /// Heap bytes of the page, including blocks of files. The entries of directories are counted by
-    /// [`Children::heap_bytes`].
+    /// Returns the page's heap usage in bytes, including file blocks. Directory entries are counted
+    /// separately by [`Children::heap_bytes`].
     pub(crate) fn heap_bytes(&self) -> usize {
         let blocks = self.overflow.iter().map(|overflow| match overflow {
             Overflow::Blocks(blocks) => blocks.capacity() * size_of::<Block>(),
             Overflow::Children(_) => 0,
         });
-        // Plus the two counters of its `Arc`.
+        // Include the two reference counts of the page's `Arc`.
         let page = size_of::<Self>() + 2 * size_of::<usize>();
         page + self.records.capacity() * size_of::<Record>()
             + self.names.capacity()
@@ -538,20 +548,20 @@ impl InodePage {
     }
 }
 
-/// A stored name as text.
+/// Converts a stored name to a string.
 pub(crate) fn text(name: &[u8]) -> &str {
     core::str::from_utf8(name).expect("names are stored as UTF-8")
 }
 
-/// Builds pages from inodes in the order of their ids (image load). Its buffers are used again for each page, and each
-/// page gets exactly the memory it needs.
+/// Builds pages from inodes in ID order when loading an image. The builder reuses its buffers, and
+/// each finished page is allocated at exactly the size it needs.
 #[derive(Default)]
 pub(crate) struct PageBuilder {
     page: InodePage,
 }
 
 impl PageBuilder {
-    /// Adds the next inode. Names have at most 255 bytes.
+    /// Adds the next inode. The name must be at most 255 bytes long.
     pub(crate) fn push(&mut self, slot: u32, inode: Inode, name: &[u8]) {
         let page = &mut self.page;
         assert!(page.present >> slot == 0, "inodes come in order");
@@ -563,7 +573,7 @@ impl PageBuilder {
         page.records.push(record);
     }
 
-    /// Takes the finished page and leaves the builder empty. `None` if nothing was added.
+    /// Returns the finished page and resets the builder. Returns `None` if nothing was added.
     pub(crate) fn take(&mut self) -> Option<InodePage> {
         let page = &mut self.page;
         let present = core::mem::take(&mut page.present);

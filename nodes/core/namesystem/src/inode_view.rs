@@ -1,4 +1,4 @@
-//! Inodes in a plain form, for tools that only read a namespace: the offline image viewer.
+//! A plain representation of inodes for read-only tools such as the offline image viewer.
 
 use crate::image::Loaded;
 use crate::inode::FileRef;
@@ -8,63 +8,64 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_types::{Block, BlockId, ClientId, GenerationStamp, InodeId};
 
-/// A file or directory of a [`View`].
+/// A file or directory in a [`View`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct InodeView<'a> {
-    /// Its id.
+    /// The inode ID, which is never reused.
     pub id: InodeId,
-    /// The directory it is in; 0 for the root.
+    /// The ID of the parent directory, or 0 for the root.
     pub parent: InodeId,
-    /// Its name there; empty for the root.
+    /// The name within the parent directory. Empty for the root.
     pub name: &'a str,
     /// Permission bits and the sticky bit.
     pub permission: u16,
-    /// Owner.
+    /// The name of the owning user.
     pub owner: &'a str,
-    /// Group.
+    /// The name of the owning group.
     pub group: &'a str,
-    /// Modification time, in milliseconds since 1970.
+    /// Modification time, in milliseconds since the Unix epoch.
     pub modified_ms: u64,
-    /// Access time, in milliseconds since 1970.
+    /// Access time, in milliseconds since the Unix epoch.
     pub accessed_ms: u64,
-    /// The fields of a file; `None` for a directory.
+    /// The file-specific fields, or `None` for a directory.
     pub file: Option<FileView>,
 }
 
-/// The fields that only a file has.
+/// The fields specific to files.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FileView {
-    /// Number of replicas wanted.
+    /// The replication factor.
     pub replication: u16,
-    /// Bytes per block.
+    /// The block size in bytes.
     pub block_size: u64,
-    /// Its blocks in order.
+    /// The blocks, in file order.
     pub blocks: Vec<Block>,
-    /// The client that has it open for write.
+    /// The lease holder, if the file is open for write.
     pub holder: Option<ClientId>,
 }
 
 impl FileView {
-    /// Its length in bytes. An open file may be longer than the namespace knows.
+    /// Returns the file's length in bytes. An open file may be longer than the length recorded in
+    /// the namespace.
     #[must_use]
     pub fn length(&self) -> u64 {
         self.blocks.iter().map(|block| block.length).sum()
     }
 }
 
-/// The highest ids handed out so far.
+/// The highest IDs allocated so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LastIds {
-    /// Highest inode id.
+    /// Highest inode ID.
     pub inode: InodeId,
-    /// Highest block id.
+    /// Highest block ID.
     pub block: BlockId,
     /// Highest generation stamp.
     pub generation_stamp: GenerationStamp,
 }
 
 impl Loaded {
-    /// A view of the loaded namespace.
+    /// Returns a view of the loaded namespace.
     #[must_use]
     pub fn view(&self) -> View {
         self.state.view()
@@ -72,7 +73,7 @@ impl Loaded {
 }
 
 impl View {
-    /// The highest ids handed out.
+    /// Returns the highest IDs allocated so far.
     #[must_use]
     pub fn last_ids(&self) -> LastIds {
         LastIds {
@@ -82,7 +83,7 @@ impl View {
         }
     }
 
-    /// Number of inodes, without deleted ones that wait for their removal.
+    /// Returns the number of inodes, excluding deleted inodes that have not been reclaimed yet.
     #[must_use]
     pub fn inode_count(&self) -> u64 {
         if self.tree.detached().is_empty() {
@@ -91,7 +92,8 @@ impl View {
         self.inodes().count() as u64
     }
 
-    /// All inodes in the order of their ids, without deleted ones that wait for their removal.
+    /// Iterates over all inodes in ID order, skipping deleted inodes that have not been reclaimed
+    /// yet.
     pub fn inodes(&self) -> impl Iterator<Item = InodeView<'_>> {
         let entries = self.tree.entries();
         let all_there = self.tree.detached().is_empty();
@@ -100,14 +102,15 @@ impl View {
             .map(move |entry| self.inode_view(entry))
     }
 
-    /// The entries of a directory in name order; none if it is not a directory.
+    /// Iterates over a directory's entries in name order. Yields nothing if the inode is not a
+    /// directory.
     pub fn children(&self, directory: InodeId) -> impl Iterator<Item = InodeId> + '_ {
         let here = self.tree.get(directory).into_iter();
         here.flat_map(move |entry| self.tree.children(entry.inode))
             .map(|child| child.id)
     }
 
-    /// The absolute path of an inode.
+    /// Returns the absolute path of an inode.
     #[must_use]
     pub fn path_of(&self, inode: InodeId) -> String {
         self.tree.whole_path_of(inode)

@@ -1,4 +1,4 @@
-//! Leases: who may write which file.
+//! Leases, which track the client that may write each file.
 
 use crate::radix::{Radix, Sparse};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -6,57 +6,58 @@ use alloc::vec::Vec;
 use hadal_blocks::Pipeline;
 use hadal_types::{ClientId, GenerationStamp, InodeId, Tick};
 
-/// The holder of files that the NameNode itself recovers (HDFS's `HDFS_NameNode`).
+/// The lease holder for files that the NameNode is recovering (`HDFS_NameNode` in HDFS).
 pub const NAMENODE_HOLDER: ClientId = ClientId(u128::MAX);
-/// The holder of files whose last block is being truncated. This is the NameNode too, but block recovery must end at
-/// the recorded length. The holder is part of edits and images, so a truncate survives restarts and failovers.
+/// The lease holder for files whose last block is being truncated. It also represents the NameNode,
+/// but tells block recovery to truncate to the recorded length. The holder is stored in edits and
+/// images, so a truncate survives restarts and failovers.
 pub const TRUNCATE_HOLDER: ClientId = ClientId(u128::MAX - 1);
 
-/// Whether a holder is the NameNode itself, not a client.
+/// Returns whether `holder` is the NameNode itself rather than a client.
 pub(crate) fn is_namenode(holder: ClientId) -> bool {
     holder == NAMENODE_HOLDER || holder == TRUNCATE_HOLDER
 }
 
-/// Up to so many clients may renew all their leases at once without having any.
+/// Number of clients without leases whose bulk renewals are tracked before the table is pruned.
 const IDLE_HOLDERS_MAX: usize = 1_000;
 
-/// What edits and images say about an open file.
+/// The state of an open file that is persisted in edits and images.
 #[derive(Clone)]
 pub(crate) struct Lease {
     pub(crate) holder: ClientId,
     /// The pipeline of the last block. Empty unless a writer has that block open.
     pub(crate) pipeline: Pipeline,
-    /// The generation stamp by which the holder names the block that it reopened, if it appends
-    /// without taking a new one. See `ops/kept_stamp.rs`.
+    /// The generation stamp the holder uses to identify a reopened block when it appends without
+    /// requesting a new one. See `ops/kept_stamp.rs`.
     pub(crate) kept_stamp: Option<GenerationStamp>,
 }
 
-/// The leases of all open files, by inode id.
+/// The leases of all open files, keyed by inode ID.
 pub(crate) type OpenFiles = Radix<Sparse<Lease>>;
 
-/// The lease manager. Which file is open and who holds it is part of the namespace (edits, image). When a lease was
-/// last renewed is not: after a failover all leases count as renewed.
+/// The lease manager. Open files and their holders are part of the namespace and are stored in
+/// edits and images. Renewal times are not, so a failover effectively renews every lease.
 ///
-/// Each file has its own lease. In HDFS a client has one for all its files, so a file whose writer is gone stays open
-/// for as long as the same program writes others.
+/// Each file has its own lease. In HDFS, a client has one lease for all its files, so an abandoned
+/// file stays open for as long as the same program keeps writing other files.
 #[derive(Default)]
 pub(crate) struct Leases {
     open: OpenFiles,
-    /// When the lease of each file held by a client was renewed.
+    /// The last renewal time of each lease held by a client.
     renewed: BTreeMap<InodeId, Tick>,
     by_age: BTreeSet<(Tick, InodeId)>,
-    /// Files that the NameNode itself recovers. Their leases do not expire.
+    /// Files that the NameNode is recovering. Their leases do not expire.
     recovering: BTreeSet<InodeId>,
-    /// Clients that renew all their leases at once, and when they last did.
+    /// The time of the last bulk renewal, for clients that renew all their leases in one call.
     holders: BTreeMap<ClientId, Tick>,
-    /// When this NameNode became active. No lease counts as older.
+    /// When this NameNode became active. Every lease is treated as renewed at this time or later.
     promoted: Tick,
     count: u64,
     now: Tick,
 }
 
 impl Leases {
-    /// Sets the time at which leases begin that later edits create.
+    /// Sets the start time for leases created by subsequent edits.
     pub(crate) fn set_now(&mut self, now: Tick) {
         self.now = self.now.max(now);
     }
@@ -71,7 +72,7 @@ impl Leases {
         self.insert(inode, lease);
     }
 
-    /// Opens a file with a lease from an image or a view.
+    /// Inserts an existing lease from an image or a view.
     pub(crate) fn insert(&mut self, inode: InodeId, lease: Lease) {
         let holder = lease.holder;
         assert!(
@@ -87,7 +88,7 @@ impl Leases {
         }
     }
 
-    /// Ends the lease of a file. Returns its holder, if it was open.
+    /// Releases a file's lease. Returns the holder if the file was open.
     pub(crate) fn remove(&mut self, inode: InodeId) -> Option<ClientId> {
         let holder = self.open.remove(inode.0)?.holder;
         self.count -= 1;
@@ -98,12 +99,12 @@ impl Leases {
         Some(holder)
     }
 
-    /// Who holds an open file.
+    /// Returns the lease holder of an open file.
     pub(crate) fn holder(&self, inode: InodeId) -> Option<ClientId> {
         self.open.get(inode.0).map(|lease| lease.holder)
     }
 
-    /// Gives the lease of an open file to another holder.
+    /// Transfers the lease of an open file to another holder.
     pub(crate) fn reassign(&mut self, inode: InodeId, holder: ClientId) {
         let pipeline = self.pipeline(inode);
         self.remove(inode);
@@ -111,7 +112,7 @@ impl Leases {
         self.set_pipeline(inode, pipeline);
     }
 
-    /// The pipeline of an open file's last block.
+    /// Returns the pipeline of an open file's last block.
     pub(crate) fn pipeline(&self, inode: InodeId) -> Pipeline {
         let lease = self.open.get(inode.0).expect("the file is open");
         lease.pipeline.clone()
@@ -136,12 +137,12 @@ impl Leases {
         self.open.insert(inode.0, lease);
     }
 
-    /// Renews the lease of `inode`, if `holder` has it.
+    /// Renews the lease on `inode` if it belongs to `holder`.
     pub(crate) fn renew(&mut self, inode: InodeId, holder: ClientId, now: Tick) {
         if self.holder(inode) != Some(holder) {
             return;
         }
-        // Files that the NameNode recovers have no age.
+        // Files that the NameNode is recovering have no renewal time.
         let Some(renewed) = self.renewed.get_mut(&inode) else {
             return;
         };
@@ -152,19 +153,21 @@ impl Leases {
         }
     }
 
-    /// Renews every lease of `holder`.
+    /// Renews all leases that belong to `holder`.
     pub(crate) fn renew_all_of(&mut self, holder: ClientId, now: Tick) {
         self.holders.insert(holder, now);
         let open = usize::try_from(self.count).unwrap_or(usize::MAX);
         if self.holders.len() > open.saturating_mul(2).saturating_add(IDLE_HOLDERS_MAX) {
-            // Clients make their ids up. Those without a lease need not be remembered: a new lease counts as renewed.
+            // Clients can pick arbitrary IDs, so bound the table. It is safe to forget clients
+            // without a lease, because a new lease starts out renewed.
             let with_lease: BTreeSet<ClientId> = self.open.range(0).map(|it| it.1.holder).collect();
             self.holders.retain(|holder, _| with_lease.contains(holder));
         }
     }
 
-    /// Files whose clients' leases are older than `limit_ms`, oldest first, out of the `most` oldest leases. Also returns
-    /// whether others should be looked at soon: these were found renewed, because their clients renew all leases at once.
+    /// Checks the `most` oldest client leases and returns the files whose leases are older than
+    /// `limit_ms`, oldest first. Also returns whether the caller should check again soon, because
+    /// some of the checked leases turned out to have been renewed in bulk.
     pub(crate) fn expired(
         &mut self,
         now: Tick,
@@ -180,7 +183,7 @@ impl Leases {
             if self.is_old(later, now, limit_ms) {
                 expired.push(inode);
             } else {
-                // So that it is not in the way at every turn.
+                // Requeue the lease so that later checks do not keep finding it first.
                 self.by_age.remove(&(renewed, inode));
                 self.by_age.insert((later, inode));
                 self.renewed.insert(inode, later);
@@ -192,19 +195,19 @@ impl Leases {
         (expired, more)
     }
 
-    /// This NameNode becomes active: all leases count as renewed now. While there was no active one, nobody could
-    /// renew.
+    /// Renews all leases when this NameNode becomes active. Clients could not renew them while no
+    /// NameNode was active.
     pub(crate) fn renew_all(&mut self, now: Tick) {
         self.promoted = now;
     }
 
-    /// Whether a file's lease is older than `limit_ms`. Also `true` if it has none.
+    /// Returns whether a file's lease is older than `limit_ms`, or `true` if the file has no lease.
     pub(crate) fn is_expired(&self, inode: InodeId, now: Tick, limit_ms: u64) -> bool {
         let renewed = self.renewed.get(&inode);
         renewed.is_none_or(|renewed| self.is_old(self.last_renewal(*renewed, inode), now, limit_ms))
     }
 
-    /// When a lease was last renewed, by itself or together with all others of its holder.
+    /// Returns when a lease was last renewed, either individually or by its holder's bulk renewal.
     fn last_renewal(&self, renewed: Tick, inode: InodeId) -> Tick {
         let holder = self.holder(inode);
         let with_others = holder.and_then(|holder| self.holders.get(&holder));
@@ -215,17 +218,17 @@ impl Leases {
         now.ms_since(renewed.max(self.promoted)) > limit_ms
     }
 
-    /// Files that the NameNode itself recovers.
+    /// Iterates over the files that the NameNode is recovering.
     pub(crate) fn recovering(&self) -> impl Iterator<Item = InodeId> + '_ {
         self.recovering.iter().copied()
     }
 
-    /// How many files the NameNode itself recovers.
+    /// Returns the number of files that the NameNode is recovering.
     pub(crate) fn recovering_count(&self) -> u64 {
         self.recovering.len() as u64
     }
 
-    /// Open files in the order of their inode ids, starting with `inode`.
+    /// Iterates over open files in inode ID order, starting at `inode`.
     pub(crate) fn open_from(
         &self,
         inode: InodeId,
@@ -235,12 +238,12 @@ impl Leases {
             .map(|(inode, lease)| (InodeId(inode), lease.holder))
     }
 
-    /// Number of open files.
+    /// Returns the number of open files.
     pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
-    /// A view of the open files.
+    /// Returns a snapshot of the open files.
     pub(crate) fn view(&self) -> OpenFiles {
         self.open.clone()
     }
@@ -282,7 +285,8 @@ mod tests {
         leases.renew_all_of(A, Tick::from_ms(500));
         let now = Tick::from_ms(560);
         assert!(!leases.is_expired(ONE, now, 60));
-        // One at a time: the first one was renewed, so the other is looked at soon.
+        // Check one lease at a time. The first was renewed in bulk, so the caller is told to check
+        // again soon.
         assert_eq!(leases.expired(now, 60, 1), (Vec::new(), true));
         assert_eq!(leases.expired(now, 60, 1), (Vec::from([TWO]), false));
         let later = Tick::from_ms(600);
@@ -306,14 +310,14 @@ mod tests {
     fn files_that_the_namenode_recovers_do_not_expire() {
         let mut leases = Leases::default();
         leases.add(ONE, NAMENODE_HOLDER);
-        // Nobody holds these leases, whatever a client calls itself.
+        // A client cannot renew these leases, even if it claims the NameNode's ID.
         leases.renew(ONE, NAMENODE_HOLDER, Tick::from_ms(500));
         leases.add(TWO, A);
         assert_eq!(leases.expired(Tick::from_ms(100), 1, 10).0, [TWO]);
         assert_eq!(leases.recovering().collect::<Vec<_>>(), [ONE]);
     }
 
-    /// Nobody could renew a lease while there was no active NameNode.
+    /// Clients could not renew their leases while no NameNode was active.
     #[test]
     fn all_leases_are_renewed_at_promotion() {
         let mut leases = Leases::default();

@@ -4,28 +4,28 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use hadal_types::{InodeId, Tick};
 
-/// Shortest wait between two attempts to recover a file (ms). Each further attempt waits twice as long, up to
-/// [`RETRY_MAX_MS`], so that many files that cannot be recovered cost little. The block manager refuses to run two
-/// recoveries of one block at a time.
+/// Minimum delay between attempts to recover a file, in milliseconds. The delay doubles with each
+/// attempt, up to [`RETRY_MAX_MS`], which keeps unrecoverable files cheap even if there are many.
+/// The block manager rejects concurrent recoveries of the same block.
 const RETRY_MS: u64 = 10_000;
 
-/// Longest wait between two attempts (ms).
+/// Maximum delay between attempts, in milliseconds.
 const RETRY_MAX_MS: u64 = 300_000;
 
-/// Most files under recovery that the lease monitor looks at in one turn.
+/// Maximum number of files under recovery that the lease monitor checks per run.
 const FILES_PER_TURN: usize = 10_000;
 
-/// The attempts to recover one file.
+/// The retry state for recovering one file.
 #[derive(Clone, Copy, Debug)]
 struct Attempts {
-    /// The lease monitor makes no attempt before this.
+    /// The earliest time for the lease monitor's next attempt.
     next: Tick,
-    /// Attempts that did not close the file.
+    /// Number of attempts that did not close the file.
     failed: u32,
 }
 
 impl Attempts {
-    /// No attempt yet.
+    /// Creates the state for a file with no attempts so far.
     fn new(now: Tick) -> Self {
         Self {
             next: now,
@@ -74,8 +74,8 @@ impl LeaseMonitor {
         self.next_check = Tick::NEVER;
     }
 
-    /// Returns up to `limit` files whose next attempt is due. If very many files are waiting, each call
-    /// examines only some of them and the next call continues from there.
+    /// Returns up to `limit` files whose next attempt is due. If very many files are waiting, each
+    /// call examines only some of them and the next call continues from there.
     pub(crate) fn due(&mut self, now: Tick, limit: usize) -> Vec<InodeId> {
         let from = self.cursor;
         let files = self.files.range(from..).chain(self.files.range(..from));

@@ -1,29 +1,32 @@
-//! The namespace of a NameNode: inodes, leases, edits, retry cache and commit barrier. It has no clock, no socket and
-//! no file. `README.md` in this crate explains the rules.
+//! The NameNode's namespace: inodes, leases, edits, the retry cache and the commit barrier. This
+//! crate never touches clocks, sockets or files. Its `README.md` explains the rules.
 //!
-//! # How a driver uses it
+//! # Driving the namespace
 //!
-//! 1. Start-up: [`Namesystem::format`], or [`ImageLoader`] and [`Namesystem::load`]. Then [`Namesystem::replay`] for
-//!    each committed edit, and [`Namesystem::start`]. From then on it is a standby, which goes on with
-//!    [`Namesystem::replay`].
-//! 2. Promotion: claim the epoch, recover the end of the journal, replay it, then call [`Namesystem::become_active`].
-//! 3. Calls come in with the current time ([`Namesystem::handle_client`] and its siblings). Timers fire through
-//!    [`Namesystem::handle_timeout`] at [`Namesystem::poll_timeout`]. After a burst of calls the driver carries out
-//!    what [`Namesystem::poll_output`] yields, until it yields nothing: one batch of edits for the journal, and the
-//!    replies that may leave. Long walks over the tree run on another core: [`Namesystem::poll_walk`], [`Walk::step`],
+//! 1. At startup, call [`Namesystem::format`], or use [`ImageLoader`] and [`Namesystem::load`].
+//!    Then call [`Namesystem::replay`] for each committed edit, followed by [`Namesystem::start`].
+//!    The NameNode is now a standby, and follows the journal through [`Namesystem::replay`].
+//! 2. To become active, claim an epoch, recover and replay the tail of the journal, and call
+//!    [`Namesystem::become_active`].
+//! 3. Pass in each call along with the current time ([`Namesystem::handle_client`] and related
+//!    methods). Call [`Namesystem::handle_timeout`] at the time returned by
+//!    [`Namesystem::poll_timeout`]. After a burst of calls, drain [`Namesystem::poll_output`],
+//!    which yields one batch of edits for the journal and any replies that are ready to send. Run
+//!    long tree walks on another core, using [`Namesystem::poll_walk`], [`Walk::step`] and
 //!    [`Namesystem::handle_walked`].
-//! 4. [`Namesystem::handle_committed`] reports progress of the journal and releases the replies that wait for it. While no majority
-//!    of JournalNodes answers, [`Namesystem::read_committed`] answers reads.
-//! 5. [`Namesystem::become_standby`] is allowed at any time. If it returns `true`, drop the namespace and load it again
-//!    from image and journal.
-//! 6. Checkpoints: [`Namesystem::view`] and [`ImageSource`], on any thread. Then [`LocationSource`], one chunk at a
-//!    time.
+//! 4. Report journal progress with [`Namesystem::handle_committed`], which releases the replies
+//!    waiting for those edits. Without a JournalNode quorum, serve reads with
+//!    [`Namesystem::read_committed`].
+//! 5. [`Namesystem::become_standby`] may be called at any time. If it returns `true`, drop the
+//!    namespace and reload it from the image and the journal.
+//! 6. To write a checkpoint, take a [`Namesystem::view`] and run [`ImageSource`] on any thread.
+//!    Then run [`LocationSource`] one chunk at a time.
 //!
-//! Every mutation is one [`hadal_proto::edit::Edit`]. Active, standby and replay apply edits with the same function,
-//! and nothing else changes the tree.
+//! Every mutation is a single [`hadal_proto::edit::Edit`]. The active, the standby and startup
+//! replay all apply edits with the same function, and nothing else modifies the tree.
 //!
-//! Operations check their arguments in HDFS's order and fail with HDFS's messages, because programs
-//! match on both. `CHANGELOG.md` lists the deliberate differences.
+//! Operations check their arguments in the same order as HDFS and fail with the same messages,
+//! because applications depend on both. `CHANGELOG.md` lists the deliberate differences.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

@@ -1,4 +1,4 @@
-//! [`Namesystem`]: how it begins, what is read from it, its timers, and the edits that it makes.
+//! [`Namesystem`] and its startup, accessors, timers and edit path.
 
 mod calls;
 mod role;
@@ -30,8 +30,8 @@ use hadal_blocks::{BlockConfig, BlockEvent, BlockManager, Helpers, HostLists, So
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_types::{BlockId, CallId, ClientId, Epoch, HaState, InodeId, Planted, Tick, TxId};
 
-/// The namespace of one NameNode: tree, leases, retry cache, edits and commit barrier, with the block manager
-/// underneath. The crate's documentation shows how a driver uses it.
+/// A NameNode's namespace: the tree, leases, retry cache, edits and commit barrier, layered on the
+/// block manager. See the crate documentation for how to drive it.
 pub struct Namesystem {
     pub(crate) config: NamesystemConfig,
     pub(crate) state: State,
@@ -43,26 +43,27 @@ pub struct Namesystem {
     pub(crate) lease_monitor: LeaseMonitor,
     pub(crate) held_recoveries: HeldRecoveries,
     pub(crate) upgrade: UpgradeProgress,
-    /// Used while standby or observer.
+    /// Used only on a standby or observer.
     pub(crate) standby_reads: StandbyReads,
-    /// Effects of the edit that is being applied. Empty in between; it keeps its memory for the next edit.
+    /// Effects of the edit being applied. The buffer is emptied after each edit and reused.
     effects: Vec<Effect>,
     has_caught_up: bool,
     pub(crate) active_hint: String,
     pub(crate) last_checkpoint: TxId,
-    /// Only while active and configured [`NamesystemConfig::alone`].
+    /// Set only while this NameNode is active and [`NamesystemConfig::alone`] is true.
     committed_view: Option<CommittedView>,
     pub(crate) walks: Walks,
-    /// The last `Reclaim` edit made here.
+    /// The txid of the last `Reclaim` edit this NameNode wrote.
     pub(crate) reclaimed: TxId,
-    /// The next `Reclaim` edit is made no sooner than this.
+    /// The earliest time for the next `Reclaim` edit.
     pub(crate) next_reclaim: Tick,
 }
 
-/// Life cycle: format, image, journal.
+/// Lifecycle: formatting, image loading and journal replay.
 impl Namesystem {
-    /// A freshly formatted namespace at txid 0: just a root directory owned by the superuser. It is the same on every
-    /// NameNode of the namespace, because its times are those of the format. `seed` drives block placement.
+    /// Creates a freshly formatted namespace at txid 0, containing only a root directory owned by
+    /// the superuser. The root's timestamps are set to the format time, so the result is identical
+    /// on every NameNode. `seed` drives block placement.
     #[must_use]
     pub fn format(config: NamesystemConfig, blocks: BlockConfig, seed: u64) -> Self {
         let tree = Tree::with_root(
@@ -82,7 +83,7 @@ impl Namesystem {
         Self::with_state(config, blocks, seed, state)
     }
 
-    /// The namespace that an image holds.
+    /// Creates a namespace from a loaded image.
     #[must_use]
     pub fn load(config: NamesystemConfig, blocks: BlockConfig, seed: u64, image: Loaded) -> Self {
         let mut namesystem = Self::with_state(config, blocks, seed, image.state);
@@ -96,15 +97,15 @@ impl Namesystem {
         namesystem
     }
 
-    /// The rest of the work of [`Self::load`] on the block map, in pieces that may run on any thread. Each piece taken
-    /// must come back through [`Self::handle_sorted`] before anything else is called. Taking them is optional: [`Self::start`]
-    /// does what is left.
+    /// Returns the block map work left over from [`Self::load`], in pieces that can run on any
+    /// thread. Every piece must be passed back to [`Self::handle_sorted`] before any other method
+    /// is called. This step is optional, because [`Self::start`] finishes any remaining work.
     #[must_use]
     pub fn take_sorting(&mut self) -> Vec<Sorting> {
         self.blocks.take_sorting()
     }
 
-    /// Takes back a finished piece of [`Self::take_sorting`].
+    /// Accepts a completed piece of work from [`Self::take_sorting`].
     pub fn handle_sorted(&mut self, sorted: Sorted) {
         self.blocks.handle_sorted(sorted);
     }
@@ -139,13 +140,14 @@ impl Namesystem {
         namesystem
     }
 
-    /// Image and committed journal are loaded: the same as [`Self::begin`] and [`Self::handle_caught_up`].
+    /// Starts the namespace once the image and all committed edits are loaded. Equivalent to
+    /// [`Self::begin`] followed by [`Self::handle_caught_up`].
     pub fn start(&mut self, now: Tick) {
         self.begin(now);
         self.handle_caught_up(now);
     }
 
-    /// The image is loaded. From now on this is a standby, and DataNodes may report.
+    /// Enters the standby state once the image is loaded. DataNodes may report from this point on.
     pub fn begin(&mut self, now: Tick) {
         self.ha = HaState::Standby;
         self.blocks.become_standby(now, self.ha);
@@ -154,7 +156,7 @@ impl Namesystem {
         self.drain_block_events();
     }
 
-    /// Tells the block manager the pipelines of the files that are open in the image.
+    /// Passes the pipelines of the image's open files to the block manager.
     fn load_pipelines(&mut self) {
         for (inode, lease) in self.state.leases.view().range(0) {
             let file = self.state.tree.inode(inode).and_then(|inode| inode.file());
@@ -166,24 +168,26 @@ impl Namesystem {
         }
     }
 
-    /// Every edit that was committed when this NameNode started is applied, so the number of blocks is known and safe
-    /// mode can count. To be called once; [`Self::become_active`] implies it.
+    /// Records that every edit committed before this NameNode started has been applied. The block
+    /// total is now known, so safe mode can start counting. Call this only once.
+    /// [`Self::become_active`] has the same effect.
     pub fn handle_caught_up(&mut self, now: Tick) {
         self.has_caught_up = true;
         self.count_blocks(now);
     }
 
-    /// Has safe mode count the blocks known so far, although edits may be missing.
+    /// Makes safe mode start counting the blocks known so far, even though edits may be missing.
     pub fn count_blocks(&mut self, now: Tick) {
         self.blocks.start_counting(now);
         self.drain_block_events();
     }
 
-    /// Applies a committed edit from the journal: at start-up, as a standby, and right before a promotion.
+    /// Applies a committed edit from the journal. Used at startup, on a standby, and just before
+    /// becoming active.
     ///
     /// # Panics
-    /// If `txid` does not follow the last one applied, if this NameNode is active, or if the edit does not fit the
-    /// state.
+    /// Panics if `txid` does not follow the last applied txid, if this NameNode is active, or if
+    /// the edit is inconsistent with the current state.
     pub fn replay(&mut self, now: Tick, txid: TxId, edit: &Edit) {
         assert!(
             self.ha != HaState::Active,
@@ -206,7 +210,7 @@ impl Namesystem {
         self.answer_standby_reads(now);
     }
 
-    /// Undoes parts of a replayed edit if the simulator planted that fault.
+    /// Undoes parts of a replayed edit if the simulator planted the corresponding fault.
     fn apply_planted_faults(&mut self, edit: &Edit) {
         if Planted::ForgetRetriesOnReplay.is_on() {
             self.state.retry =
@@ -240,20 +244,20 @@ impl Namesystem {
         );
     }
 
-    /// Sets the operator's include and exclude lists (start, `dfsadmin -refreshNodes`). Every role takes them, so that
-    /// a new active NameNode goes on with the same lists.
+    /// Sets the include and exclude lists, at startup or on `dfsadmin -refreshNodes`. NameNodes
+    /// accept the lists in every HA state, so that a newly active NameNode already has them.
     pub fn set_hosts(&mut self, now: Tick, hosts: HostLists) {
         self.blocks.set_hosts(now, hosts);
         self.drain_block_events();
     }
 
-    /// Notes that an image of `txid` is published on this NameNode's disk.
+    /// Records that an image at `txid` has been published on this NameNode's disk.
     pub fn set_last_checkpoint(&mut self, txid: TxId) {
         self.last_checkpoint = self.last_checkpoint.max(txid);
     }
 }
 
-/// The edit as it is replayed: unchanged, unless the simulator planted a fault.
+/// Returns the edit to replay, which is unchanged unless the simulator planted a fault.
 fn planted_replay(edit: &Edit) -> Cow<'_, Edit> {
     match edit.op {
         EditOp::SetPermission { .. }
@@ -271,88 +275,89 @@ fn planted_replay(edit: &Edit) -> Cow<'_, Edit> {
 
 /// Getters.
 impl Namesystem {
-    /// The settings.
+    /// Returns the settings this namespace was created with.
     #[must_use]
     pub fn config(&self) -> &NamesystemConfig {
         &self.config
     }
 
-    /// The current role.
+    /// Returns the current HA state.
     #[must_use]
     pub fn state(&self) -> HaState {
         self.ha
     }
 
-    /// The epoch it writes in; zero when not active.
+    /// Returns the epoch this NameNode writes in, or zero if it is not active.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// The last edit applied here.
+    /// Returns the txid of the last edit applied locally.
     #[must_use]
     pub fn applied(&self) -> TxId {
         self.state.counters.txid
     }
 
-    /// The last edit known to be on a majority of JournalNodes.
+    /// Returns the txid of the last edit known to be on a majority of JournalNodes.
     #[must_use]
     pub fn committed(&self) -> TxId {
         self.barrier.committed()
     }
 
-    /// Whether every edit that was committed when this NameNode started is applied. Before that an image would lack
-    /// some.
+    /// Returns whether every edit committed before this NameNode started has been applied. An image
+    /// saved earlier than that would be missing edits.
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
         self.has_caught_up
     }
 
-    /// The newest image known here.
+    /// Returns the txid of the newest known image.
     #[must_use]
     pub fn last_checkpoint(&self) -> TxId {
         self.last_checkpoint
     }
 
-    /// Number of replies that wait behind the commit barrier, here or at the driver.
+    /// Returns the number of replies waiting for a commit, including those held by the driver.
     #[must_use]
     pub fn awaiting_commit(&self) -> usize {
         self.barrier.awaiting_commit()
     }
 
-    /// Whether something here waits for a commit. If so, the driver must be woken for each one. If not, it may report commits
-    /// together, before its next call.
+    /// Returns whether the namespace is waiting for a commit. If so, the driver must wake up for
+    /// every commit. Otherwise, it may batch commits and report them before its next call.
     #[must_use]
     pub fn waits_for_commits(&self) -> bool {
         let awaited = self.reclaimed.max(self.upgrade.last_edit);
         self.barrier.holds_answers() || self.needs_higher_epoch() || self.committed() < awaited
     }
 
-    /// Start-up or manual safe mode is on.
+    /// Returns whether startup or manual safe mode is on.
     #[must_use]
     pub fn in_safe_mode(&self) -> bool {
         self.blocks.in_safe_mode()
     }
 
-    /// The block manager, to read from.
+    /// Returns a read-only reference to the block manager.
     #[must_use]
     pub fn blocks(&self) -> &BlockManager {
         &self.blocks
     }
 
-    /// From now on these threads help with large block reports.
+    /// Sets the helper threads used to process large block reports.
     pub fn set_helpers(&mut self, helpers: Arc<dyn Helpers>) {
         self.blocks.set_helpers(helpers);
     }
 
-    /// Owner, group and permission bits of a path, whoever asks; `None` if there is nothing.
+    /// Returns the owner, group and permission bits of a path, without any permission checks.
+    /// Returns `None` if the path does not exist.
     #[must_use]
     pub fn ownership(&self, path: &str) -> Option<(&str, &str, u16)> {
         let target = Resolved::unchecked(&self.state.tree, path).ok()?.target()?;
         self.ownership_of(target.id)
     }
 
-    /// As [`Self::ownership`], of an inode.
+    /// Like [`Self::ownership`], but looks up an inode by ID.
     #[must_use]
     pub fn ownership_of(&self, inode: InodeId) -> Option<(&str, &str, u16)> {
         let tree = &self.state.tree;
@@ -361,24 +366,25 @@ impl Namesystem {
         Some((owner, group, inode.permission()))
     }
 
-    /// The inode that was made last.
+    /// Returns the ID of the most recently created inode.
     #[must_use]
     pub fn newest_inode(&self) -> InodeId {
         self.state.counters.inode
     }
 
-    /// A point-in-time view for a checkpoint or a digest. It is cheap, and another thread can read it. On an active
-    /// NameNode it may hold uncommitted edits: write no image of it before [`Self::committed`] has reached
-    /// [`View::txid`].
+    /// Returns a point-in-time view for a checkpoint or digest. Views are cheap to take and can be
+    /// read on another thread. On an active NameNode, the view may include uncommitted edits, so do
+    /// not write an image from it until [`Self::committed`] reaches [`View::txid`].
     #[must_use]
     pub fn view(&self) -> View {
         self.state.view()
     }
 }
 
-/// Timers, and what is to be done.
+/// Timers and outputs.
 impl Namesystem {
-    /// Everything up to `txid` is on a majority of JournalNodes: releases the replies that waited for it.
+    /// Records that all edits up to `txid` are on a majority of JournalNodes, and releases the
+    /// replies that were waiting for them.
     pub fn handle_committed(&mut self, txid: TxId) {
         assert!(txid <= self.applied(), "only applied edits are committed");
         self.barrier.commit(txid);
@@ -387,7 +393,7 @@ impl Namesystem {
         }
     }
 
-    /// Runs the timers. To be called at the time that [`Self::poll_timeout`] names.
+    /// Runs expired timers. Call this at the time returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Tick, wall_ms: u64) {
         self.state.leases.set_now(now);
         if self.blocks.poll_timeout().is_some_and(|at| at <= now) {
@@ -405,7 +411,7 @@ impl Namesystem {
         self.drain_block_events();
     }
 
-    /// The latest time for the next [`Self::handle_timeout`].
+    /// Returns the deadline for the next call to [`Self::handle_timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Tick> {
         let leases = Some(self.lease_monitor.next_check).filter(|at| *at < Tick::NEVER);
@@ -421,7 +427,8 @@ impl Namesystem {
         .min()
     }
 
-    /// The next thing to do, if any. Edits come before the replies that depend on them.
+    /// Returns the next output for the driver, if any. Edits come before the replies that depend on
+    /// them.
     pub fn poll_output(&mut self) -> Option<Output> {
         let output = self.barrier.poll();
         if let Some(Output::Edits { first, records }) = &output
@@ -433,10 +440,10 @@ impl Namesystem {
     }
 }
 
-/// Edits made here.
+/// Writing edits.
 impl Namesystem {
-    /// Applies an edit that a client's call makes, and queues it for the journal. The retry cache knows the call's
-    /// outcome from here on.
+    /// Applies an edit on behalf of a client and queues it for the journal. Also records the call's
+    /// outcome in the retry cache.
     pub(crate) fn edit(&mut self, context: Context<'_>, op: EditOp) -> TxId {
         self.apply_edit(Edit {
             time_ms: context.wall_ms,
@@ -446,7 +453,7 @@ impl Namesystem {
         })
     }
 
-    /// Applies an edit that the NameNode makes by itself, and queues it for the journal.
+    /// Applies an edit initiated by the NameNode and queues it for the journal.
     pub(crate) fn own_edit(&mut self, wall_ms: u64, op: EditOp) -> TxId {
         self.apply_edit(Edit {
             time_ms: wall_ms,
@@ -479,7 +486,8 @@ impl Namesystem {
 
     fn drain_block_events(&mut self) {
         while let Some(event) = self.blocks.poll_event() {
-            // If a recovery was waiting for this, the lease monitor resumes it at its next turn.
+            // If a recovery was waiting for this event, the lease monitor resumes it on its next
+            // run.
             match &event {
                 BlockEvent::Completed { inode, .. } => {
                     self.lease_monitor.wake(*inode);

@@ -1,5 +1,5 @@
-//! The operations of ClientProtocol. Each one checks its arguments and the caller's rights, builds edits, and lets
-//! [`crate::Namesystem`] apply them.
+//! The ClientProtocol operations. Each one validates its arguments, checks the caller's
+//! permissions, and builds edits for [`crate::Namesystem`] to apply.
 
 mod acl;
 mod admin;
@@ -38,11 +38,13 @@ use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{BlockId, InodeId};
 use read::OpenFiles;
 
-/// Most DataNodes that a call may name. Placement compares them with all that there are.
+/// Maximum number of DataNodes a call may list. Placement compares each one against every DataNode
+/// in the cluster.
 const NAMED_DATANODES_MAX: usize = 2_000;
 
 impl Namesystem {
-    /// Answers a call, or begins to: large directories are walked elsewhere ([`crate::walks`]).
+    /// Executes a call, or returns it unfinished if it has to walk a large subtree on another core
+    /// ([`crate::walks`]).
     pub(crate) fn begin_call(
         &mut self,
         context: Context<'_>,
@@ -276,7 +278,8 @@ impl Namesystem {
                 self.checker(context.caller).superuser()?;
                 Ok(Response::Done)
             }
-            // The client wants only the reply's txid, and that leaves behind the barrier.
+            // The client only needs the reply's txid, and the barrier holds the reply until that
+            // txid is committed.
             Request::Msync => Ok(Response::Done),
             Request::GetServiceState => unreachable!("answered before, in every state"),
             Request::GetContentSummary { .. }
@@ -286,10 +289,12 @@ impl Namesystem {
         }
     }
 
-    /// Answers a repeated call as it was answered the first time. `time_ms` is the time of its edit.
+    /// Rebuilds the original response for a retried call. `time_ms` is the timestamp of the call's
+    /// edit.
     ///
-    /// Answers with a block get a new block token. So the caller must still be the writer of that block: the file may have another
-    /// one by now, and nothing but the id says that the request is the same.
+    /// A response that contains a block gets a new block token, so the caller must still be that
+    /// block's writer. The file may have a different writer by now, and the call ID is the only
+    /// evidence that this is the same request.
     pub(crate) fn repeat(
         &mut self,
         context: Context<'_>,
@@ -332,12 +337,12 @@ impl Namesystem {
         }
     }
 
-    /// The id of the next inode.
+    /// Returns the next inode ID to allocate.
     pub(crate) fn next_inode(&self) -> InodeId {
         InodeId(self.state.counters.inode.0 + 1)
     }
 
-    /// The id of the next block.
+    /// Returns the next block ID to allocate.
     pub(crate) fn next_block(&self) -> BlockId {
         BlockId(self.state.counters.block.0 + 1)
     }
@@ -363,7 +368,7 @@ fn check_datanode_lists(request: &Request) -> Result<(), Fault> {
     Ok(())
 }
 
-/// A new file's status, from what its edit says.
+/// Builds a new file's status from its create edit.
 pub(crate) fn created_status(time_ms: u64, file: CreatedFile) -> FileStatus {
     FileStatus {
         name: file.name,
@@ -390,17 +395,17 @@ pub(crate) fn unsupported(what: &str) -> Fault {
     )
 }
 
-/// An argument that HDFS refuses with Java's `IllegalArgumentException`.
+/// Builds the fault for an argument that HDFS rejects with Java's `IllegalArgumentException`.
 pub(crate) fn invalid(message: String) -> Fault {
     Fault::new(FaultClass::InvalidArgument, message)
 }
 
-/// An argument that HDFS refuses with `HadoopIllegalArgumentException`.
+/// Builds the fault for an argument that HDFS rejects with `HadoopIllegalArgumentException`.
 fn illegal(message: String) -> Fault {
     invalid(message).thrown_as(JavaException::HadoopIllegalArgument)
 }
 
-/// An argument that HDFS refuses with a plain `IOException`.
+/// Builds the fault for an argument that HDFS rejects with a plain `IOException`.
 fn refused(message: String) -> Fault {
     invalid(message).thrown_as(JavaException::Io)
 }

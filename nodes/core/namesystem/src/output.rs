@@ -1,4 +1,4 @@
-//! What the namesystem asks its driver to do.
+//! Actions that the namesystem asks its driver to perform.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -7,84 +7,88 @@ use hadal_blocks::BlockEvent;
 use hadal_proto::{Fault, admin, client, datanode};
 use hadal_types::{BlockId, ClientId, GenerationStamp, InodeId, TxId};
 
-/// One thing to do. The driver must hand outputs on in their order: edits come before the replies that depend on them.
+/// An action for the driver. The driver must process outputs in order, because edits come before
+/// the replies that depend on them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Output {
-    /// Hand these edits to the journal writer. They are already applied here. Everything made since the last poll is
-    /// one batch (group commit).
+    /// Send these edits, which have already been applied locally, to the journal writer. All edits
+    /// since the last poll form one batch (group commit).
     Edits {
-        /// Txid of the first record; the others follow without gaps.
+        /// The txid of the first record. The rest follow without gaps.
         first: TxId,
-        /// The encoded edits, slices of one buffer.
+        /// The encoded edits, which are slices of a single buffer.
         records: Vec<Bytes>,
     },
-    /// Finish the journal segment and start the next one. The last edit of the old segment was in the batch before.
+    /// Finalize the current journal segment and start the next one. The preceding batch contained
+    /// the old segment's last edit.
     RollSegment {
-        /// First txid of the next segment.
+        /// The first txid of the next segment.
         next: TxId,
     },
-    /// Answer the request of this ticket.
+    /// Send the reply to a request.
     Reply {
-        /// The ticket that its request came with.
+        /// The ticket that was passed in with the request.
         ticket: u64,
-        /// The answer.
+        /// The response or fault to send.
         answer: Answer,
-        /// The answer must not leave before this edit is committed. Zero, unless the driver holds answers back itself:
-        /// see [`crate::Namesystem::let_driver_hold_answers`].
+        /// The txid that must be committed before the reply is sent. Always zero unless the driver
+        /// holds back replies itself (see [`crate::Namesystem::let_driver_hold_answers`]).
         after: TxId,
     },
-    /// For logs and metrics.
+    /// Report an event to the logs and metrics.
     Event(Event),
 }
 
-/// An answer to one request, in the protocol of that request.
+/// The reply to a request, in that request's protocol.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
-    /// To [`crate::Namesystem::handle_client`].
+    /// The reply to a [`crate::Namesystem::handle_client`] call.
     Client(Result<client::Reply, Fault>),
-    /// To [`crate::Namesystem::handle_datanode`].
+    /// The reply to a [`crate::Namesystem::handle_datanode`] call.
     Datanode(Result<datanode::Response, Fault>),
-    /// To [`crate::Namesystem::handle_admin`].
+    /// The reply to a [`crate::Namesystem::handle_admin`] call.
     Admin(Result<admin::Response, Fault>),
 }
 
-/// Something worth a log line or a metric.
+/// An event to log or count in a metric.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// Lease recovery of a file began: its lease had expired, or somebody asked for it.
+    /// Lease recovery started for a file, either because the lease expired or because a client
+    /// requested it.
     LeaseRecoveryStarted {
-        /// The file.
+        /// The file being recovered.
         inode: InodeId,
-        /// Who held the lease.
+        /// The previous lease holder.
         holder: ClientId,
-        /// The block under recovery and its recovery id; `None` if the file could be closed at once.
+        /// The block under recovery and its recovery ID, or `None` if the file could be closed
+        /// immediately.
         block: Option<(BlockId, GenerationStamp)>,
     },
-    /// A file was closed by lease recovery.
+    /// Lease recovery closed a file.
     LeaseRecovered {
-        /// The file.
+        /// The file that was closed.
         inode: InodeId,
     },
-    /// A DataNode reported an error for the operator to see.
+    /// A DataNode reported an error that the operator should see.
     DatanodeError {
-        /// Its name.
+        /// The name of the reporting DataNode.
         name: String,
-        /// Its message.
+        /// The error text, as sent by the DataNode.
         message: String,
     },
-    /// DataNodes have replicas whose ids were never given out. Any client can have made them, because there are no block
-    /// tokens. New ids go on above them.
+    /// DataNodes have replicas with IDs that were never allocated. Block tokens are disabled, so
+    /// any client could have created them. New IDs are allocated above the reported ones.
     InventedReplicas {
-        /// The highest id.
+        /// The highest reported block ID.
         block: BlockId,
-        /// The highest generation stamp.
+        /// The highest reported generation stamp.
         generation_stamp: GenerationStamp,
     },
-    /// An event of the block manager.
+    /// An event from the block manager.
     Block(BlockEvent),
-    /// Calls were answered with a retriable error because this NameNode lost the active role.
+    /// Pending calls failed with a retriable error because this NameNode is no longer active.
     RepliesFailed {
-        /// How many.
+        /// Number of calls that failed.
         count: usize,
     },
 }

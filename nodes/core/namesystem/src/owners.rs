@@ -1,10 +1,11 @@
-//! Owner and group names, each pair stored once.
+//! Interned owner and group names.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The table of (owner, group) pairs. Pairs are never dropped: there are hardly more of them than users.
+/// The table of (owner, group) pairs. Pairs are never removed, since there are barely more pairs
+/// than users.
 #[derive(Clone, Default)]
 pub(crate) struct Owners {
     pairs: Vec<(String, String)>,
@@ -12,7 +13,7 @@ pub(crate) struct Owners {
 }
 
 impl Owners {
-    /// The number of a pair, if the table has it.
+    /// Returns the number assigned to a pair, if it is in the table.
     pub(crate) fn find(&self, owner: &str, group: &str) -> Option<u32> {
         self.index.get(owner)?.get(group).copied()
     }
@@ -28,13 +29,13 @@ impl Owners {
         number
     }
 
-    /// Owner and group of that number.
+    /// Returns the owner and group with the given number.
     pub(crate) fn get(&self, number: u32) -> Option<(&str, &str)> {
         let (owner, group) = self.pairs.get(number as usize)?;
         Some((owner, group))
     }
 
-    /// All pairs in the order of their numbers.
+    /// Returns all pairs, ordered by number.
     pub(crate) fn pairs(&self) -> &[(String, String)] {
         &self.pairs
     }

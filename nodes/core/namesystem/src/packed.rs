@@ -1,8 +1,9 @@
-//! A compact form of blocks: most files have one block, and there are very many files.
+//! A compact block representation. It matters because there are very many files, and most have a
+//! single block.
 
 use hadal_types::{Block, BlockId, GenerationStamp, U48};
 
-/// A block in 18 bytes.
+/// A block packed into 18 bytes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PackedBlock {
     id: U48,

@@ -1,7 +1,7 @@
-//! Follows paths into the tree, as HDFS's `FSDirectory.resolvePath` does.
+//! Resolves paths against the tree, like `FSDirectory.resolvePath` in HDFS.
 //!
-//! Repeated and trailing slashes are ignored. Two prefixes are special: `/.reserved/.inodes/N` starts
-//! at an inode, and `/.reserved/raw` starts at the root.
+//! Repeated and trailing slashes are ignored. Two prefixes are special: `/.reserved/.inodes/N`
+//! starts at an inode, and `/.reserved/raw` starts at the root.
 
 use crate::tree::{Entry, Tree};
 use alloc::format;
@@ -12,21 +12,21 @@ use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::InodeId;
 use smallvec::SmallVec;
 
-/// The name under which HDFS shows a directory's snapshots.
+/// The name of the virtual directory where HDFS lists a directory's snapshots.
 pub(crate) const SNAPSHOTS: &str = ".snapshot";
-/// The name below the root under which HDFS shows things that are not files.
+/// The name of the virtual directory that HDFS reserves under the root.
 const RESERVED: &str = ".reserved";
-/// The entry of `/.reserved` that leads to inodes by their numbers.
+/// The entry in `/.reserved` that gives access to inodes by ID.
 pub(crate) const INODES: &str = ".inodes";
-/// The entry of `/.reserved` that leads to the root, bypassing encryption zones.
+/// The entry in `/.reserved` that gives access to the root, bypassing encryption zones.
 pub(crate) const RAW: &str = "raw";
 
-/// The longest path that is looked up at all, in bytes. Any path that can be created fits.
+/// Maximum path length for a lookup, in bytes. Any path that can be created is within this limit.
 const LOOKUP_LEN_MAX: usize = 4 * PATH_LEN_MAX;
 
-/// The names in a path.
+/// Splits a path into its non-empty components.
 pub(crate) fn names(path: &str) -> impl Iterator<Item = &str> {
-    // Names are short, so a plain loop over the bytes beats the searches of `str`.
+    // Names are short, so a plain byte loop is faster than the search routines in `str`.
     let mut start = 0;
     let parts = path.as_bytes().split(|byte| *byte == b'/');
     parts.filter_map(move |bytes| {
@@ -36,7 +36,7 @@ pub(crate) fn names(path: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Whether a path starts with one of the two special prefixes.
+/// Returns whether a path starts with one of the two special prefixes.
 pub(crate) fn has_reserved_prefix(path: &str) -> bool {
     let mut names = names(path);
     names.next() == Some(RESERVED) && matches!(names.next(), Some(INODES | RAW))
@@ -48,7 +48,7 @@ pub(crate) fn check_length(operation: &str, path: &str) -> Result<(), Fault> {
         let message = "Can not create a Path from an empty string";
         return Err(Fault::new(FaultClass::InvalidArgument, message));
     }
-    // A path this short can be neither too long nor too deep.
+    // A path this short cannot exceed either the length or the depth limit.
     if path.len() <= 2 * PATH_DEPTH_MAX
         || (path.encode_utf16().count() <= PATH_LEN_MAX && names(path).count() <= PATH_DEPTH_MAX)
     {
@@ -64,7 +64,7 @@ fn too_long(operation: &str) -> Fault {
     Fault::new(FaultClass::InvalidArgument, message).thrown_as(JavaException::Io)
 }
 
-/// HDFS's `InvalidPathException`.
+/// Builds the fault for HDFS's `InvalidPathException`.
 pub(crate) fn invalid_path(what: impl fmt::Display) -> Fault {
     Fault::new(
         FaultClass::InvalidArgument,
@@ -73,24 +73,25 @@ pub(crate) fn invalid_path(what: impl fmt::Display) -> Fault {
     .thrown_as(JavaException::InvalidPath)
 }
 
-/// A path followed into the tree as far as it exists. It displays in canonical form.
+/// A path resolved as far as it exists in the tree. `Display` prints the canonical form.
 pub(crate) struct Resolved<'a> {
     tree: &'a Tree,
-    /// The names from the root down, after any special prefix was replaced.
+    /// The path components, starting from the root, with any special prefix expanded.
     pub(crate) components: SmallVec<[&'a str; 11]>,
-    /// The root's inode, then those of all components that exist.
+    /// The root inode, followed by the inode of each component that exists.
     pub(crate) entries: SmallVec<[Entry<'a>; 12]>,
-    /// The path started with `/.reserved/raw`.
+    /// Whether the path started with `/.reserved/raw`.
     pub(crate) is_raw: bool,
 }
 
 impl<'a> Resolved<'a> {
-    /// Follows `path` regardless of permissions. Calls of users go through
+    /// Resolves `path` without checking permissions. User calls go through
     /// [`Checker::resolve`](crate::permission::Checker::resolve) instead.
     ///
     /// # Errors
-    /// `InvalidArgument` for a path that is relative or far too long, and `NotFound` for an unknown
-    /// inode number. A missing component, or a file in the middle, is no error here.
+    /// Returns `InvalidArgument` if the path is relative or far too long, and `NotFound` for an
+    /// unknown inode ID. A missing component, or a file in the middle of the path, is not an error
+    /// here.
     pub(crate) fn unchecked(tree: &'a Tree, path: &'a str) -> Result<Self, Fault> {
         if path.len() > LOOKUP_LEN_MAX {
             return Err(too_long("lookup"));
@@ -109,13 +110,13 @@ impl<'a> Resolved<'a> {
         let mut hint_key = None;
         match resolved.components[..] {
             [RESERVED, INODES, number, ..] => resolved.start_at_inode(number)?,
-            // Without the prefix this would be `/.reserved`, which is not a real directory.
+            // Stripping the prefix would leave `/.reserved`, which is not a real directory.
             [RESERVED, RAW, RESERVED] => resolved.is_raw = true,
             [RESERVED, RAW, ..] => {
                 resolved.components.drain(..2);
                 resolved.is_raw = true;
             }
-            // With only one directory above the target, a hint saves nothing.
+            // A hint only helps if there are at least two directories above the target.
             [_, _, .., name] => {
                 let above = &path[..path.trim_end_matches('/').len() - name.len()];
                 if !resolved.take_hint(above) {
@@ -137,18 +138,18 @@ impl<'a> Resolved<'a> {
         Ok(resolved)
     }
 
-    /// Replaces `/.reserved/.inodes/NUMBER` by the current path of that inode.
+    /// Replaces `/.reserved/.inodes/NUMBER` with the current path of that inode.
     fn start_at_inode(&mut self, number: &str) -> Result<(), Fault> {
         let tree = self.tree;
         let Ok(mut id) = number.parse().map(InodeId) else {
             return Err(not_found("Invalid inode path", self));
         };
-        // A deleted directory has no path any more, although it may still wait for its removal.
+        // A deleted directory no longer has a path, even if it has not been reclaimed yet.
         let Some(entry) = tree.get(id).filter(|_| !tree.is_detached(id)) else {
             return Err(not_found("File for given inode path does not exist", self));
         };
         self.components.drain(..3);
-        // NFS gateways look up a parent this way. HDFS ignores whatever follows.
+        // NFS gateways use this to look up a parent. HDFS ignores any components that follow.
         if self.components.first() == Some(&"..") {
             self.components.clear();
             if id != InodeId::ROOT {
@@ -166,7 +167,8 @@ impl<'a> Resolved<'a> {
         Ok(())
     }
 
-    /// Finds the target's parent and everything above it by the hints of the tree, if they have it.
+    /// Tries to resolve the target's ancestors from the tree's path hints. Returns whether the hint
+    /// was valid.
     fn take_hint(&mut self, key: &str) -> bool {
         let tree = self.tree;
         let mut id = tree.hints.get(key);
@@ -189,7 +191,7 @@ impl<'a> Resolved<'a> {
         true
     }
 
-    /// Follows the path from the last entry on.
+    /// Continues resolving from the last resolved entry.
     fn descend(&mut self) {
         while let Some(name) = self.components.get(self.entries.len() - 1) {
             let Some(next) = self.tree.child(self.last().inode, name) else {
@@ -199,65 +201,66 @@ impl<'a> Resolved<'a> {
         }
     }
 
-    /// Extends the path by one name.
+    /// Appends one component to the path.
     pub(crate) fn push(&mut self, name: &'a str) {
         self.components.push(name);
         self.descend();
     }
 
-    /// The inode of the whole path, if it exists.
+    /// Returns the inode that the full path refers to, if it exists.
     pub(crate) fn target(&self) -> Option<Entry<'a>> {
         (self.entries.len() > self.components.len()).then(|| self.last())
     }
 
-    /// The deepest inode that exists.
+    /// Returns the deepest inode that exists.
     pub(crate) fn last(&self) -> Entry<'a> {
         self.entries[self.entries.len() - 1]
     }
 
-    /// The inodes above the target that exist, from the root down.
+    /// Returns the target's existing ancestors, starting from the root.
     pub(crate) fn ancestors(&self) -> &[Entry<'a>] {
         &self.entries[..self.entries.len().min(self.components.len())]
     }
 
-    /// The directory of the target, if that directory exists; `None` for the root.
+    /// Returns the target's parent, or `None` if the parent does not exist or the target is the
+    /// root.
     pub(crate) fn parent(&self) -> Option<Entry<'a>> {
         let at = self.components.len().checked_sub(1)?;
         self.entries.get(at).copied()
     }
 
-    /// Whether the path is `/`.
+    /// Returns whether the path is `/`.
     pub(crate) fn is_root(&self) -> bool {
         self.components.is_empty()
     }
 
-    /// Whether the path is `/.reserved`.
+    /// Returns whether the path is `/.reserved`.
     pub(crate) fn is_reserved(&self) -> bool {
         self.components[..] == [RESERVED]
     }
 
-    /// Whether the path is `/.snapshot` or below it. In HDFS the root has that directory even if it
-    /// never had a snapshot.
+    /// Returns whether the path is `/.snapshot` or below it. In HDFS, the root has that directory
+    /// even if it has never had a snapshot.
     pub(crate) fn is_in_snapshots(&self) -> bool {
         self.components.first() == Some(&SNAPSHOTS)
     }
 
-    /// The target's name; empty for the root.
+    /// Returns the target's name, which is empty for the root.
     pub(crate) fn name(&self) -> &'a str {
         self.components.last().copied().unwrap_or("")
     }
 
-    /// The path of the first `count` components.
+    /// Returns the path formed by the first `count` components.
     pub(crate) fn prefix(&self, count: usize) -> String {
         format!("/{}", self.components[..count].join("/"))
     }
 
-    /// The path of the target's parent.
+    /// Returns the path of the target's parent.
     pub(crate) fn parent_path(&self) -> String {
         self.prefix(self.components.len().saturating_sub(1))
     }
 
-    /// Fails for `/.reserved`, which cannot be changed.
+    /// Fails if the path is `/.reserved`, which cannot be modified.
     pub(crate) fn refuse_reserved(&self) -> Result<(), Fault> {
         match self.is_reserved() {
             true => Err(invalid_path(self)),
@@ -265,7 +268,7 @@ impl<'a> Resolved<'a> {
         }
     }
 
-    /// Checks that an inode may be created under the name of the component at `depth`.
+    /// Checks that the component at `depth` is a valid name for a new inode.
     pub(crate) fn check_new_name(&self, depth: usize) -> Result<(), Fault> {
         let name = self.components[depth];
         let invalid = |exception, message: String| {
@@ -288,7 +291,7 @@ impl<'a> Resolved<'a> {
             let message = format!("\"{name}\" is a reserved name.");
             return invalid(JavaException::HadoopIllegalArgument, message);
         }
-        // Only a path that starts at an inode number gets this far with these two faults.
+        // These two errors can only occur here for a path that starts with an inode ID.
         if name == ".." {
             return Err(invalid_path(self));
         }
@@ -298,19 +301,19 @@ impl<'a> Resolved<'a> {
         Ok(())
     }
 
-    /// The target, or HDFS's usual error if it does not exist.
+    /// Returns the target, or the usual HDFS error if it does not exist.
     pub(crate) fn require(&self) -> Result<Entry<'a>, Fault> {
         self.require_or("File does not exist: ")
     }
 
-    /// The target, or an error that starts with `message` and ends with the path. HDFS's wording
-    /// differs from call to call.
+    /// Returns the target, or an error consisting of `message` followed by the path. HDFS words
+    /// this error differently for each call.
     pub(crate) fn require_or(&self, message: &str) -> Result<Entry<'a>, Fault> {
         let missing = || Fault::new(FaultClass::NotFound, format!("{message}{self}"));
         self.target().ok_or_else(missing)
     }
 
-    /// The target, or an error if it does not exist or is a directory.
+    /// Returns the target, or an error if it does not exist or is a directory.
     pub(crate) fn require_file(&self) -> Result<Entry<'a>, Fault> {
         let entry = self.require()?;
         if entry.inode.is_dir() {
@@ -320,7 +323,7 @@ impl<'a> Resolved<'a> {
         Ok(entry)
     }
 
-    /// The target, or an error if it does not exist or is a file.
+    /// Returns the target, or an error if it does not exist or is a file.
     pub(crate) fn require_directory(&self) -> Result<Entry<'a>, Fault> {
         let entry = self.require_or("Directory does not exist: ")?;
         if !entry.inode.is_dir() {
@@ -346,12 +349,13 @@ fn not_found(what: &str, path: &Resolved<'_>) -> Fault {
 mod tests {
     use super::*;
 
-    /// Whatever happened to directories since their places were remembered, a path leads where it would without hints.
+    /// A path resolves to the same inodes with and without hints, no matter how the tree has
+    /// changed since the hints were recorded.
     #[test]
     fn hints_change_nothing_but_the_time() {
         let mut tree = Tree::with_root("hdfs", "supergroup", 0o755, 0);
         let names = ["a", "b", "c"];
-        // All paths of up to four components.
+        // Generate all paths with up to four components.
         let mut paths = alloc::vec![String::new()];
         for at in 0.. {
             if at == paths.len() || paths[at].len() == 8 {

@@ -1,18 +1,19 @@
-//! [`PathHints`]: where directories were found last.
+//! [`PathHints`], a cache of recently resolved directories.
 
 use crate::children::hash_of;
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicU64, Ordering};
 use hadal_types::InodeId;
 
-/// The number of directories remembered: a busy namespace uses some hundreds at a time.
+/// Number of directories the cache can hold. A busy namespace uses a few hundred at a time.
 const SLOTS: usize = 4_096;
 
-/// Remembers the inodes of directories, by a hash of their paths.
+/// Caches directory inode IDs, keyed by a hash of the path.
 ///
-/// A hint may be wrong or out of date. Whoever takes one follows the parents up to the root and compares their names. That takes
-/// a fraction of the time in which all directories from the root down are searched. So nothing here must be kept in step with the
-/// tree, and all views of a tree can share the hints.
+/// A hint may be wrong or stale, so the caller verifies it by following parent links up to the root
+/// and comparing the names. That is much faster than searching every directory on the way down.
+/// Because hints are always verified, they never need to be invalidated, and all views of a tree
+/// can share them.
 pub(crate) struct PathHints(Box<[AtomicU64]>);
 
 impl Default for PathHints {
@@ -23,16 +24,16 @@ impl Default for PathHints {
 
 impl PathHints {
     fn slot(&self, path: &str) -> &AtomicU64 {
-        // The upper bits of the hash are the best ones.
+        // The upper bits of the hash are the best mixed.
         &self.0[(hash_of(path.as_bytes()) >> 48) as usize % SLOTS]
     }
 
-    /// The directory that may have this path.
+    /// Returns the ID of the directory that may be at `path`.
     pub(crate) fn get(&self, path: &str) -> InodeId {
         InodeId(self.slot(path).load(Ordering::Relaxed))
     }
 
-    /// A directory was found at this path.
+    /// Records that `directory` was found at `path`.
     pub(crate) fn set(&self, path: &str, directory: InodeId) {
         self.slot(path).store(directory.0, Ordering::Relaxed);
     }

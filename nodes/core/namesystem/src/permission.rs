@@ -1,4 +1,5 @@
-//! Permission checks as in HDFS's `FSPermissionChecker`: POSIX bits, sticky bit, superuser.
+//! Permission checks that match `FSPermissionChecker` in HDFS: POSIX mode bits, the sticky bit and
+//! superuser privileges.
 
 use crate::ancestors::Whereabouts;
 use crate::caller::Caller;
@@ -11,46 +12,46 @@ use alloc::string::String;
 use hadal_proto::{Fault, FaultClass, JavaException, check_new_path};
 use hadal_types::InodeId;
 
-/// Read.
+/// Read permission.
 pub(crate) const READ: u16 = 4;
-/// Write.
+/// Write permission.
 pub(crate) const WRITE: u16 = 2;
-/// Execute: search in a directory.
+/// Execute permission, which allows traversing a directory.
 pub(crate) const EXECUTE: u16 = 1;
-/// Everything.
+/// Read, write and execute permission.
 pub(crate) const ALL: u16 = 7;
 
-/// The rights that an operation needs. Zero means none.
+/// The permissions that an operation requires. Zero means no requirement.
 #[derive(Clone, Copy)]
 pub(crate) struct Access {
     /// The caller must own the target.
     pub(crate) owner: bool,
-    /// Needed on the deepest existing inode above the target.
+    /// Required on the target's deepest existing ancestor.
     pub(crate) ancestor: u16,
-    /// Needed on the target's parent. With [`WRITE`] the sticky bit applies too.
+    /// Required on the target's parent. If this includes [`WRITE`], the sticky bit also applies.
     pub(crate) parent: u16,
-    /// Needed on the target, if it exists. [`crate::walk`] checks what is below it.
+    /// Required on the target, if it exists. [`crate::walk`] checks its descendants.
     pub(crate) target: u16,
 }
 
 impl Access {
-    /// Only the target's owner may do it.
+    /// Requires ownership of the target.
     pub(crate) const OWNER: Self = Self {
         owner: true,
         ..Self::target(0)
     };
-    /// Adding an entry to the deepest existing directory.
+    /// Requires permission to add an entry to the deepest existing directory.
     pub(crate) const ADD: Self = Self {
         ancestor: WRITE,
         ..Self::target(0)
     };
-    /// Removing the target from its directory.
+    /// Requires permission to remove the target from its directory.
     pub(crate) const REMOVE: Self = Self {
         parent: WRITE,
         ..Self::target(0)
     };
 
-    /// These bits on the target.
+    /// Requires the given permission bits on the target.
     pub(crate) const fn target(bits: u16) -> Self {
         Self {
             owner: false,
@@ -61,29 +62,30 @@ impl Access {
     }
 }
 
-/// What a call does with a path. HDFS resolves paths differently for each (`FSDirectory.DirOp`).
+/// What a call intends to do with a path. HDFS resolves paths differently for each intent
+/// (`FSDirectory.DirOp`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Intent {
     Read,
-    /// Changes or removes what is there.
+    /// Modify or remove an existing inode.
     Write,
-    /// Puts something new there.
+    /// Create a new inode.
     Create,
 }
 
-/// Checks the rights of one caller.
+/// Checks permissions for one caller.
 #[derive(Clone, Copy)]
 pub(crate) struct Checker<'a> {
-    /// The tree with owners and modes.
+    /// The tree to read owners and modes from.
     pub(crate) tree: &'a Tree,
-    /// Who asks.
+    /// The user whose permissions are checked.
     pub(crate) caller: &'a Caller,
-    /// `false` if permissions are switched off.
+    /// `false` if permission checking is disabled.
     pub(crate) enabled: bool,
 }
 
 impl<'a> Checker<'a> {
-    /// Whether permissions do not apply to this caller.
+    /// Returns whether the caller is exempt from permission checks.
     pub(crate) fn exempt(&self) -> bool {
         !self.enabled || self.caller.superuser
     }
@@ -137,8 +139,8 @@ impl<'a> Checker<'a> {
         )))
     }
 
-    /// Follows a path for the caller, who needs search permission on every directory above the
-    /// target. The target itself need not exist.
+    /// Resolves a path for the caller, who needs execute permission on every ancestor directory.
+    /// The target itself does not have to exist.
     pub(crate) fn resolve(&self, path: &'a str, intent: Intent) -> Result<Resolved<'a>, Fault> {
         if intent == Intent::Create {
             check_new_path(path)?;
@@ -155,7 +157,7 @@ impl<'a> Checker<'a> {
         Ok(resolved)
     }
 
-    /// [Resolves](Self::resolve) a path and [checks](Self::check) the rights for it.
+    /// [Resolves](Self::resolve) a path and [checks](Self::check) the required permissions.
     pub(crate) fn resolve_for(
         &self,
         path: &'a str,
@@ -167,8 +169,8 @@ impl<'a> Checker<'a> {
         Ok(resolved)
     }
 
-    /// Checks search permission on every directory above the target. A file among them is an error
-    /// for every caller.
+    /// Checks execute permission on every ancestor of the target. An ancestor that is a file is an
+    /// error regardless of the caller.
     pub(crate) fn traverse(&self, resolved: &Resolved<'_>, intent: Intent) -> Result<(), Fault> {
         for (depth, entry) in resolved.ancestors().iter().enumerate() {
             if !entry.inode.is_dir() {
@@ -186,7 +188,8 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    /// Checks the rights that an operation needs beyond traversal, in HDFS's order.
+    /// Checks the permissions that an operation requires beyond traversal, in the same order as
+    /// HDFS.
     pub(crate) fn check(&self, resolved: &Resolved<'_>, access: Access) -> Result<(), Fault> {
         if self.exempt() {
             return Ok(());
@@ -215,7 +218,7 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    /// Whether the caller may read an inode, and search all directories above it.
+    /// Returns whether the caller may read an inode and traverse all its ancestors.
     pub(crate) fn may_read(&self, id: InodeId) -> bool {
         let tree = self.tree;
         let allows = |at: InodeId| {
@@ -227,7 +230,8 @@ impl<'a> Checker<'a> {
             && (self.exempt() || tree.upwards(id).all(allows))
     }
 
-    /// The same checks without permissions, for what HDFS verifies before it looks at them.
+    /// Returns a checker that skips permission checks, for the validation that HDFS performs before
+    /// checking permissions.
     pub(crate) fn permissive(self) -> Self {
         Self {
             enabled: false,
@@ -246,8 +250,8 @@ impl<'a> Checker<'a> {
         )))
     }
 
-    /// Checks a change of owner or group by the inode's owner. Only the superuser may give a file away, and the new
-    /// group must be one of the caller's.
+    /// Checks whether the inode's owner may change its owner or group. Only the superuser may
+    /// change the owner, and the caller must belong to the new group.
     pub(crate) fn chown(&self, owner: &str, group: &str) -> Result<(), Fault> {
         if self.exempt() {
             return Ok(());
@@ -272,7 +276,7 @@ pub(crate) fn denied(message: String) -> Fault {
     Fault::new(FaultClass::AccessDenied, message)
 }
 
-/// HDFS's name of an access (`FsAction`).
+/// Returns the HDFS `FsAction` name for a set of permission bits.
 fn access_name(access: u16) -> &'static str {
     match access {
         1 => "EXECUTE",
@@ -286,7 +290,7 @@ fn access_name(access: u16) -> &'static str {
     }
 }
 
-/// A mode as `ls` prints it, with the kind in front.
+/// Formats a mode the way `ls` does, with a leading file type character.
 fn mode_text(inode: InodeRef<'_>) -> String {
     let mut text = String::with_capacity(10);
     text.push(if inode.is_dir() { 'd' } else { '-' });

@@ -1,13 +1,14 @@
-//! A sparse array by id with copy-on-write pages. A clone is a point-in-time view.
+//! A sparse array indexed by ID, with copy-on-write pages. A clone is a point-in-time view.
 //!
-//! It has three levels of shared nodes above pages of [`PAGE_IDS`] ids. A clone copies a handful of pointers. A later
-//! write copies only the nodes on its path, once per view. So a checkpoint can read a view without stopping the writer.
+//! Three levels of shared nodes sit above pages of [`PAGE_IDS`] IDs. Cloning copies only a handful
+//! of pointers, and a later write copies only the nodes on its path, once per view. A checkpoint
+//! can therefore read a view without blocking the writer.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// Ids per page.
+/// Number of IDs per page.
 pub(crate) const PAGE_IDS: u64 = 64;
 const PAGE_BITS: u32 = 6;
 const MID_BITS: u32 = 8;
@@ -15,9 +16,9 @@ const TOP_BITS: u32 = 9;
 const MID_LEN: usize = 1 << MID_BITS;
 const TOP_LEN: usize = 1 << TOP_BITS;
 
-/// A page: [`PAGE_IDS`] optional values.
+/// A page of [`PAGE_IDS`] optional values.
 pub(crate) trait Page: Clone + Default {
-    /// Whether it holds nothing and can be dropped.
+    /// Returns whether the page is empty and can be dropped.
     fn is_empty(&self) -> bool;
 }
 
@@ -33,7 +34,7 @@ struct Top<P> {
     used: usize,
 }
 
-/// The array.
+/// A copy-on-write radix tree of pages.
 pub(crate) struct Radix<P> {
     tops: BTreeMap<u64, Arc<Top<P>>>,
 }
@@ -64,13 +65,13 @@ const fn split(id: u64) -> (u64, usize, usize) {
 }
 
 impl<P: Page> Radix<P> {
-    /// The page that holds `id`.
+    /// Returns the page that holds `id`.
     pub(crate) fn page(&self, id: u64) -> Option<&P> {
         let (top, mid, page) = split(id);
         self.tops.get(&top)?.mids[mid].as_ref()?.pages[page].as_deref()
     }
 
-    /// The page that holds `id`, to change. Does not create one.
+    /// Returns a mutable reference to the page that holds `id`. Does not create the page.
     pub(crate) fn page_mut(&mut self, id: u64) -> Option<&mut P> {
         let (top, mid, page) = split(id);
         let top = Arc::make_mut(self.tops.get_mut(&top)?);
@@ -78,17 +79,18 @@ impl<P: Page> Radix<P> {
         mid.pages[page].as_mut().map(Arc::make_mut)
     }
 
-    /// The page that holds `id`, created when missing.
+    /// Returns the page that holds `id`, creating it if necessary.
     pub(crate) fn page_or_default(&mut self, id: u64) -> &mut P {
         Arc::make_mut(self.place(id).get_or_insert_with(|| Arc::new(P::default())))
     }
 
-    /// Stores a whole page where `id` belongs. There must be none yet.
+    /// Inserts the page that covers `id`. The page must not exist yet.
     pub(crate) fn set_page(&mut self, id: u64, page: Arc<P>) {
         *self.place(id) = Some(page);
     }
 
-    /// The place for the page of `id`, whether there is one or not. The caller must fill it.
+    /// Returns the slot for the page that covers `id`. If the slot is empty, the caller must fill
+    /// it.
     fn place(&mut self, id: u64) -> &mut Option<Arc<P>> {
         let (top, mid, page) = split(id);
         let top = Arc::make_mut(self.tops.entry(top).or_insert_with(|| {
@@ -112,7 +114,8 @@ impl<P: Page> Radix<P> {
         &mut mid.pages[page]
     }
 
-    /// Drops the page of `id`, and the nodes above it, if they are empty.
+    /// Drops the page that covers `id` if it is empty, along with any nodes that become empty as a
+    /// result.
     pub(crate) fn prune(&mut self, id: u64) {
         if !self.page(id).is_some_and(Page::is_empty) {
             return;
@@ -137,7 +140,8 @@ impl<P: Page> Radix<P> {
         }
     }
 
-    /// The first page that holds an id of at least `id` (or contains `id`), with its first id.
+    /// Returns the page that covers `id`, or else the next existing page, along with the page's
+    /// first ID.
     pub(crate) fn next_page(&self, id: u64) -> Option<(u64, &P)> {
         let (first_top, first_mid, first_page) = split(id);
         for (&top_at, top) in self.tops.range(first_top..) {
@@ -164,7 +168,7 @@ impl<P: Page> Radix<P> {
     }
 }
 
-/// A page of plain values: a bit per id, and the existing values in order.
+/// A page of plain values, stored as a presence bitmap and a dense vector in ID order.
 #[derive(Clone)]
 pub(crate) struct Sparse<T> {
     present: u64,
@@ -186,25 +190,25 @@ impl<T: Clone> Page for Sparse<T> {
     }
 }
 
-/// The index of a slot's value among the existing ones.
+/// Returns the index of a slot's value among the values that are present.
 pub(crate) const fn rank(present: u64, slot: u32) -> usize {
     (present & ((1 << slot) - 1)).count_ones() as usize
 }
 
-/// The slot of an id in its page.
+/// Returns the slot of `id` within its page.
 pub(crate) const fn slot(id: u64) -> u32 {
     (id % PAGE_IDS) as u32
 }
 
 impl<T: Clone> Radix<Sparse<T>> {
-    /// The value of `id`.
+    /// Returns the value for `id`.
     pub(crate) fn get(&self, id: u64) -> Option<&T> {
         let page = self.page(id)?;
         let slot = slot(id);
         (page.present >> slot & 1 == 1).then(|| &page.values[rank(page.present, slot)])
     }
 
-    /// Sets the value of `id` and returns the old one.
+    /// Sets the value for `id` and returns the previous value.
     pub(crate) fn insert(&mut self, id: u64, value: T) -> Option<T> {
         let page = self.page_or_default(id);
         let slot = slot(id);
@@ -217,7 +221,7 @@ impl<T: Clone> Radix<Sparse<T>> {
         None
     }
 
-    /// Removes the value of `id`.
+    /// Removes and returns the value for `id`.
     pub(crate) fn remove(&mut self, id: u64) -> Option<T> {
         let slot = slot(id);
         if self.page(id)?.present >> slot & 1 == 0 {
@@ -230,7 +234,7 @@ impl<T: Clone> Radix<Sparse<T>> {
         Some(value)
     }
 
-    /// All ids and values from `id` on, in order.
+    /// Iterates over IDs and values in order, starting at `id`.
     pub(crate) fn range(&self, id: u64) -> impl Iterator<Item = (u64, &T)> {
         let mut next = Some(id);
         core::iter::from_fn(move || {

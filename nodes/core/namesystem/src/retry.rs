@@ -1,24 +1,29 @@
-//! The retry cache: a mutating call runs at most once, even if its answer was lost and the client repeats it at another
-//! NameNode.
+//! The retry cache, which ensures that a mutating call runs at most once, even if its response is
+//! lost and the client retries on another NameNode.
 //!
-//! Every edit names the call that it answers, and the answer follows from the edit alone. So replay
-//! rebuilds the cache, and images carry it. The cache keeps what the answer needs from the edit
-//! ([`Outcome`]), and the call table says which answer that makes ([`Retry`]). When a call makes several
-//! edits, only one of them names the call.
+//! Every edit records the call that caused it, and the response can be derived from the edit alone.
+//! Replay therefore rebuilds the cache, and images include it. The cache stores the parts of the
+//! edit that the response needs ([`Outcome`]), and the call table specifies which response to build
+//! from them ([`Retry`]). If a call writes several edits, only one of them records the call ID.
 //!
-//! A call that changed nothing (an error, `false`, a directory that existed) leaves no edit and no entry. To run it
-//! again is the same as to run it later.
+//! A call that changes nothing (it fails, returns `false`, or creates a directory that already
+//! exists) leaves no edit and no entry. Running such a call again is equivalent to having run it
+//! later.
 //!
 //! # Expiry
 //!
-//! Outcomes age by the cache's own clock, the [`EditClock`]. From one edit to the next it advances by the difference of
-//! their timestamps. It stands still if time went back, and advances by at most a [`STEPS`]th of the time that outcomes
-//! are kept.
+//! Outcomes expire according to the cache's own clock, the [`EditClock`]. With each edit, the clock
+//! advances by the time elapsed since the previous edit's timestamp. It stands still if time goes
+//! backward, and each step is capped at the retention time divided by [`STEPS`].
 //!
-//! * The clock depends on the edits alone, so it is the same on the active, on the standby and in replay.
-//! * A wall clock that jumps ahead costs an outcome one second of its ten minutes, not all of them.
-//! * The clock is never faster than real time. Clients give up before an outcome expires, so they never miss one.
-//! * In an idle namespace it lags behind. Then at most [`STEPS`] outcomes stay too long.
+//! * The clock depends only on the edits, so it is the same on the active, on the standby and
+//!   during replay.
+//! * A forward jump of the wall clock takes only one second off an outcome's ten-minute lifetime,
+//!   instead of expiring it.
+//! * The clock never runs faster than real time. Clients stop retrying before an outcome expires,
+//!   so a retry always finds it.
+//! * In an idle namespace, the clock lags behind. At most [`STEPS`] outcomes are then kept too
+//!   long.
 
 use crate::call_index::CallIndex;
 use alloc::boxed::Box;
@@ -33,29 +38,29 @@ use hadal_types::{BlockId, CallId, ClientId, GenerationStamp, InodeId, TxId};
 
 const CHUNK: usize = 256;
 
-/// Fewest edits that can make an outcome expire.
+/// Minimum number of edits it takes for an outcome to expire.
 pub(crate) const STEPS: u64 = 600;
 
-/// The answer to a call, in a form that follows from its edit.
+/// The result of a call, in a form that can be derived from its edit.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
-    /// The edit was applied, and the answer needs nothing from it.
+    /// The edit was applied, and the response needs no data from it.
     Applied,
-    /// A truncation that started a block recovery.
+    /// A truncate that started a block recovery.
     Recovering,
-    /// A new file.
+    /// A file was created.
     Created(Box<CreatedFile>),
-    /// A new block of a file.
+    /// A block was added to a file.
     Block {
         inode: InodeId,
         block: BlockId,
         generation_stamp: GenerationStamp,
     },
-    /// A new generation stamp.
+    /// A generation stamp was allocated.
     Stamp(GenerationStamp),
 }
 
-/// A file as it was created.
+/// A file's attributes at the time it was created.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct CreatedFile {
     pub(crate) inode: InodeId,
@@ -74,17 +79,17 @@ pub(crate) struct RetryEntry {
     pub(crate) call: CallId,
     pub(crate) txid: TxId,
     pub(crate) time_ms: u64,
-    /// Time of the cache's clock when the outcome was recorded.
+    /// The cache clock's time when the outcome was recorded.
     pub(crate) recorded_ms: u64,
     pub(crate) outcome: Outcome,
 }
 
-/// The clock by which outcomes age. Edits drive it.
+/// The clock used to expire outcomes, which is driven by edit timestamps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct EditClock {
-    /// Milliseconds since format, as far as edits show.
+    /// Milliseconds since the namespace was formatted, as measured by edit timestamps.
     pub(crate) now_ms: u64,
-    /// Timestamp of the last edit; `None` before the first.
+    /// The timestamp of the last edit, or `None` before the first edit.
     pub(crate) last_edit_ms: Option<u64>,
 }
 
@@ -98,7 +103,8 @@ impl EditClock {
     }
 }
 
-/// The outcome of the call that made an edit; `None` if the NameNode made it by itself.
+/// Returns the outcome of the call that caused an edit, or `None` if the NameNode initiated the
+/// edit.
 pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
     if edit.client == ClientId::default() {
         return None;
@@ -159,7 +165,7 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::SetReplication { .. }
         | EditOp::Concat { .. }
         | EditOp::Outcome => Outcome::Applied,
-        // No client's call makes these.
+        // These edits never result from a client call.
         EditOp::StartSegment { .. }
         | EditOp::EndSegment
         | EditOp::ReassignLease { .. }
@@ -176,7 +182,7 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
 }
 
 impl Outcome {
-    /// Whether a retry of this kind gets `response` again from this outcome.
+    /// Returns whether a retry of the given kind would reproduce `response` from this outcome.
     pub(crate) fn repeats(&self, retry: Retry, response: &Response) -> bool {
         matches!(
             (retry, self, response),
@@ -207,22 +213,23 @@ impl Outcome {
     }
 }
 
-/// The cache: outcomes in the order of their edits, indexed by (client, call).
+/// Outcomes in edit order, indexed by (client, call).
 pub(crate) struct RetryCache {
     keep_ms: u64,
     max: usize,
     chunks: VecDeque<Arc<Vec<RetryEntry>>>,
-    /// Entries of the first chunk that have expired.
+    /// Number of expired entries at the start of the first chunk.
     skipped: usize,
-    /// Number of the first entry in the first chunk. Entries are numbered from the first one ever made.
+    /// The sequence number of the first entry in the first chunk. Numbering starts with the first
+    /// entry ever added.
     base: u64,
-    /// Number of each entry, by client and call. It is a tree because a large hash table is moved as a whole when it grows, and every
-    /// caller would wait for that.
+    /// Maps a client and call to the entry's sequence number. This is a tree because a large hash
+    /// table has to move all its entries when it grows, which would stall every call.
     index: BTreeMap<ClientId, CallIndex>,
     clock: EditClock,
 }
 
-/// The cache's entries at one point in time.
+/// A point-in-time view of the cache's entries.
 #[derive(Clone, Default)]
 pub(crate) struct RetryView {
     chunks: VecDeque<Arc<Vec<RetryEntry>>>,
@@ -231,12 +238,12 @@ pub(crate) struct RetryView {
 }
 
 impl RetryView {
-    /// The entries in order.
+    /// Iterates over the entries, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &RetryEntry> {
         self.from(0)
     }
 
-    /// The entries in order, without the first `number`.
+    /// Iterates over the entries, skipping the oldest `number`.
     pub(crate) fn from(&self, number: usize) -> impl Iterator<Item = &RetryEntry> {
         let at = self.skipped + number;
         self.chunks
@@ -248,7 +255,8 @@ impl RetryView {
 }
 
 impl RetryCache {
-    /// An empty cache that keeps outcomes for `keep_ms` of edit time, and at most `max` of them.
+    /// Creates an empty cache that keeps up to `max` outcomes, each for `keep_ms` on the edit
+    /// clock.
     pub(crate) fn new(keep_ms: u64, max: usize) -> Self {
         Self {
             keep_ms,
@@ -262,19 +270,19 @@ impl RetryCache {
     }
 
     pub(crate) fn len(&self) -> usize {
-        // All chunks but the last are full.
+        // Every chunk except the last is full.
         let full = self.chunks.len().saturating_sub(1) * CHUNK;
         full + self.chunks.back().map_or(0, |chunk| chunk.len()) - self.skipped
     }
 
-    /// The outcome of a call, if it ran.
+    /// Returns the outcome of a call that has already run.
     pub(crate) fn get(&self, client: ClientId, call: CallId) -> Option<&RetryEntry> {
         let number = self.index.get(&client)?.get(call)? - self.base;
         let number = usize::try_from(number).expect("bounded by the cache's size");
         Some(&self.chunks[number / CHUNK][number % CHUNK])
     }
 
-    /// Records the outcome of an edit, if it has one, and drops expired ones.
+    /// Records the edit's outcome, if it has one, and evicts expired outcomes.
     pub(crate) fn record(&mut self, txid: TxId, edit: &Edit) {
         self.clock
             .advance(edit.time_ms, (self.keep_ms / STEPS).max(1));
@@ -296,7 +304,7 @@ impl RetryCache {
         }
     }
 
-    /// Appends an entry, and drops the oldest if there are too many.
+    /// Appends an entry, evicting the oldest one if the cache is full.
     pub(crate) fn push(&mut self, entry: RetryEntry) {
         let (client, call) = (entry.client, entry.call);
         let number = self.base + (self.skipped + self.len()) as u64;
@@ -314,7 +322,7 @@ impl RetryCache {
         }
     }
 
-    /// Sets the clock, when an image is loaded.
+    /// Restores the clock from an image.
     pub(crate) fn set_clock(&mut self, clock: EditClock) {
         self.clock = clock;
     }
@@ -365,7 +373,7 @@ mod tests {
         }
     }
 
-    /// Outcomes expire by edit time, not by anybody's clock.
+    /// Outcomes expire according to edit timestamps, not any node's clock.
     #[test]
     fn outcomes_expire_by_edit_timestamps() {
         let mut cache = RetryCache::new(1_000, 1_000_000);
@@ -389,7 +397,7 @@ mod tests {
         assert_eq!(view.iter().next().unwrap().call, CallId(999));
     }
 
-    /// A clock that jumps ahead or back takes at most one step of its time from an outcome.
+    /// A forward or backward clock jump shortens an outcome's lifetime by at most one step.
     #[test]
     fn a_jumping_clock_drops_no_recent_outcome() {
         const MINUTE: u64 = 60_000;
@@ -397,7 +405,7 @@ mod tests {
             let mut cache = RetryCache::new(10 * MINUTE, 1_000_000);
             let mut wall = 1u64 << 62;
             let mut call = 0;
-            // An edit every 100 ms. The clock jumps after the first minute.
+            // Write an edit every 100 ms. The clock jumps after the first minute.
             let mut run = |cache: &mut RetryCache, wall: &mut u64, ms: u64| {
                 for _ in 0..ms / 100 {
                     *wall = wall.saturating_add(100);
@@ -415,7 +423,7 @@ mod tests {
         }
     }
 
-    /// An idle namespace keeps outcomes longer, but not many of them.
+    /// An idle namespace keeps outcomes longer, but their number stays bounded.
     #[test]
     fn sparse_edits_keep_a_bounded_number_of_outcomes() {
         let mut cache = RetryCache::new(600_000, 1_000_000);

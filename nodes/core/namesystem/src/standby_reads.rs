@@ -1,8 +1,9 @@
-//! Reads that clients take from a standby or observer.
+//! Reads served by a standby or observer.
 //!
-//! They are never older than what the client has seen: a read waits until the client's last seen txid is applied here.
-//! After an `msync` at the active NameNode they are linearizable. What this NameNode cannot answer as well as the
-//! active one is refused with a hint to go there.
+//! These reads never return state older than what the client has seen, because each one waits until
+//! the client's last seen txid has been applied locally. After an `msync` on the active NameNode,
+//! they are linearizable. If this NameNode cannot serve a read as well as the active could, it
+//! rejects the read and redirects the client.
 
 use crate::caller::Caller;
 use crate::context::Context;
@@ -17,10 +18,11 @@ use hadal_proto::client::{ClientCall, Reply, Response};
 use hadal_proto::{Fault, FaultClass, encode};
 use hadal_types::{BlockId, FormatVersion, HaState, Planted, Tick, TxId};
 
-/// Most bytes of waiting calls, as encoded. A single call may be as large as a frame.
+/// Maximum total encoded size of waiting calls, in bytes. A single call can be as large as a frame.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// Most reads answered in one go. The next edit from the journal and the election wait meanwhile.
+/// Maximum number of reads served in one batch. Journal replay and the election are blocked while a
+/// batch runs.
 const READS_AT_ONCE: usize = 32;
 
 struct WaitingRead {
@@ -29,18 +31,18 @@ struct WaitingRead {
     bytes: usize,
 }
 
-/// Reads that wait for edits to be replayed here.
+/// Reads that are waiting for edits to be replayed.
 #[derive(Default)]
 pub(crate) struct StandbyReads {
     waiting: BTreeMap<(TxId, u64), WaitingRead>,
-    /// By ticket: when each read gives up, and the txid it waits for. Tickets rise and all reads wait equally long, so
-    /// the first entry is the next to give up.
+    /// Each read's deadline and awaited txid, keyed by ticket. Tickets increase and all reads have
+    /// the same timeout, so the first entry expires first.
     ends: BTreeMap<u64, (Tick, TxId)>,
     bytes: usize,
 }
 
 impl StandbyReads {
-    /// When the next read gives up. At once if the edits that one waits for are applied.
+    /// Returns the earliest read deadline, or an immediate one if a waiting read can now be served.
     pub(crate) fn poll_timeout(&self, applied: TxId) -> Option<Tick> {
         let (seen, _) = self.waiting.first_key_value()?.0;
         if *seen <= applied {
@@ -56,7 +58,7 @@ impl StandbyReads {
         self.waiting.insert((seen, ticket), read);
     }
 
-    /// Takes out the next read whose edits are applied.
+    /// Removes and returns the next read whose edits have been applied.
     fn pop_ready(&mut self, applied: TxId) -> Option<(u64, WaitingRead)> {
         let first = self.waiting.first_entry()?;
         if first.key().0 > applied {
@@ -68,7 +70,7 @@ impl StandbyReads {
         Some((ticket, read))
     }
 
-    /// Takes out the next read that has waited too long.
+    /// Removes and returns the next read that has timed out.
     fn pop_expired(&mut self, now: Tick) -> Option<(u64, TxId)> {
         let first = self.ends.first_entry()?;
         if first.get().0 > now {
@@ -82,7 +84,7 @@ impl StandbyReads {
 }
 
 impl Namesystem {
-    /// Number of reads that wait until the edits their clients have seen are applied here.
+    /// Returns the number of reads waiting for this NameNode to catch up with their clients.
     #[must_use]
     pub fn waiting_reads(&self) -> usize {
         self.standby_reads.waiting.len()
@@ -124,8 +126,8 @@ impl Namesystem {
         self.standby_reads.insert(until, ticket, read);
     }
 
-    /// Answers some of the reads whose edits are now applied. The next edit or [`Self::handle_timeout`] goes on with
-    /// the rest.
+    /// Serves a batch of reads whose edits have now been applied. The rest are served on the next
+    /// edit or [`Self::handle_timeout`] call.
     pub(crate) fn answer_standby_reads(&mut self, now: Tick) {
         for _ in 0..READS_AT_ONCE {
             let Some((ticket, read)) = self.standby_reads.pop_ready(self.applied()) else {
@@ -145,7 +147,7 @@ impl Namesystem {
         }
     }
 
-    /// This NameNode becomes active: its clients retry the waiting reads.
+    /// Fails the waiting reads when this NameNode becomes active, so that their clients retry.
     pub(crate) fn fail_standby_reads(&mut self) {
         for ((_, ticket), _) in core::mem::take(&mut self.standby_reads).waiting {
             let fault = Fault::new(
@@ -156,7 +158,7 @@ impl Namesystem {
         }
     }
 
-    /// Answers a read. A standby applies only committed edits, so the answer needs no barrier.
+    /// Serves a read. A standby applies only committed edits, so the reply bypasses the barrier.
     fn answer_standby_read(&mut self, now: Tick, caller: &Caller, ticket: u64, call: ClientCall) {
         let holder = OnceCell::new();
         let context = Context::new(now, 0, caller, call.client, call.call, &holder);
@@ -177,7 +179,7 @@ impl Namesystem {
             && let Some(id) = unlocated_block(response)
             && !Planted::StaleStandbyReads.is_on()
         {
-            // The DataNodes' reports may not have arrived here yet (HDFS-13924).
+            // The block reports may not have reached this NameNode yet (HDFS-13924).
             outcome = Err(self.ask_active(format!("no good replica of {id} is known here")));
         }
         let txid = self.applied();
@@ -194,10 +196,11 @@ impl Namesystem {
     }
 }
 
-/// A block in the answer that its reader may need, and for which no good replica is known.
+/// Finds a block in the response that the reader may need but that has no known healthy replica.
 fn unlocated_block(response: &Response) -> Option<BlockId> {
     let mut blocks = response.located_files().flat_map(|file| {
-        // Whatever the range, a reader asks the replicas of an open block for the file's length.
+        // Regardless of the range, a reader queries the replicas of an open block to get the file's
+        // length.
         let open = file.tail.iter().filter(|tail| tail.under_construction);
         file.blocks.iter().chain(open)
     });

@@ -1,4 +1,4 @@
-//! Everything that edits change, and point-in-time views of it.
+//! The state that edits modify, and point-in-time views of that state.
 
 use crate::history::History;
 use crate::lease::{Leases, OpenFiles};
@@ -9,21 +9,22 @@ use alloc::string::String;
 use hadal_proto::upgrade::OpenUpgrade;
 use hadal_types::{BlockId, FormatVersion, GenerationStamp, InodeId, TxId};
 
-/// The highest ids handed out so far. They are journaled, so no id is ever used twice.
+/// The highest IDs allocated so far. They are journaled, so IDs are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Counters {
-    /// Last edit applied.
+    /// The txid of the last applied edit.
     pub(crate) txid: TxId,
-    /// Last inode id.
+    /// The last allocated inode ID.
     pub(crate) inode: InodeId,
-    /// Last block id.
+    /// The last allocated block ID.
     pub(crate) block: BlockId,
-    /// Last generation stamp.
+    /// The last allocated generation stamp.
     pub(crate) generation_stamp: GenerationStamp,
 }
 
 impl Counters {
-    /// Values at format. As in HDFS, block ids start at 2^30 and generation stamps at 1000.
+    /// The values for a newly formatted namespace. As in HDFS, block IDs start at 2^30 and
+    /// generation stamps at 1000.
     pub(crate) const FIRST: Self = Self {
         txid: TxId(0),
         inode: InodeId::ROOT,
@@ -32,12 +33,13 @@ impl Counters {
     };
 }
 
-/// In which version the namespace is stored, and whether that is about to change.
+/// The namespace's format version and rolling upgrade state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Format {
-    /// The version of new edits and images. Only the end of a rolling upgrade changes it.
+    /// The version used for new edits and images. It changes only when a rolling upgrade is
+    /// finalized.
     pub(crate) version: FormatVersion,
-    /// The rolling upgrade that is open.
+    /// The rolling upgrade in progress, if any.
     pub(crate) upgrade: Option<OpenUpgrade>,
     /// See [`hadal_proto::edit::EditOp::Note`].
     #[cfg(debug_assertions)]
@@ -45,7 +47,7 @@ pub(crate) struct Format {
 }
 
 impl Format {
-    /// Stored in this version, and no upgrade is open.
+    /// Creates a format with the given version and no upgrade in progress.
     pub(crate) fn new(version: FormatVersion) -> Self {
         Self {
             version,
@@ -56,7 +58,7 @@ impl Format {
     }
 }
 
-/// The state of the namespace. It is a function of the edits applied.
+/// The namespace state, which is determined entirely by the applied edits.
 pub(crate) struct State {
     pub(crate) tree: Tree,
     pub(crate) leases: Leases,
@@ -66,12 +68,13 @@ pub(crate) struct State {
     pub(crate) history: History,
 }
 
-/// Rough sizes in an image, block locations included.
+/// Approximate sizes in an image, including block locations.
 const IMAGE_BYTES_PER_INODE: u64 = 36;
 const IMAGE_BYTES_PER_BLOCK: u64 = 24;
 
-/// The namespace at one txid, for checkpoints and digests. Taking a view is cheap, does not stop the writer, and a view
-/// can be read on another thread. While it lives, the writer copies each page that it changes, once (a few KiB).
+/// A snapshot of the namespace at one txid, for checkpoints and digests. Taking a view is cheap and
+/// does not block the writer, and the view can be read on another thread. While the view exists,
+/// the writer copies each page (a few KiB) the first time it modifies it.
 #[derive(Clone)]
 pub struct View {
     pub(crate) tree: Tree,
@@ -83,25 +86,25 @@ pub struct View {
 }
 
 impl View {
-    /// The last edit that the view includes.
+    /// Returns the txid of the last edit included in the view.
     #[must_use]
     pub fn txid(&self) -> TxId {
         self.counters.txid
     }
 
-    /// The version of its image, and of the edits that follow.
+    /// Returns the format version of the view's image and of the edits that follow it.
     #[must_use]
     pub fn format_version(&self) -> FormatVersion {
         self.format.version
     }
 
-    /// The rolling upgrade that was open.
+    /// Returns the rolling upgrade that was in progress when the view was taken, if any.
     #[must_use]
     pub fn open_upgrade(&self) -> Option<OpenUpgrade> {
         self.format.upgrade
     }
 
-    /// Estimated size of its image in bytes.
+    /// Estimates the size of the view's image in bytes.
     #[must_use]
     pub fn image_bytes(&self) -> u64 {
         let counts = &self.tree.counts;
@@ -111,7 +114,7 @@ impl View {
 }
 
 impl State {
-    /// A view of what is applied now.
+    /// Takes a view of the current state.
     pub(crate) fn view(&self) -> View {
         View {
             tree: self.tree.clone(),

@@ -1,22 +1,22 @@
-//! Memory use of the namespace.
+//! Namespace memory usage.
 
 use crate::namesystem::Namesystem;
 
-/// Counts and heap bytes. The allocator's own overhead comes on top.
+/// Object counts and heap usage, excluding allocator overhead.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MemoryEstimate {
-    /// Files and directories.
+    /// Number of files and directories.
     pub inodes: u64,
-    /// Blocks.
+    /// Number of blocks across all files.
     pub blocks: u64,
-    /// Inodes, names, directory entries and block lists.
+    /// Bytes used by inodes, names, directory entries and block lists.
     pub tree_bytes: u64,
-    /// Outcomes in the retry cache.
+    /// Number of outcomes in the retry cache.
     pub retry_entries: u64,
 }
 
 impl Namesystem {
-    /// Walks the whole tree to add up its memory. Too slow to call often.
+    /// Computes memory usage by walking the whole tree. This is slow, so avoid calling it often.
     #[must_use]
     pub fn memory_estimate(&self) -> MemoryEstimate {
         let counts = self.state.tree.counts;

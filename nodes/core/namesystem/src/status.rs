@@ -1,4 +1,4 @@
-//! File status, as clients see it.
+//! File status as reported to clients.
 
 use crate::tree::{Entry, Tree};
 use alloc::string::String;
@@ -27,11 +27,12 @@ pub(crate) fn file_status(tree: &Tree, entry: Entry<'_>) -> FileStatus {
     }
 }
 
-/// The status of a directory that exists only in name: `/.snapshot`, `/.reserved` or an entry of that.
+/// Builds the status of a virtual directory: `/.snapshot`, `/.reserved`, or an entry in
+/// `/.reserved`.
 pub(crate) fn reserved_status(name: &str, permission: u16, group: &str) -> FileStatus {
     FileStatus {
         name: name.into(),
-        // HDFS shows -1.
+        // HDFS reports -1.
         inode: InodeId(u64::MAX),
         is_dir: true,
         length: 0,

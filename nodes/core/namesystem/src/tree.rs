@@ -1,4 +1,4 @@
-//! The inode tree. Only [`crate::apply`] changes it.
+//! The inode tree. Only [`crate::apply`] modifies it.
 
 use crate::children::Children;
 use crate::inode::{Body, Inode};
@@ -13,7 +13,7 @@ use hadal_proto::client::PATH_DEPTH_MAX;
 use hadal_types::InodeId;
 use smallvec::SmallVec;
 
-/// Numbers of inodes and blocks.
+/// Inode and block counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Counts {
     pub(crate) directories: u64,
@@ -29,20 +29,22 @@ impl Counts {
     }
 }
 
-/// All inodes. A clone is a point-in-time view. It shares everything that is not changed afterwards.
+/// All inodes in the namespace. A clone is a point-in-time view that shares all data not modified
+/// afterward.
 #[derive(Clone, Default)]
 pub(crate) struct Tree {
     inodes: Radix<InodePage>,
     owners: Arc<Owners>,
-    /// Deleted directories whose contents are not removed yet. No path leads there, and their parent is 0.
+    /// Deleted directories whose contents have not been reclaimed yet. They are unreachable by
+    /// path, and their parent is 0.
     detached: BTreeSet<u64>,
-    /// Counts of everything, including what is below detached directories.
+    /// Totals for the whole tree, including the contents of detached directories.
     pub(crate) counts: Counts,
-    /// For [`crate::path::Resolved`].
+    /// The lookup cache used by [`crate::path::Resolved`].
     pub(crate) hints: Arc<PathHints>,
 }
 
-/// An inode with its id and name.
+/// An inode with its ID and name.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry<'a> {
     pub(crate) id: InodeId,
@@ -51,19 +53,20 @@ pub(crate) struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// Its name. This checks UTF-8, which most users of an entry need not pay for.
+    /// Returns the name. UTF-8 validation is deferred to this call because most callers never need
+    /// the name.
     pub(crate) fn name(self) -> &'a str {
         text(self.name)
     }
 
     pub(crate) fn is_named(self, name: &str) -> bool {
-        // Names are short, so a plain loop beats the call of `memcmp`.
+        // Names are short, so a plain loop is faster than calling `memcmp`.
         self.name.len() == name.len() && self.name.iter().zip(name.bytes()).all(|(a, b)| *a == b)
     }
 }
 
 impl Tree {
-    /// A tree of just the root directory.
+    /// Creates a tree that contains only the root directory.
     pub(crate) fn with_root(owner: &str, group: &str, permission: u16, time_ms: u64) -> Self {
         let mut tree = Self::default();
         let owner = tree.intern(owner, group);
@@ -72,26 +75,26 @@ impl Tree {
         tree
     }
 
-    /// The inode of that id.
+    /// Looks up an inode and its name by ID.
     pub(crate) fn get(&self, id: InodeId) -> Option<Entry<'_>> {
         let (inode, name) = self.inodes.page(id.0)?.raw(slot(id.0))?;
         Some(Entry { id, inode, name })
     }
 
-    /// The inode of that id without its name.
+    /// Looks up an inode by ID, without its name.
     pub(crate) fn inode(&self, id: u64) -> Option<InodeRef<'_>> {
         self.inodes.page(id)?.inode_at(slot(id))
     }
 
-    /// The root directory.
+    /// Returns the root directory.
     pub(crate) fn root(&self) -> Entry<'_> {
         self.get(InodeId::ROOT).expect("the root always exists")
     }
 
-    /// The inode of that id, to change.
+    /// Returns a mutable reference to an inode.
     ///
     /// # Panics
-    /// If there is none: an impossible edit.
+    /// Panics if the inode does not exist, which indicates an invalid edit.
     pub(crate) fn get_mut(&mut self, id: InodeId) -> InodeMut<'_> {
         self.inodes
             .page_mut(id.0)
@@ -106,7 +109,7 @@ impl Tree {
             .expect("children exist")
     }
 
-    /// The entry of that name in a directory.
+    /// Looks up a directory entry by name.
     pub(crate) fn child(&self, directory: InodeRef<'_>, name: &str) -> Option<Entry<'_>> {
         let name_of = |id| {
             let page = self.inodes.page(id);
@@ -117,7 +120,8 @@ impl Tree {
         self.get(InodeId(id))
     }
 
-    /// The entries of a directory whose names come after `name`, in name order, and how many there are.
+    /// Returns the number of directory entries that sort after `name`, and an iterator over them in
+    /// name order.
     pub(crate) fn children_after<'a>(
         &'a self,
         directory: InodeRef<'a>,
@@ -132,7 +136,7 @@ impl Tree {
         let left = found.map_or(0, |(children, place)| {
             children.len() - children.before(place)
         });
-        // The place found is that of `name` itself, if there is such an entry. Skip it.
+        // If an entry called `name` exists, the position points at it, so skip it.
         let skip = usize::from(!name.is_empty() && self.child(directory, name).is_some());
         let entries = found
             .into_iter()
@@ -142,7 +146,7 @@ impl Tree {
         (left - skip, entries)
     }
 
-    /// All entries of a directory in name order.
+    /// Iterates over a directory's entries in name order.
     pub(crate) fn children<'a>(
         &'a self,
         directory: InodeRef<'a>,
@@ -154,14 +158,14 @@ impl Tree {
             .map(|id| self.get(InodeId(id)).expect("children exist"))
     }
 
-    /// Owner and group of an inode.
+    /// Returns an inode's owner and group.
     pub(crate) fn owner(&self, inode: InodeRef<'_>) -> (&str, &str) {
         self.owners
             .get(inode.owner())
             .expect("owner numbers come from the table")
     }
 
-    /// The number of an (owner, group) pair. Adds the pair if it is new.
+    /// Returns the number assigned to an (owner, group) pair, adding the pair if it is new.
     pub(crate) fn intern(&mut self, owner: &str, group: &str) -> u32 {
         match self.owners.find(owner, group) {
             Some(number) => number,
@@ -169,12 +173,13 @@ impl Tree {
         }
     }
 
-    /// The table of owners.
+    /// Returns the owner table.
     pub(crate) fn owners(&self) -> &Owners {
         &self.owners
     }
 
-    /// Stores an inode without adding it to its parent's entries (root, image load).
+    /// Stores an inode without linking it into its parent. Used for the root and when loading an
+    /// image.
     pub(crate) fn place(&mut self, id: InodeId, name: &str, inode: Inode) {
         match &inode.body {
             Body::Directory => self.counts.directories += 1,
@@ -188,8 +193,8 @@ impl Tree {
             .insert(slot(id.0), inode, name);
     }
 
-    /// Stores a page of inodes where `id` belongs, or adds them to the page that is there. The caller updates
-    /// [`Self::counts`] (image load).
+    /// Stores the inode page that covers `id`, merging it into the existing page if there is one.
+    /// Used when loading an image. The caller must update [`Self::counts`].
     pub(crate) fn place_page(&mut self, id: InodeId, page: Arc<InodePage>) {
         match self.inodes.page_mut(id.0) {
             None => self.inodes.set_page(id.0, page),
@@ -197,20 +202,21 @@ impl Tree {
         }
     }
 
-    /// The page that holds an id.
+    /// Returns the page that holds `id`.
     pub(crate) fn page(&self, id: u64) -> Option<&InodePage> {
         self.inodes.page(id)
     }
 
-    /// Gives a directory all its entries at once (image load).
+    /// Sets all of a directory's entries at once. Used when loading an image.
     pub(crate) fn set_children(&mut self, directory: InodeId, entries: Children) {
         self.get_mut(directory).set_children(Some(entries));
     }
 
-    /// Adds an inode below `parent`.
+    /// Adds an inode under `parent`.
     ///
     /// # Panics
-    /// If the parent is no directory, or if the name or the id is taken: an impossible edit.
+    /// Panics if the parent is not a directory or if the name or ID is already in use, which
+    /// indicates an invalid edit.
     pub(crate) fn insert(&mut self, parent: InodeId, id: InodeId, name: &str, mut inode: Inode) {
         assert!(self.inode(id.0).is_none(), "inode {id} exists already");
         inode.parent = parent.0;
@@ -218,7 +224,7 @@ impl Tree {
         self.link(parent, id, name);
     }
 
-    /// Adds an inode to the entries of a directory.
+    /// Links an inode into a directory.
     fn link(&mut self, parent: InodeId, id: InodeId, name: &str) {
         let directory = self
             .get(parent)
@@ -243,7 +249,8 @@ impl Tree {
         }
     }
 
-    /// Removes an inode from the entries of its directory. The inode itself stays. Returns the directory.
+    /// Unlinks an inode from its directory without removing the inode itself. Returns the
+    /// directory's ID.
     fn unlink(&mut self, id: InodeId) -> InodeId {
         let entry = self
             .get(id)
@@ -266,7 +273,7 @@ impl Tree {
         parent
     }
 
-    /// Moves an inode to another place in the tree, where the name must be free. Returns the old parent.
+    /// Moves an inode to a new parent and name, which must not be in use. Returns the old parent.
     pub(crate) fn rename(&mut self, id: InodeId, to_parent: InodeId, to_name: &str) -> InodeId {
         assert!(
             !self.is_within(to_parent, id),
@@ -282,7 +289,8 @@ impl Tree {
         from_parent
     }
 
-    /// Removes an inode and everything below it. `removed` is called for each. Returns the old parent.
+    /// Removes an inode and its descendants, calling `removed` for each one. Returns the old
+    /// parent.
     pub(crate) fn remove(
         &mut self,
         id: InodeId,
@@ -293,7 +301,8 @@ impl Tree {
         parent
     }
 
-    /// Unlinks a directory with everything below it. [`Self::reclaim`] removes that later. Returns the old parent.
+    /// Unlinks a directory, leaving its subtree for [`Self::reclaim`] to remove later. Returns the
+    /// old parent.
     pub(crate) fn detach(&mut self, id: InodeId) -> InodeId {
         let parent = self.unlink(id);
         self.get_mut(id).set_parent(0);
@@ -301,8 +310,8 @@ impl Tree {
         parent
     }
 
-    /// Removes detached directories and what is below them, until `most` inodes and blocks are gone or none are left.
-    /// `removed` is called for each inode.
+    /// Removes detached subtrees until `most` inodes and blocks have been freed or nothing is left.
+    /// Calls `removed` for each inode.
     pub(crate) fn reclaim(&mut self, most: u64, mut removed: impl FnMut(InodeId, InodeRef<'_>)) {
         let mut left = most;
         while let Some(top) = self.detached.first().copied() {
@@ -313,15 +322,15 @@ impl Tree {
         }
     }
 
-    /// Deleted directories that wait for [`Self::reclaim`].
+    /// Returns the deleted directories that are waiting for [`Self::reclaim`].
     pub(crate) fn detached(&self) -> &BTreeSet<u64> {
         &self.detached
     }
 
-    /// Sets the detached directories of an image.
+    /// Restores the set of detached directories from an image.
     ///
     /// # Errors
-    /// The first id that cannot be one.
+    /// Returns the first ID that is not a valid detached directory.
     pub(crate) fn set_detached(&mut self, detached: BTreeSet<u64>) -> Result<(), InodeId> {
         let is_top = |id: &u64| {
             let inode = self.inode(*id);
@@ -334,11 +343,12 @@ impl Tree {
         Ok(())
     }
 
-    /// Removes an unlinked inode with everything below it, from the last entries up. Stops when `left` is used up; then
-    /// some inodes stay and it returns `false`. An inode costs one, and so does each of its blocks.
+    /// Removes an unlinked inode and its descendants bottom-up, starting with the last entries.
+    /// Each inode and each block uses one unit of the budget `left`. If the budget runs out, some
+    /// inodes remain and the result is `false`.
     ///
-    /// Each call goes down from the top again, and renames can make that way as long as they like. So at `depth_max` it
-    /// stops, too, and detaches the lower half of the way.
+    /// Every call descends from the top again, and renames can make that path arbitrarily long. The
+    /// descent therefore also stops at `depth_max`, and detaches the lower half of the path.
     fn remove_subtree(
         &mut self,
         top: u64,
@@ -346,7 +356,7 @@ impl Tree {
         depth_max: usize,
         mut removed: impl FnMut(InodeId, InodeRef<'_>),
     ) -> bool {
-        // The directories from the top down. Each is the last entry of the one before.
+        // The current chain of directories, outermost first. Each is the last entry of its parent.
         let mut path: SmallVec<[u64; 8]> = SmallVec::from_slice(&[top]);
         let mut last_ids = Vec::new();
         while let Some(at) = path.last().copied() {
@@ -386,7 +396,7 @@ impl Tree {
         true
     }
 
-    /// Removes an inode with nothing below it. Does not touch the entries of its directory.
+    /// Removes an inode that has no children. Does not update its parent's entries.
     fn remove_leaf(
         &mut self,
         id: u64,
@@ -424,12 +434,13 @@ impl Tree {
         }
     }
 
-    /// The first page of inodes that reaches up to `id` or beyond, with the id of its first slot.
+    /// Returns the inode page that covers `id`, or else the next existing page, along with the
+    /// page's first ID.
     pub(crate) fn next_page(&self, id: u64) -> Option<(u64, &InodePage)> {
         self.inodes.next_page(id)
     }
 
-    /// All inodes in the order of their ids.
+    /// Iterates over all inodes in ID order.
     pub(crate) fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
         let mut from = Some(0);
         core::iter::from_fn(move || {
@@ -446,7 +457,7 @@ impl Tree {
         })
     }
 
-    /// Heap bytes of the tree, counted by walking it (without the allocator's own overhead).
+    /// Computes the tree's heap usage in bytes by walking it. Excludes allocator overhead.
     pub(crate) fn heap_bytes(&self) -> usize {
         let mut total = 0;
         let mut from = Some(0);
@@ -458,8 +469,8 @@ impl Tree {
         total
     }
 
-    /// An estimate of [`Self::heap_bytes`] from a few hundred pages: cheap at any size. `last` is the last inode id
-    /// handed out.
+    /// Estimates [`Self::heap_bytes`] by sampling a few hundred pages, which is cheap for a tree of
+    /// any size. `last` is the last allocated inode ID.
     pub(crate) fn heap_bytes_about(&self, last: InodeId) -> u64 {
         let (mut bytes, mut seen, mut from) = (0, 0, 0);
         let step = (last.0 / SAMPLED_PAGES).max(crate::radix::PAGE_IDS);
@@ -470,17 +481,17 @@ impl Tree {
         }
         let inodes = self.counts.directories + self.counts.files;
         let share = u128::from(bytes) * u128::from(inodes) / u128::from(seen.max(1));
-        // Directories are too different for sampling. Count an entry per inode instead.
+        // Directory sizes vary too much for sampling, so count one entry per inode instead.
         u64::try_from(share)
             .unwrap_or(u64::MAX)
             .saturating_add(8 * inodes)
     }
 }
 
-/// Pages sampled for an estimate.
+/// Number of pages sampled for an estimate.
 const SAMPLED_PAGES: u64 = 512;
 
-/// Heap bytes of a page, including the pointer to it.
+/// Returns a page's heap usage in bytes, including the pointer to it.
 fn page_bytes(page: &InodePage) -> usize {
     page.heap_bytes() + size_of::<usize>()
 }

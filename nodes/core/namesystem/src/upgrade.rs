@@ -1,5 +1,5 @@
-//! Rolling upgrades. Between `prepare` and `finalize` nodes of both versions serve the same namespace, so it stays stored in the old
-//! version until then.
+//! Rolling upgrades. Between `prepare` and `finalize`, nodes running both versions serve the same
+//! namespace, so it stays in the old format until the upgrade is finalized.
 
 use crate::namesystem::Namesystem;
 use crate::state::View;
@@ -31,7 +31,7 @@ impl UpgradeProgress {
 }
 
 impl Namesystem {
-    /// Takes note of an applied edit that begins or ends an upgrade.
+    /// Updates the upgrade state after applying an edit that starts or ends an upgrade.
     pub(crate) fn note_upgrade_edit(&mut self, op: &EditOp) {
         match op {
             EditOp::StartUpgrade => self.upgrade.rollback_view = Some(self.state.view()),
@@ -49,26 +49,28 @@ impl Namesystem {
         self.blocks.set_format(format.version, format.upgrade);
     }
 
-    /// The namespace right after the edit that began a rolling upgrade: once after each such edit. The driver writes it as the image
-    /// for a rollback. On an active NameNode the edit may not be committed yet.
+    /// Takes the view captured right after the edit that started a rolling upgrade. Returns `Some`
+    /// once per such edit. The driver saves the view as the rollback image. On an active NameNode,
+    /// the edit may not be committed yet.
     pub fn take_rollback_view(&mut self) -> Option<View> {
         self.upgrade.rollback_view.take()
     }
 
-    /// The version in which the namespace is stored, and the rolling upgrade that is open. `None` while the last change of them is
-    /// not committed.
+    /// Returns the namespace's format version and the rolling upgrade in progress. Returns `None`
+    /// until the latest change to either one is committed.
     #[must_use]
     pub fn settled_format(&self) -> Option<(FormatVersion, Option<OpenUpgrade>)> {
         let format = &self.state.format;
         (self.committed() >= self.upgrade.last_edit).then_some((format.version, format.upgrade))
     }
 
-    /// Sets the newest version that all NameNodes and JournalNodes speak. The next `finalize` goes no further.
+    /// Sets the newest format version that all NameNodes and JournalNodes support. The next
+    /// `finalize` will not upgrade past it.
     pub fn limit_format(&mut self, version: FormatVersion) {
         self.upgrade.format_limit = version;
     }
 
-    /// How far the rolling upgrade is, but for its image.
+    /// Returns the rolling upgrade status, except for the state of the rollback image.
     #[must_use]
     pub fn upgrade_status(&self) -> UpgradeStatus {
         UpgradeStatus {
@@ -79,7 +81,8 @@ impl Namesystem {
         }
     }
 
-    /// `dfsadmin -rollingUpgrade`. As in HDFS it is no error to prepare twice, nor to finalize what is not open.
+    /// Implements `dfsadmin -rollingUpgrade`. As in HDFS, it is not an error to prepare twice, or
+    /// to finalize when no upgrade is in progress.
     pub(crate) fn rolling_upgrade(
         &mut self,
         now: Tick,
@@ -93,8 +96,9 @@ impl Namesystem {
             | (UpgradeAction::Prepare, Some(_))
             | (UpgradeAction::Finalize, None) => before,
             (UpgradeAction::Prepare, None) => {
-                // Without high availability, HDFS has operators enter safe mode first, and leaves it
-                // for them. Hadal does not need that, but their scripts do it.
+                // Without high availability, HDFS requires operators to enter safe mode first, and
+                // then leaves it automatically. Hadal has no such requirement, but existing scripts
+                // still enter safe mode.
                 if self.config.alone && !self.blocks.safe_mode_ends_by_itself() {
                     self.blocks.leave_safe_mode(now);
                 }
@@ -112,7 +116,7 @@ impl Namesystem {
                     .min(self.blocks.newest_format());
                 let version = everybody.max(before.format);
                 self.own_edit(wall_ms, EditOp::FinishUpgrade { version });
-                // The next segment begins in the new version.
+                // Roll the log so that the next segment uses the new version.
                 self.roll_edits(wall_ms);
                 UpgradeStatus {
                     upgrade: Some(upgrade),
@@ -132,7 +136,8 @@ impl Namesystem {
         Err(self.safe_mode_fault(&format!("Failed to {what} rolling upgrade")))
     }
 
-    /// Pins a note to the namespace: the stand-in for whatever the next version adds.
+    /// Attaches a note to the namespace. Notes are a placeholder for whatever the next format
+    /// version adds.
     #[cfg(debug_assertions)]
     pub(crate) fn set_note(
         &mut self,
@@ -152,15 +157,17 @@ impl Namesystem {
         Ok(Response::Done)
     }
 
-    /// Refuses what needs an edit that the namespace's version does not have. Older software could not read it, and an operator may
-    /// still want to go back to that. Only the note needs it yet: the `cfg` goes with the first edit that a release adds.
+    /// Rejects an operation whose edit does not exist in the namespace's format version. Older
+    /// software could not read the edit, and an operator may still want to downgrade. Only notes
+    /// need this check so far. Remove the `cfg` once a release adds a new edit.
     #[cfg(debug_assertions)]
     fn require_format(&self, since: FormatVersion, what: &str) -> Result<(), Fault> {
         let version = self.state.format.version;
         if version >= since {
             return Ok(());
         }
-        // If some node still ran old software at the end of the last upgrade, the version did not rise.
+        // The version does not increase if any node was still running old software when the last
+        // upgrade was finalized.
         let remedy = match self.state.format.upgrade {
             Some(_) => "finish the rolling upgrade first (hadal dfsadmin -rollingUpgrade finalize)",
             None => {

@@ -1,5 +1,5 @@
-//! Visits everything below a directory: counts it, and checks whether a caller may use all of it. A [`Walker`] can stop
-//! at any point and go on later, on the same tree or on a clone of it.
+//! Walks a subtree to count its contents and check the caller's permissions on all of it. A
+//! [`Walker`] can pause at any point and resume later, on the same tree or on a clone.
 
 use crate::ancestors::Whereabouts;
 use crate::caller::Caller;
@@ -13,12 +13,12 @@ use hadal_proto::Fault;
 use hadal_proto::client::ContentSummary;
 use hadal_types::{BlockId, InodeId};
 
-/// What the caller must be allowed to do with every directory.
+/// The permissions the caller needs on every directory.
 #[derive(Clone, Copy)]
 pub(crate) struct Rights {
-    /// Permission bits.
+    /// The required permission bits.
     pub(crate) access: u16,
-    /// Empty directories need no rights.
+    /// Whether empty directories are exempt from the check.
     pub(crate) ignore_empty: bool,
 }
 
@@ -26,7 +26,7 @@ pub(crate) struct Rights {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Visit {
     pub(crate) inode: InodeId,
-    /// Together with everything below it.
+    /// Whether to visit the inode's descendants too.
     pub(crate) deep: bool,
 }
 
@@ -35,23 +35,23 @@ struct Cursor {
     directory: InodeId,
     next: Place,
     deep: bool,
-    /// Its sticky bit applies to the caller.
+    /// Whether the directory's sticky bit applies to the caller.
     sticky: bool,
 }
 
-/// A walk over everything below an inode, or over parts of that.
+/// A walk over all or part of a subtree.
 pub(crate) struct Walker {
     top: InodeId,
-    /// `None` if permissions do not apply to the caller.
+    /// `None` if the caller is exempt from permission checks.
     rights: Option<Rights>,
     todo: Vec<Visit>,
-    /// The directories from the top down to the current one.
+    /// The stack of directories from the top of the walk to the current one.
     path: Vec<Cursor>,
     tally: Tally,
 }
 
 impl Walker {
-    /// A walk over `top` and everything below it.
+    /// Creates a walk over `top` and all its descendants.
     pub(crate) fn new(top: InodeId, rights: Option<Rights>) -> Self {
         let visit = Visit {
             inode: top,
@@ -60,7 +60,8 @@ impl Walker {
         Self::again(top, rights, alloc::vec![visit])
     }
 
-    /// A walk over what changed below `top` since the last one. What was moved out of `top` is skipped.
+    /// Creates a walk over the inodes under `top` that changed since the previous walk. Inodes that
+    /// were moved out of `top` are skipped.
     pub(crate) fn again(top: InodeId, rights: Option<Rights>, todo: Vec<Visit>) -> Self {
         Self {
             top,
@@ -74,7 +75,8 @@ impl Walker {
                     files: 0,
                     length: 0,
                     space_consumed: 0,
-                    // HDFS gives the root a quota that is never reached, and `count -q` shows it.
+                    // HDFS gives the root an effectively unlimited quota, which `count -q`
+                    // displays.
                     quota: (top == InodeId::ROOT).then_some(i64::MAX as u64),
                     space_quota: None,
                 },
@@ -82,21 +84,22 @@ impl Walker {
         }
     }
 
-    /// The top of the walk.
+    /// Returns the root of the subtree being walked.
     pub(crate) fn top(&self) -> InodeId {
         self.top
     }
 
-    /// What was counted.
+    /// Returns the totals collected by the walk.
     pub(crate) fn into_tally(self) -> Tally {
         self.tally
     }
 
-    /// Goes on until everything is visited (`true`) or `budget` is used up. An inode costs one, and so does each of its
-    /// blocks. Every call must get the same state of the tree.
+    /// Continues the walk until it finishes or exhausts `budget`, and returns whether it finished.
+    /// Each inode and each block uses one unit of the budget. The tree must not change between
+    /// calls.
     ///
     /// # Errors
-    /// The first thing found that the caller may not use.
+    /// Returns the first permission error found.
     pub(crate) fn run(&mut self, checker: &Checker<'_>, budget: &mut u64) -> Result<bool, Fault> {
         let tree = checker.tree;
         loop {
@@ -161,12 +164,13 @@ impl Walker {
             return Ok(());
         };
         if entry.id != self.top {
-            // A path led to it when it changed. If it is too deep now, a directory above it was renamed since, and the visit of
-            // that one covers it.
+            // The inode was reachable by path when it changed. If it is too deep now, one of its
+            // ancestors has since been renamed, and the visit to that ancestor covers it.
             if tree.whereabouts(entry.id, self.top) != Whereabouts::Within {
                 return Ok(());
             }
-            // The change may have filled an empty directory, which needed no rights before.
+            // The change may have added an entry to an empty directory, which was previously exempt
+            // from the check.
             if let Some(rights) = self.rights {
                 let parent = InodeId(entry.inode.parent());
                 let parent = tree.get(parent).expect("parents exist");
@@ -208,11 +212,11 @@ fn is_sticky(directory: Entry<'_>, rights: Rights) -> bool {
     rights.access & WRITE != 0 && directory.inode.permission() & STICKY != 0
 }
 
-/// What a walk has counted.
+/// The totals collected by a walk.
 #[derive(Clone)]
 pub(crate) struct Tally {
     summary: ContentSummary,
-    /// The last blocks of open files, each with the space that its replicas may still grow by.
+    /// The last block of each open file, and the additional space its replicas could still use.
     open_blocks: Vec<(BlockId, u64)>,
 }
 
@@ -228,8 +232,9 @@ impl Tally {
         }
     }
 
-    /// The summary, in which a block that is being written counts with its full size. The tree
-    /// alone cannot tell: after an append that starts a new block, an open file ends in a complete one.
+    /// Returns the content summary, counting each block under construction at its full size. The
+    /// tree alone cannot identify those blocks: after an append that starts a new block, an open
+    /// file ends with a complete block.
     pub(crate) fn into_summary(mut self, blocks: &BlockManager) -> ContentSummary {
         for (block, room) in self.open_blocks {
             if !blocks.is_complete(block) {
@@ -240,11 +245,11 @@ impl Tally {
     }
 }
 
-/// Inodes and blocks visited in one step of a [`TreeWalk`]: few, because other threads may have to wait for the
-/// processor until it ends.
+/// Number of inodes and blocks visited in one step of a [`TreeWalk`]. Steps are short because other
+/// threads may be waiting for the CPU.
 const STEP: u64 = 1_000;
 
-/// A [`Walker`] with all that it needs on another thread.
+/// A [`Walker`] bundled with everything it needs to run on another thread.
 pub(crate) struct TreeWalk {
     pub(crate) tree: Tree,
     pub(crate) caller: Caller,
@@ -252,7 +257,7 @@ pub(crate) struct TreeWalk {
 }
 
 impl TreeWalk {
-    /// Goes on with the walk. Returns what it found, once it has ended.
+    /// Runs one step of the walk. Returns the result once the walk has finished.
     pub(crate) fn step(&mut self) -> Option<Result<Tally, Fault>> {
         let checker = Checker {
             tree: &self.tree,

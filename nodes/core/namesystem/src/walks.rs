@@ -1,11 +1,13 @@
-//! Calls that visit much of the namespace: content summaries, the check of a user's rights before a large delete or
-//! move to the trash, and the digest of everything. They walk a copy-on-write clone of the tree on another core while the namespace goes on.
+//! Calls that visit a large part of the namespace: content summaries, permission checks before a
+//! large delete or move to the trash, and the namespace digest. They walk a copy-on-write clone of
+//! the tree on another core while the namespace keeps serving other calls.
 //!
-//! A read answers as of the moment in which it began. A delete cannot: somebody may change the directory during the
-//! walk. So it comes back with a list of those changes and checks them, if necessary in another walk, until what is
-//! left is small enough to be checked together with the edit.
+//! A read returns the state as of the moment it started. A delete cannot do that, because another
+//! client may modify the directory during the walk. The delete therefore resumes with a list of
+//! those changes and checks them, in another walk if necessary, until the remainder is small enough
+//! to check atomically with the edit.
 //!
-//! A user has one walk at a time, so that nobody takes more than one core.
+//! Each user runs one walk at a time, so no user can occupy more than one core.
 
 use crate::caller::Caller;
 use crate::namesystem::Namesystem;
@@ -21,37 +23,39 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{HaState, InodeId, Tick, TxId};
 
-/// Most client calls that walk at the same time, each of another user. More would take the cores from the NameNode
-/// itself.
+/// Maximum number of concurrent client walks, each for a different user. More would take cores away
+/// from the NameNode itself.
 const RUNNING_MAX: usize = 2;
-/// Most calls of one user that wait for a walk.
+/// Maximum number of calls per user that are queued for a walk.
 const WAITING_PER_USER: usize = 16;
-/// Most calls that wait for a walk.
+/// Maximum total number of calls queued for a walk.
 const WAITING_MAX: usize = 1_024;
-/// When a refused call may be tried again, in milliseconds.
+/// How long a client should wait before retrying a rejected call, in milliseconds.
 const RETRY_AFTER_MS: u64 = 1_000;
-/// Most changes remembered during the walk of a delete. If there are more, it walks everything again.
+/// Maximum number of changes tracked during a delete's walk. Beyond that, the whole subtree is
+/// walked again.
 const CHANGES_MAX: usize = 100_000;
-/// Most walks for one delete. Each has less to check than the last, unless somebody changes the directory all the time.
+/// Maximum number of walks for one delete. Each walk has less to check than the previous one,
+/// unless the directory is being modified constantly.
 const ROUNDS_MAX: u32 = 16;
 
 /// How far an operation got without a walk.
 pub(crate) enum Progress {
-    /// It is done.
+    /// The operation completed.
     Done(Response),
-    /// There is more to visit than other callers should wait for.
+    /// Finishing inline would block other calls for too long.
     Unfinished(Walker),
 }
 
-/// Why a call has no response yet.
+/// The reason a call did not produce a response.
 pub(crate) enum Unanswered {
-    /// It failed.
+    /// The call failed.
     Fault(Fault),
-    /// It needs a walk.
+    /// The call needs a walk.
     Unfinished(Box<UnfinishedCall>),
 }
 
-/// A request that needs a walk, and how far it got.
+/// A request that needs a walk, along with its progress so far.
 pub(crate) struct UnfinishedCall {
     pub(crate) request: Request,
     pub(crate) walker: Walker,
@@ -63,12 +67,12 @@ impl From<Fault> for Unanswered {
     }
 }
 
-/// The caller was allowed to delete everything below `top` when its walk began. `changed` is what
-/// changed since.
+/// The result of a delete's walk: the caller was allowed to delete everything under `top` when the
+/// walk started. `changed` lists what has changed since then.
 pub(crate) struct CheckedSubtree {
     pub(crate) top: InodeId,
     pub(crate) changed: Vec<Visit>,
-    /// Walks so far.
+    /// Number of walks completed so far.
     pub(crate) rounds: u32,
 }
 
@@ -83,7 +87,7 @@ enum Work {
     Digest(Box<View>),
 }
 
-/// What a [`Walk`] found.
+/// The result of a [`Walk`].
 pub struct Walked {
     ticket: u64,
     found: Found,
@@ -95,8 +99,9 @@ enum Found {
 }
 
 impl Walk {
-    /// Does the next short part of a client's walk, or all of an operator's digest. Returns what was found once the walk has
-    /// ended. Drop the walk on the same thread: to free the clone of the namespace can also take long.
+    /// Runs one short step of a client's walk, or the whole of an operator's digest. Returns the
+    /// result once the walk has finished. Drop the walk on the same thread, because freeing the
+    /// cloned namespace can also be slow.
     #[must_use]
     pub fn step(&mut self) -> Option<Walked> {
         let found = match &mut self.work {
@@ -110,21 +115,22 @@ impl Walk {
     }
 }
 
-/// A client's call that is not answered yet.
+/// A client call that has not been answered yet.
 pub(crate) struct PendingCall {
     pub(crate) ticket: u64,
     pub(crate) caller: Caller,
     pub(crate) call: ClientCall,
 }
 
-/// A call that waits for the end of its [`Walk`].
+/// A call that is waiting for its [`Walk`] to finish.
 enum Running {
     Client {
         pending: Box<PendingCall>,
-        /// The last edit that the walk sees.
+        /// The last edit visible to the walk.
         txid: TxId,
         top: InodeId,
-        /// For a delete: what changed since the walk began. `None` if that was too much to remember.
+        /// For a delete, the changes made since the walk started. `None` if there were too many to
+        /// track.
         changed: Option<Vec<Visit>>,
         rounds: u32,
     },
@@ -137,14 +143,14 @@ enum Running {
 #[derive(Default)]
 pub(crate) struct Walks {
     begun: VecDeque<Walk>,
-    /// By ticket.
+    /// Walks in progress, keyed by ticket.
     running: BTreeMap<u64, Running>,
     ended: VecDeque<Walked>,
     waiting: VecDeque<PendingCall>,
 }
 
 impl Walks {
-    /// Whether a walk for this user may begin.
+    /// Returns whether a walk can start for this user.
     fn has_room(&self, user: &str) -> bool {
         let users = self.running.values().filter_map(|running| match running {
             Running::Client { pending, .. } => Some(&pending.caller.user),
@@ -160,7 +166,7 @@ impl Walks {
         count < RUNNING_MAX
     }
 
-    /// Takes out the next waiting call whose walk may begin.
+    /// Removes and returns the next queued call whose walk can start.
     fn next_waiting(&mut self) -> Option<PendingCall> {
         let mut waiting = self.waiting.iter();
         let at = waiting.position(|pending| self.has_room(&pending.caller.user))?;
@@ -183,7 +189,7 @@ impl Walks {
         Err((pending.ticket, fault))
     }
 
-    /// Notes what an edit changed, for deletes whose walk is under way.
+    /// Records the inode that an edit changed, for deletes whose walk is in progress.
     pub(crate) fn edited(&mut self, op: &EditOp) {
         if self.running.is_empty() {
             return;
@@ -211,12 +217,14 @@ impl Walks {
         }
     }
 
-    /// At once if a walk has ended and [`Namesystem::finish_walks`] is due.
+    /// Returns an immediate deadline if a finished walk is waiting for
+    /// [`Namesystem::finish_walks`].
     pub(crate) fn poll_timeout(&self) -> Option<Tick> {
         (!self.ended.is_empty()).then(Tick::default)
     }
 
-    /// Drops all calls, and returns each with `fault` as its answer. Clients whose walk had begun are told so.
+    /// Drops all calls and returns a `fault` reply for each. Client calls whose walk had started
+    /// are marked as interrupted.
     pub(crate) fn abandon(&mut self, fault: &Fault) -> Vec<(u64, Answer)> {
         let Self {
             running, waiting, ..
@@ -235,17 +243,18 @@ impl Walks {
 }
 
 impl Namesystem {
-    /// The next walk to run on another core. Its result goes to [`Self::handle_walked`].
+    /// Returns the next walk to run on another core. Pass its result to [`Self::handle_walked`].
     pub fn poll_walk(&mut self) -> Option<Walk> {
         self.walks.begun.pop_front()
     }
 
-    /// Takes the result of a [`Walk`]. [`Self::handle_timeout`], which is due at once, acts on it.
+    /// Accepts the result of a [`Walk`]. This triggers an immediate timeout, and
+    /// [`Self::handle_timeout`] processes the result.
     pub fn handle_walked(&mut self, walked: Walked) {
         self.walks.ended.push_back(walked);
     }
 
-    /// Begins a walk for a call, or lets the call wait for its turn.
+    /// Starts a walk for a call, or queues the call if no slot is free.
     pub(crate) fn begin_walk(&mut self, pending: PendingCall, walker: Walker, rounds: u32) {
         if !self.walks.has_room(&pending.caller.user) {
             if let Err((ticket, fault)) = self.walks.enqueue(pending) {
@@ -271,7 +280,7 @@ impl Namesystem {
         self.walks.running.insert(ticket, running);
     }
 
-    /// Begins a walk for the digest of the current namespace.
+    /// Starts a walk that computes the digest of the current namespace.
     pub(crate) fn begin_digest(&mut self, ticket: u64) {
         let view = self.view();
         let txid = view.txid();
@@ -281,13 +290,14 @@ impl Namesystem {
         self.walks.running.insert(ticket, running);
     }
 
-    /// Answers or resumes the calls whose walk has ended, and lets waiting calls begin.
+    /// Completes or resumes the calls whose walks have finished, and starts queued calls.
     pub(crate) fn finish_walks(&mut self, now: Tick, wall_ms: u64) {
         if self.walks.ended.is_empty() {
             return;
         }
         while let Some(walked) = self.walks.ended.pop_front() {
-            // Calls that are no longer in the list were failed when the role was lost.
+            // A call that is no longer listed already failed when this NameNode stopped being
+            // active.
             match (self.walks.running.remove(&walked.ticket), walked.found) {
                 (Some(Running::Digest { txid }), Found::Digest(digest)) => {
                     let answer = Ok(admin::Response::Digest { txid, digest });
@@ -357,21 +367,22 @@ impl Namesystem {
         self.answer_client(now, wall_ms, &caller, ticket, call, Some(checked));
     }
 
-    /// Answers a call that saw edits up to `seen`.
+    /// Replies to a call that observed edits up to `seen`.
     fn answer_as_of(&mut self, seen: TxId, ticket: u64, answer: Answer) {
         if seen <= self.committed() {
             self.barrier.send(ticket, answer);
         } else {
-            // The barrier wants txids in order, so this one waits for the newest edit.
+            // The barrier requires txids in order, so wait for the newest edit instead.
             self.barrier.answer(self.applied(), ticket, answer);
         }
     }
 
-    /// Removes the next piece of what large deletes left behind, if it is time for that.
+    /// Reclaims the next batch of inodes left behind by large deletes, if the pause since the last
+    /// batch has elapsed.
     pub(crate) fn reclaim(&mut self, now: Tick, wall_ms: u64) {
         if self.reclaim_timeout().is_some_and(|at| at <= now) {
-            // To remove an inode takes longer than to look at it. It takes longest beside a walk: that has a clone of the tree, so
-            // what is removed must be copied first.
+            // Removing an inode is slower than visiting it. It is slowest during a walk, because
+            // the walk holds a clone of the tree, so pages must be copied before they are modified.
             let share = if self.walks.running.is_empty() { 2 } else { 10 };
             let most = (self.config.inodes_at_once / share).max(1);
             self.reclaimed = self.own_edit(wall_ms, EditOp::Reclaim { most });
@@ -382,7 +393,7 @@ impl Namesystem {
     pub(crate) fn reclaim_timeout(&self) -> Option<Tick> {
         let is_due = self.ha == HaState::Active
             && !self.state.tree.detached().is_empty()
-            // One piece at a time, so that removal is no faster than the journal.
+            // Keep one batch in flight at a time, so that reclaiming cannot outpace the journal.
             && self.committed() >= self.reclaimed
             && !self.blocks.has_backlog()
             && !self.blocks.in_safe_mode();
@@ -390,8 +401,8 @@ impl Namesystem {
     }
 }
 
-/// Pause between two pieces of what large deletes left behind, in ms. Other callers have their turn, and each piece is an edit that
-/// all JournalNodes write.
+/// Pause between reclaim batches, in milliseconds. It lets other calls run and limits journal
+/// traffic, since every JournalNode writes an edit for each batch.
 const RECLAIM_PAUSE_MS: u64 = 10;
 
 fn everything(top: InodeId) -> Vec<Visit> {

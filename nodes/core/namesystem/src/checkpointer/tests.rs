@@ -21,8 +21,9 @@ fn upload(txid: u64, targets: &[usize]) -> Option<CheckpointOrder> {
     })
 }
 
-/// Runs from one time to another with one edit per second. Saving takes no time, and uploads end with `answer`.
-/// Returns when images were saved, and when uploads to which target were tried.
+/// Simulates the interval from `from` to `to` at one edit per second. Saves are instantaneous, and
+/// `answer` supplies the outcome of each upload. Returns the time of each save, and the time and
+/// target of each upload attempt.
 fn live(
     policy: &mut Checkpointer,
     from: u64,
@@ -55,7 +56,8 @@ fn live(
     }
 }
 
-/// Nothing is due at start-up. Then images are due by number of edits or by time, checked every check period.
+/// No checkpoint starts at startup. After that, each periodic check starts one if enough edits or
+/// time have accumulated.
 #[test]
 fn images_are_due_by_edits_and_by_time() {
     let mut policy = policy(1);
@@ -80,7 +82,7 @@ fn images_are_due_by_edits_and_by_time() {
     );
 }
 
-/// No image without edits, even if the period is 0. A single one after a roll.
+/// No image is saved without edits, even with a period of 0. A log roll triggers exactly one image.
 #[test]
 fn nothing_is_saved_without_new_edits() {
     let config = CheckpointConfig {
@@ -109,7 +111,7 @@ fn nothing_is_saved_without_new_edits() {
     assert_eq!(saved, 1);
 }
 
-/// The clock runs from completion.
+/// The period is measured from the completion of the previous checkpoint.
 #[test]
 fn a_long_checkpoint_is_not_followed_by_another_at_once() {
     let mut policy = policy(1);
@@ -127,8 +129,9 @@ fn a_long_checkpoint_is_not_followed_by_another_at_once() {
     assert_eq!(saved, [done + HOUR, done + 2 * HOUR, done + 3 * HOUR]);
 }
 
-/// One of three NameNodes is down for ten periods. There is one image per period, uploaded once to the other one, and
-/// few uploads to the one that is down are tried. When it is back it gets the newest image, without a new one being made.
+/// One of three NameNodes is down for ten periods. The standby saves one image per period, uploads
+/// it once to the healthy peer, and rarely retries the unreachable one. When that peer returns, it
+/// receives the newest image without an extra checkpoint.
 #[test]
 fn a_namenode_that_is_down_causes_no_extra_images() {
     let mut policy = policy(2);
@@ -139,7 +142,8 @@ fn a_namenode_that_is_down_causes_no_extra_images() {
     let (saved, tried) = live(&mut policy, 0, 10 * HOUR, down);
     assert!((9..=10).contains(&saved.len()), "{saved:?}");
     let to = |number| tried.iter().filter(|(_, target)| *target == number).count();
-    // It is not primary before the quiet period is over, so the first image is not uploaded.
+    // The standby is not primary until the quiet period ends, so it does not upload the first
+    // image.
     assert_eq!(to(0), saved.len() - usize::from(to(0) < saved.len()));
     assert!(to(1) <= 2 * saved.len() + 8, "{} tries", to(1));
     let (saved, tried) = live(&mut policy, 10 * HOUR, 12 * HOUR, |_| {
@@ -157,7 +161,8 @@ fn one_image_per_period_when_all_others_are_down() {
     assert!(tried.len() <= 60, "{} tries", tried.len());
 }
 
-/// Of two standbys one uploads. The other one does when the first has been silent for the quiet period.
+/// Only one of two standbys uploads. The second takes over once the first has been silent for the
+/// quiet period.
 #[test]
 fn one_standby_uploads_until_it_falls_silent() {
     let mut first = policy(2);
@@ -167,7 +172,7 @@ fn one_standby_uploads_until_it_falls_silent() {
         UploadOutcome::Published
     });
     assert!(tried.len() >= 2 && first.is_primary());
-    // The other one gets them and keeps quiet.
+    // The second standby receives those images and uploads nothing.
     let mut second = policy(2);
     for hour in 1..20 {
         let (saved, tried) = live(&mut second, (hour - 1) * HOUR + 1, hour * HOUR - 1, |_| {
@@ -181,7 +186,7 @@ fn one_standby_uploads_until_it_falls_silent() {
         UploadOutcome::Published
     });
     assert!(!saved.is_empty() && !tried.is_empty() && second.is_primary());
-    // A refusal ends it.
+    // A rejected upload makes the primary step down.
     second.handle_uploaded(
         at(23 * HOUR),
         0,
@@ -191,7 +196,7 @@ fn one_standby_uploads_until_it_falls_silent() {
     assert!(!second.is_primary());
 }
 
-/// Which images are refused, and why.
+/// Offered images are rejected if they are not newer or arrive too soon.
 #[test]
 fn unwanted_images_are_refused() {
     let mut policy = policy(1);
@@ -212,7 +217,7 @@ fn unwanted_images_are_refused() {
     assert_eq!(policy.judge(at(HOUR + 45 * MINUTE), TxId(13)), Ok(()));
 }
 
-/// A target that answers "later" is asked later, with the newest image.
+/// A target that replies "later" is offered the newest image after the delay.
 #[test]
 fn a_refused_upload_is_offered_again_later() {
     let mut policy = policy(1);
@@ -228,7 +233,8 @@ fn a_refused_upload_is_offered_again_later() {
     assert_eq!(policy.poll_order(at(90 * MINUTE), TxId(10)), None);
 }
 
-/// A failover cancels work. This does not delay the next image, and none starts while another failover is likely.
+/// A failover cancels work in progress without delaying the next checkpoint. No checkpoint starts
+/// while another failover is likely.
 #[test]
 fn a_cancelled_checkpoint_does_not_delay_the_next() {
     let mut policy = policy(1);
@@ -257,8 +263,8 @@ fn a_cancelled_checkpoint_does_not_delay_the_next() {
     assert_eq!(policy.poll_order(at(12 * HOUR), TxId(10)), upload(10, &[0]));
 }
 
-/// The role ends during an upload. Nothing is ordered when that upload ends, either: an active NameNode once
-/// ordered uploads without end.
+/// The NameNode leaves standby during an upload, and no new command follows when the upload
+/// finishes. This is a regression test: an active NameNode used to restart uploads forever.
 #[test]
 fn an_upload_that_ends_after_the_role_orders_nothing() {
     for outcome in [UploadOutcome::Cancelled, UploadOutcome::Failed] {
@@ -277,7 +283,7 @@ fn an_upload_that_ends_after_the_role_orders_nothing() {
     }
 }
 
-/// After failed saves the next tries come less and less often, but at least once per period.
+/// Failed saves are retried with increasing delays, but at least once per period.
 #[test]
 fn a_failed_save_backs_off() {
     let mut policy = policy(1);

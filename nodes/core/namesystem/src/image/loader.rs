@@ -19,27 +19,27 @@ use hadal_types::{
     BlockId, DatanodeUuid, FormatRange, FormatVersion, GenerationStamp, InodeId, StorageUuid, TxId,
 };
 
-/// Approximate bytes of locations in one piece of work.
+/// Approximate number of location bytes per work item.
 const RANGE_BYTES: usize = 128 << 10;
 const RANGE_CHUNKS: usize = 4;
 
-/// A namespace read from an image, for [`crate::Namesystem::load`].
+/// A namespace decoded from an image, ready for [`crate::Namesystem::load`].
 pub struct Loaded {
     pub(crate) state: State,
     pub(crate) blocks: Vec<Staged>,
-    /// The storages to which the indices in `blocks` refer.
+    /// The storages that the indices in `blocks` refer to.
     pub(crate) storages: Vec<(DatanodeUuid, StorageUuid)>,
 }
 
 impl Loaded {
-    /// The last edit that it includes. Replay goes on with the next one.
+    /// Returns the last txid included in the image. Replay starts at the next one.
     #[must_use]
     pub fn txid(&self) -> TxId {
         self.state.counters.txid
     }
 }
 
-/// The content of the header.
+/// The decoded header section.
 struct Header {
     counters: Counters,
     counts: Counts,
@@ -54,40 +54,44 @@ struct Header {
 
 /// Builds a namespace from an image's chunks, in section order.
 ///
-/// Either feed each chunk, or do most of the work on other cores: [`Self::begin`] returns it, [`ChunkWork::run`] does
-/// it, [`Self::take`] adds the result. Several pieces of one section may run at the same time. They must be taken in
-/// the order in which they were begun, and all of them before the next section begins. Both ways give the same result,
-/// except that of several errors another one may be found first.
+/// There are two ways to use the loader. Either feed it each chunk, or offload most of the work to
+/// other cores: [`Self::begin`] returns a work item, [`ChunkWork::run`] executes it, and
+/// [`Self::take`] merges the result. Work items from the same section may run concurrently. Their
+/// results must be merged in the order the items were issued, and before the next section begins.
+/// Both approaches produce the same result, although they may report different errors for an image
+/// that has several.
 pub struct ImageLoader {
     readable: FormatRange,
     header: Option<Header>,
     after: Section,
-    /// Number of pieces begun and not taken yet.
+    /// Number of work items issued whose results have not been merged yet.
     under_way: usize,
     tree: Tree,
     last_inode: u64,
     /// Number of inodes that are marked as open files.
     marked_open: u64,
-    /// The directory that is being read, and its entries so far.
+    /// The directory currently being read, and the entries read so far.
     directory: u64,
     entries: Vec<u64>,
-    /// Finished directories. They get their entries when the section ends: until then the tree is shared with the
-    /// threads that check entries, and a change would copy its pages.
+    /// Completed directories. Their entries are attached when the section ends. Until then, the
+    /// tree is shared with the threads that validate entries, and modifying it would copy its
+    /// pages.
     children: Vec<(u64, Children)>,
-    /// Number of entries in all directories.
+    /// Total number of entries across all directories.
     linked: u64,
-    /// Pairs (directory, subdirectory), in the order of the first.
+    /// (directory, subdirectory) pairs, sorted by directory.
     below: Vec<(u64, u64)>,
     leases: Leases,
     open: u64,
     retry: RetryCache,
     retried: u64,
     storages: Vec<(DatanodeUuid, StorageUuid)>,
-    /// For each chunk of inodes: its first id, and the number of blocks before it.
+    /// The first ID of each inode chunk, and the number of blocks that precede the chunk.
     chunk_starts: Vec<(u64, u64)>,
-    /// The blocks of all files below this id are staged for the block map, or will be by work that is under way.
+    /// All files with lower IDs have had their blocks staged for the block map, or are covered by a
+    /// work item in progress.
     next_file: u64,
-    /// Chunks of locations of later files, and their bytes.
+    /// Location chunks for the remaining files, and their total size in bytes.
     pending: Vec<Bytes>,
     pending_bytes: usize,
     blocks: Vec<Staged>,
@@ -95,7 +99,8 @@ pub struct ImageLoader {
 }
 
 impl ImageLoader {
-    /// An empty loader. It uses only the retry cache's settings, and the versions that can be read.
+    /// Creates an empty loader. Only the retry cache settings and the readable format versions are
+    /// taken from `config`.
     #[must_use]
     pub fn new(config: &NamesystemConfig) -> Self {
         Self {
@@ -125,10 +130,10 @@ impl ImageLoader {
         }
     }
 
-    /// Takes the next chunk.
+    /// Processes the next chunk on the current thread.
     ///
     /// # Errors
-    /// [`ImageError`]; the loader is of no use afterwards.
+    /// Returns an [`ImageError`] if the chunk is invalid. The loader is unusable afterward.
     pub fn feed(&mut self, section: Section, chunk: &Bytes) -> Result<(), ImageError> {
         match self.begin(section, chunk.clone())? {
             Some(work) => self.take(work.run()),
@@ -136,13 +141,14 @@ impl ImageLoader {
         }
     }
 
-    /// Takes the next chunk, and returns the work that another core can do for it or for the chunks before it, if any.
+    /// Accepts the next chunk. May return a work item, covering this chunk or earlier ones, that
+    /// can run on another core.
     ///
     /// # Errors
-    /// As [`Self::feed`].
+    /// Same as [`Self::feed`].
     ///
     /// # Panics
-    /// If a result of the section before was not taken.
+    /// Panics if a result from the previous section has not been merged.
     pub fn begin(
         &mut self,
         section: Section,
@@ -200,13 +206,13 @@ impl ImageLoader {
         ChunkWork(work)
     }
 
-    /// Adds the result of the oldest piece that was begun and not taken yet.
+    /// Merges the result of the oldest outstanding work item.
     ///
     /// # Errors
-    /// As [`Self::feed`].
+    /// Same as [`Self::feed`].
     ///
     /// # Panics
-    /// If no piece is under way.
+    /// Panics if no work item is outstanding.
     pub fn take(&mut self, done: ChunkDone) -> Result<(), ImageError> {
         self.under_way = self.under_way.checked_sub(1).expect("something was begun");
         match done.0? {
@@ -219,7 +225,7 @@ impl ImageLoader {
         }
     }
 
-    /// Reads a record of one of the sections that are usually short.
+    /// Reads one record from a section that is usually short.
     fn short_record(&mut self, section: Section, input: &mut Reader<'_>) -> Result<(), ImageError> {
         match section {
             Section::Header | Section::Inodes | Section::Directories | Section::Locations => {
@@ -260,7 +266,7 @@ impl ImageLoader {
         Ok(())
     }
 
-    /// Finishes the sections before this one.
+    /// Finishes all sections that precede `section`.
     fn end_sections_before(&mut self, section: Section) -> Result<(), ImageError> {
         assert!(
             self.under_way == 0 || section == self.after,
@@ -315,7 +321,7 @@ impl ImageLoader {
         Ok(())
     }
 
-    /// Adds entries of a directory that goes on in another chunk.
+    /// Appends entries to a directory that began in an earlier chunk.
     fn continue_directory(&mut self, entries: &[u64]) -> Result<(), ImageError> {
         if let (Some(last), Some(first)) = (self.entries.last(), entries.first()) {
             let name = |entry: u64| {
@@ -342,7 +348,8 @@ impl ImageLoader {
         self.children.push((self.directory, children));
     }
 
-    /// Takes a chunk of locations. When enough are pending, returns the work on the files before this chunk.
+    /// Buffers a location chunk. Once enough data is buffered, returns a work item for the files
+    /// that precede this chunk.
     fn locations(&mut self, chunk: Bytes) -> Result<Option<ChunkWork>, ImageError> {
         if chunk.is_empty() {
             return Ok(None);
@@ -363,7 +370,7 @@ impl ImageLoader {
         Ok(work)
     }
 
-    /// The work to stage the blocks of all files below `to` that are not staged yet.
+    /// Returns a work item that stages the blocks of all remaining files with IDs below `to`.
     fn stage_files_below(&mut self, to: u64) -> ChunkWork {
         let from = core::mem::replace(&mut self.next_file, to);
         let before = |id: u64| {
@@ -384,10 +391,11 @@ impl ImageLoader {
         self.work(Work::Blocks(range))
     }
 
-    /// To be called after the last chunk: returns the rest of the work. All of it must be taken, in order.
+    /// Returns the remaining work items. Call this after the last chunk, and merge all the results
+    /// in order.
     ///
     /// # Errors
-    /// As [`Self::feed`].
+    /// Same as [`Self::feed`].
     pub fn end(&mut self) -> Result<Vec<ChunkWork>, ImageError> {
         self.end_sections_before(Section::Locations)?;
         self.after = Section::Locations;
@@ -409,10 +417,10 @@ impl ImageLoader {
         Ok(work)
     }
 
-    /// Checks that everything fits together, and returns the namespace.
+    /// Checks the image for consistency and returns the namespace.
     ///
     /// # Errors
-    /// [`ImageError`] if the sections contradict the header or each other.
+    /// Returns an [`ImageError`] if the sections contradict the header or each other.
     pub fn finish(mut self) -> Result<Loaded, ImageError> {
         if !self.ended {
             for work in self.end()? {
@@ -423,7 +431,7 @@ impl ImageLoader {
         let header = self.header.take().ok_or(ImageError::NoHeader)?;
         let counts = self.tree.counts;
         let root = self.tree.get(InodeId::ROOT);
-        // The root and detached directories are in no directory.
+        // The root and detached directories are not listed in any directory.
         let tops = header.detached.len() as u64;
         let linked = self.linked + u64::from(root.is_some_and(|root| root.inode.is_dir())) + tops;
         let reachable = reachable(&self.below, &header.detached);
@@ -477,9 +485,9 @@ impl ImageLoader {
     }
 }
 
-/// Number of directories that can be reached from the root and from detached directories, these included. If some
-/// directories form a ring, fewer can be reached than exist. Each directory is listed once, by its parent;
-/// [`Directories`] has refused everything else.
+/// Counts the directories reachable from the root and from detached directories, including those
+/// starting points. If some directories form a cycle, the count is lower than the total.
+/// [`Directories`] has already verified that each directory is listed only once, by its parent.
 fn reachable(below: &[(u64, u64)], detached: &BTreeSet<u64>) -> u64 {
     let mut count = 0;
     let mut pending = alloc::vec![InodeId::ROOT.0];

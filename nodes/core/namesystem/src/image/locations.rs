@@ -1,5 +1,6 @@
-//! The side sections of an image: where blocks were last known to be. With them a NameNode that restarts needs only a
-//! short digest from each DataNode, not full block reports.
+//! The side sections of an image, which record the last known block locations. They allow a
+//! restarting NameNode to use a short digest report from each DataNode instead of a full block
+//! report.
 
 use super::records::{self, Reader};
 use super::{ImageError, Section};
@@ -12,36 +13,36 @@ use hadal_blocks::REPLICAS_MAX;
 use hadal_types::{DatanodeUuid, StorageUuid};
 use smallvec::SmallVec;
 
-/// Most storages in an image.
+/// Maximum number of storages in an image.
 pub(crate) const STORAGES_MAX: usize = 1 << 20;
-/// Most locations of one block, the same as in the block map.
+/// Maximum number of locations per block. Matches the limit in the block map.
 const LOCATIONS_MAX: u64 = REPLICAS_MAX as u64;
-/// A chunk ends once it is this long. Chunks are small because the namespace serves nobody while one is made.
+/// Target chunk size. Chunks are small because building one blocks all other namespace calls.
 const CHUNK_BYTES: usize = 32 << 10;
-/// Most inodes and blocks visited for one chunk, even if it stays short.
+/// Maximum number of inodes and blocks visited for one chunk, even if the chunk ends up short.
 const CHUNK_VISITS: usize = 8_192;
 
-/// Reads the ids of one storage.
+/// Reads a DataNode UUID and a storage UUID.
 pub(crate) fn read_storage(
     input: &mut Reader<'_>,
 ) -> Result<(DatanodeUuid, StorageUuid), ImageError> {
     Ok((DatanodeUuid(input.wide()?), StorageUuid(input.wide()?)))
 }
 
-/// The first file in a chunk, which must not be empty.
+/// Returns the ID of the first file in a chunk. The chunk must not be empty.
 pub(crate) fn first_file(chunk: &[u8]) -> Result<u64, ImageError> {
     Reader::new(Section::Locations, chunk).number()
 }
 
-/// Reads chunks of locations in step with a walk over the files of the tree.
+/// Reads location chunks in lockstep with a walk over the files in the tree.
 pub(crate) struct LocationsAt<'a> {
     chunks: core::slice::Iter<'a, Bytes>,
     input: Reader<'a>,
     /// Number of storages in the image.
     storages: usize,
-    /// The file whose blocks come next; `None` at the end.
+    /// The file whose blocks come next, or `None` at the end.
     file: Option<u64>,
-    /// The last file read from this chunk, to which the next id is a difference.
+    /// The last file ID read from this chunk. The next ID is a delta from it.
     before: u64,
 }
 
@@ -58,8 +59,8 @@ impl<'a> LocationsAt<'a> {
         Ok(at)
     }
 
-    /// Whether the blocks of this file come next. To be called for every file, in order: a file that was skipped is not
-    /// in the tree, and the image is refused.
+    /// Returns whether the next record belongs to `file`. Call this for every file in ID order. A
+    /// skipped record refers to a file that is not in the tree, so the image is rejected.
     pub(crate) fn reach(&self, file: u64) -> Result<bool, ImageError> {
         match self.file {
             Some(at) if at < file => Err(self.input.malformed("file")),
@@ -67,7 +68,7 @@ impl<'a> LocationsAt<'a> {
         }
     }
 
-    /// Replaces the content of `places` by the storages of the file's next block.
+    /// Replaces the contents of `places` with the storage indices of the file's next block.
     pub(crate) fn next_block(&mut self, places: &mut Vec<u32>) -> Result<(), ImageError> {
         let count = self.input.number()?;
         if count > LOCATIONS_MAX {
@@ -84,7 +85,7 @@ impl<'a> LocationsAt<'a> {
         Ok(())
     }
 
-    /// Goes on to the next file.
+    /// Advances to the next file.
     pub(crate) fn advance(&mut self) -> Result<(), ImageError> {
         while self.input.is_empty() {
             let Some(chunk) = self.chunks.next() else {
@@ -111,19 +112,20 @@ impl<'a> LocationsAt<'a> {
     }
 }
 
-/// Yields the side sections of an image chunk by chunk. The namespace may change between two chunks: the locations of a
-/// block are looked up when it is its file's turn.
+/// Yields the side sections of an image chunk by chunk. The namespace may change between chunks, so
+/// a block's locations are looked up when its file is serialized.
 pub struct LocationSource {
     view: View,
     storages: Vec<(DatanodeUuid, StorageUuid)>,
-    /// For each storage of the block map its index in `storages`.
+    /// Maps each storage in the block map to its index in `storages`.
     places: Vec<Option<u32>>,
     storages_done: bool,
     next: u64,
 }
 
 impl LocationSource {
-    /// Yields the locations of the files in `view`, which must be a view of `namesystem`.
+    /// Creates a source for the block locations of the files in `view`, which must be a view of
+    /// `namesystem`.
     #[must_use]
     pub fn new(view: View, namesystem: &Namesystem) -> Self {
         let (mut storages, mut places) = (Vec::new(), Vec::new());
@@ -143,7 +145,8 @@ impl LocationSource {
         }
     }
 
-    /// The next chunk, or `None` at the end. It takes little time, and can be empty.
+    /// Returns the next chunk, or `None` at the end. Each call does a bounded amount of work, so
+    /// the chunk may be empty.
     pub fn next_chunk(&mut self, namesystem: &Namesystem) -> Option<(Section, Bytes)> {
         let mut out = Vec::with_capacity(CHUNK_BYTES + (1 << 10));
         if !self.storages_done {

@@ -1,4 +1,4 @@
-//! The records of an image's sections.
+//! Encoding and decoding of image records.
 
 use super::{ImageError, Section, kind_of};
 use crate::history::History;
@@ -19,7 +19,7 @@ use hadal_types::{
     TxId, U48,
 };
 
-/// Longest text in a record. User and group names are no longer than file names.
+/// Maximum length of a string in a record. User and group names have the same limit as file names.
 const TEXT_MAX: usize = NAME_LEN_MAX;
 
 /// Appends a varint.
@@ -31,19 +31,19 @@ pub(crate) fn put(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Appends `to` as its zigzag difference to `from`.
+/// Appends `to` as a zigzag delta from `from`.
 pub(crate) fn put_difference(out: &mut Vec<u8>, from: u64, to: u64) {
     let difference = to.wrapping_sub(from).cast_signed();
     put(out, (difference << 1 ^ difference >> 63).cast_unsigned());
 }
 
-/// Appends text.
+/// Appends a length-prefixed string.
 pub(crate) fn put_text(out: &mut Vec<u8>, text: &str) {
     put(out, text.len() as u64);
     out.extend_from_slice(text.as_bytes());
 }
 
-/// Appends an inode whose id is `step` above the one before.
+/// Appends an inode. `step` is the difference between its ID and the previous inode's.
 pub(crate) fn put_inode(out: &mut Vec<u8>, step: u64, inode: InodeRef<'_>, name: &str) {
     put(out, step);
     put(out, kind_of(inode));
@@ -78,7 +78,8 @@ pub(crate) fn put_lease(out: &mut Vec<u8>, lease: &Lease) {
     }
 }
 
-/// Appends a retry cache entry. The outcome is 0 done, 1 yes, 2 created, 3 block, 4 stamp.
+/// Appends a retry cache entry. The outcome tag is 0 for applied, 1 for recovering, 2 for a created
+/// file, 3 for a block, and 4 for a generation stamp.
 pub(crate) fn put_retry(out: &mut Vec<u8>, entry: &RetryEntry) {
     out.extend_from_slice(&entry.client.0.to_le_bytes());
     put(out, entry.call.0);
@@ -115,7 +116,7 @@ pub(crate) fn put_retry(out: &mut Vec<u8>, entry: &RetryEntry) {
     }
 }
 
-/// Appends what is known of newer histories.
+/// Appends the record of newer histories.
 pub(crate) fn put_history(out: &mut Vec<u8>, history: &History) {
     put(out, history.epoch.0);
     put(out, u64::from(history.set_back.is_some()));
@@ -142,7 +143,7 @@ pub(crate) fn put_history(out: &mut Vec<u8>, history: &History) {
     }
 }
 
-/// Appends the rolling upgrade that is open.
+/// Appends the open rolling upgrade, if any.
 pub(crate) fn put_upgrade(out: &mut Vec<u8>, upgrade: Option<OpenUpgrade>) {
     put(out, u64::from(upgrade.is_some()));
     if let Some(upgrade) = upgrade {
@@ -152,7 +153,7 @@ pub(crate) fn put_upgrade(out: &mut Vec<u8>, upgrade: Option<OpenUpgrade>) {
     }
 }
 
-/// Joins the low seven bits of each of eight bytes.
+/// Concatenates the low seven bits of each byte in `word`.
 const fn gather(word: u64) -> u64 {
     let word = word & 0x7f7f_7f7f_7f7f_7f7f;
     let word = (word & 0x007f_007f_007f_007f) | (word & 0x7f00_7f00_7f00_7f00) >> 1;
@@ -167,17 +168,17 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// A reader of a chunk of that section.
+    /// Creates a reader for a chunk of the given section.
     pub(crate) fn new(section: Section, bytes: &'a [u8]) -> Self {
         Self { section, bytes }
     }
 
-    /// Whether nothing is left.
+    /// Returns whether the whole chunk has been read.
     pub(crate) fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// The error for a bad value.
+    /// Builds the error for a malformed field.
     pub(crate) fn malformed(&self, what: &'static str) -> ImageError {
         ImageError::Malformed {
             section: self.section,
@@ -194,9 +195,10 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    /// A varint.
+    /// Reads a varint.
     pub(crate) fn number(&mut self) -> Result<u64, ImageError> {
-        // Most numbers have one byte, and most others at most eight, which one load reads.
+        // Most varints are one byte long. Most of the rest fit in eight bytes and need only one
+        // load.
         match *self.bytes {
             [first, ref rest @ ..] if first < 0x80 => {
                 self.bytes = rest;
@@ -231,7 +233,7 @@ impl<'a> Reader<'a> {
         Err(self.malformed("number"))
     }
 
-    /// A varint below 2^48.
+    /// Reads a varint that must be less than 2^48.
     pub(crate) fn number48(&mut self) -> Result<u64, ImageError> {
         let value = self.number()?;
         if value > U48::MAX {
@@ -244,14 +246,14 @@ impl<'a> Reader<'a> {
         u16::try_from(self.number()?).map_err(|_| self.malformed("16-bit number"))
     }
 
-    /// A number written as its difference to `from`.
+    /// Reads a number encoded as a zigzag delta from `from`.
     pub(crate) fn difference(&mut self, from: u64) -> Result<u64, ImageError> {
         let zigzag = self.number()?;
         let difference = (zigzag >> 1) ^ (zigzag & 1).wrapping_neg();
         Ok(from.wrapping_add(difference))
     }
 
-    /// Sixteen bytes.
+    /// Reads a 16-byte little-endian integer.
     pub(crate) fn wide(&mut self) -> Result<u128, ImageError> {
         let bytes = self.take(16)?;
         Ok(u128::from_le_bytes(
@@ -259,7 +261,7 @@ impl<'a> Reader<'a> {
         ))
     }
 
-    /// Text.
+    /// Reads a length-prefixed string.
     pub(crate) fn text(&mut self) -> Result<&'a str, ImageError> {
         let length = self.number()?;
         let length = usize::try_from(length)
@@ -278,7 +280,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// An inode and its name. The id was read before.
+    /// Reads an inode and its name. The caller has already read the ID.
     pub(crate) fn inode(&mut self, owners: usize) -> Result<(Inode, &'a str), ImageError> {
         let kind = self.number()?;
         let parent = self.number48()?;
@@ -322,7 +324,7 @@ impl<'a> Reader<'a> {
         Ok((inode, name))
     }
 
-    /// What is known of newer histories.
+    /// Reads the record of newer histories.
     pub(crate) fn history(&mut self) -> Result<History, ImageError> {
         let epoch = Epoch(self.number()?);
         let set_back = match self.number()? {
@@ -355,7 +357,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// The rolling upgrade that is open.
+    /// Reads the open rolling upgrade, if any.
     pub(crate) fn upgrade(&mut self) -> Result<Option<OpenUpgrade>, ImageError> {
         match self.number()? {
             0 => Ok(None),
@@ -368,7 +370,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The lease of an open file. Its inode id was read before.
+    /// Reads the lease of an open file. The caller has already read the inode ID.
     pub(crate) fn lease(&mut self) -> Result<Lease, ImageError> {
         let holder = ClientId(self.wide()?);
         let kept_stamp = Some(GenerationStamp(self.number()?)).filter(|stamp| stamp.0 != 0);
@@ -391,7 +393,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// A retry cache entry.
+    /// Reads a retry cache entry.
     pub(crate) fn retry(&mut self) -> Result<RetryEntry, ImageError> {
         let client = ClientId(self.wide()?);
         let call = CallId(self.number()?);

@@ -1,5 +1,5 @@
-//! The part of loading an image that needs only one chunk and can run on any core. [`super::ImageLoader`] joins the
-//! results.
+//! The parts of image loading that need only one chunk and can run on any core.
+//! [`super::ImageLoader`] merges the results.
 
 use super::locations::LocationsAt;
 use super::records::Reader;
@@ -15,22 +15,22 @@ use bytes::Bytes;
 use hadal_blocks::Staged;
 use hadal_types::InodeId;
 
-/// A piece of work on an image. It shares nothing that changes, so it may run on any thread.
+/// A unit of image loading work. It shares no mutable state, so it can run on any thread.
 pub struct ChunkWork(pub(super) Work);
 
-/// The result of a piece of work, or its error.
+/// The result of running a work item, which may be an error.
 pub struct ChunkDone(pub(super) Result<Done, ImageError>);
 
 pub(super) enum Work {
-    /// Turns the inodes of a chunk into pages.
+    /// Decodes a chunk of inodes into pages.
     Inodes {
         chunk: Bytes,
         owners: usize,
         last_inode: u64,
     },
-    /// Checks the directory entries of a chunk against the inodes that they name.
+    /// Validates a chunk of directory entries against the inodes they refer to.
     Directories { chunk: Bytes, tree: Tree },
-    /// Collects the blocks of a range of files, with their locations, for the block map.
+    /// Collects the blocks and block locations of a range of files for the block map.
     Blocks(FileRange),
 }
 
@@ -41,7 +41,7 @@ pub(super) enum Done {
 }
 
 impl ChunkWork {
-    /// Does the work.
+    /// Runs the work item on the current thread.
     #[must_use]
     pub fn run(self) -> ChunkDone {
         ChunkDone(match self.0 {
@@ -56,13 +56,13 @@ impl ChunkWork {
     }
 }
 
-/// The inodes of a chunk.
+/// The inodes decoded from one chunk.
 #[derive(Default)]
 pub(super) struct Inodes {
-    /// The first and the last id; 0 if there is none.
+    /// The first and last inode IDs, or 0 if the chunk is empty.
     pub(super) first: u64,
     pub(super) last: u64,
-    /// Each page with one of its ids.
+    /// The pages, each paired with the ID of one of its inodes.
     pub(super) pages: Vec<(InodeId, Arc<InodePage>)>,
     pub(super) counts: Counts,
     /// Number of files that are marked as open.
@@ -111,22 +111,22 @@ impl Inodes {
     }
 }
 
-/// The directories of a chunk.
+/// The directories decoded from one chunk.
 #[derive(Default)]
 pub(super) struct Directories {
     pub(super) runs: Vec<Run>,
-    /// Pairs (directory, subdirectory).
+    /// (directory, subdirectory) pairs.
     pub(super) below: Vec<(u64, u64)>,
 }
 
 /// Entries of one directory, in name order.
 pub(super) struct Run {
     pub(super) directory: u64,
-    /// Inode ids with the fingerprints of their names.
+    /// Inode IDs packed with their name fingerprints.
     pub(super) entries: Vec<u64>,
 }
 
-/// The error for an inode that is no valid entry of that directory.
+/// Builds the error for an inode that is not a valid entry of `directory`.
 pub(super) fn wrong(directory: u64, inode: u64) -> ImageError {
     ImageError::Entry {
         directory: InodeId(directory),
@@ -165,8 +165,8 @@ fn directories(chunk: &Bytes, tree: &Tree) -> Result<Directories, ImageError> {
 }
 
 impl Directories {
-    /// Checks the entries of a directory against the inodes that they name. Empties `run`, so that its buffer is used
-    /// again.
+    /// Validates a directory's entries against the inodes they refer to. Drains `run` so that its
+    /// buffer can be reused.
     fn end_run(&mut self, run: &mut Run, tree: &Tree) -> Result<(), ImageError> {
         let directory = run.directory;
         let Some(first) = run.entries.first() else {
@@ -187,7 +187,8 @@ impl Directories {
             let (inode, name) = page
                 .and_then(|page| page.raw(slot(*id)))
                 .ok_or_else(|| wrong(directory, *id))?;
-            // Names must rise. `before` starts empty, so this also refuses an empty name.
+            // Names must be strictly ascending. `before` starts out empty, so this also rejects an
+            // empty name.
             let is_ascending = children::name_order(before, name).is_lt();
             if !is_ascending || *id == InodeId::ROOT.0 || inode.parent() != directory {
                 return Err(wrong(directory, *id));
@@ -206,17 +207,17 @@ impl Directories {
     }
 }
 
-/// Files in a range of ids, and what is remembered of the locations of their blocks.
+/// A range of file IDs, along with the saved block locations for those files.
 pub(super) struct FileRange {
     pub(super) tree: Tree,
     pub(super) from: u64,
-    /// The first id after the range.
+    /// The exclusive end of the range.
     pub(super) to: u64,
-    /// Chunks of locations. All of them belong to files of the range.
+    /// Location chunks, which cover only files in this range.
     pub(super) chunks: Vec<Bytes>,
     /// Number of storages in the image.
     pub(super) storages: usize,
-    /// Approximate number of blocks, to reserve memory.
+    /// Estimated number of blocks, used to preallocate memory.
     pub(super) about: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Changes inodes in place.
+//! In-place inode updates.
 
 use super::{Common, InodePage, Kind, NOTHING, Overflow, Record, flags};
 use crate::children::Children;
@@ -6,7 +6,7 @@ use crate::inode::{BlockList, FileRef, PERMISSION_MASK};
 use crate::packed::PackedBlock;
 use hadal_types::{Block, U48};
 
-/// An inode, to change.
+/// A mutable reference to an inode.
 pub(crate) struct InodeMut<'a> {
     pub(super) page: &'a mut InodePage,
     pub(super) at: usize,
@@ -17,7 +17,7 @@ impl<'a> InodeMut<'a> {
         &mut self.page.records[self.at]
     }
 
-    /// Changes attributes that it may share with others, for this inode alone.
+    /// Updates this inode's shared attributes without affecting other inodes.
     fn change(&mut self, change: impl FnOnce(&mut Common)) {
         let old = self.record().common;
         let mut new = self.page.common[usize::from(old)];
@@ -25,8 +25,8 @@ impl<'a> InodeMut<'a> {
         if new == self.page.common[usize::from(old)] {
             return;
         }
-        // If no other inode uses the old attributes, replace them in place. So there are never more of them than
-        // inodes.
+        // If no other inode uses the old attributes, replace them in place. This ensures that a
+        // page never has more attribute sets than inodes.
         let mut others = self.page.records.iter().enumerate();
         let alone = others.all(|(at, other)| at == self.at || other.common != old);
         if alone && !self.page.common.contains(&new) {
@@ -39,7 +39,7 @@ impl<'a> InodeMut<'a> {
         }
     }
 
-    /// Sets the id of the directory it is in.
+    /// Sets the ID of the parent directory.
     pub(crate) fn set_parent(&mut self, parent: u64) {
         self.change(|common| common.parent = U48::new(parent));
     }
@@ -64,7 +64,7 @@ impl<'a> InodeMut<'a> {
         self.record().accessed = U48::new(time_ms);
     }
 
-    /// The entries of a directory; `None` if it is empty.
+    /// Returns the directory's entries, or `None` if it is empty.
     pub(crate) fn children(self) -> Option<&'a mut Children> {
         let overflow = self.page.records[self.at].overflow()?;
         match &mut self.page.overflow[overflow] {
@@ -73,10 +73,10 @@ impl<'a> InodeMut<'a> {
         }
     }
 
-    /// Sets all entries of a directory, or none.
+    /// Replaces the directory's entries. `None` empties the directory.
     ///
     /// # Panics
-    /// If it is a file.
+    /// Panics if the inode is a file.
     pub(crate) fn set_children(&mut self, children: Option<Children>) {
         let kind = self.record().kind;
         assert!(
@@ -92,7 +92,7 @@ impl<'a> InodeMut<'a> {
         }
     }
 
-    /// The file to change, `None` for a directory.
+    /// Returns a mutable reference to the file, or `None` for a directory.
     pub(crate) fn file(self) -> Option<FileMut<'a>> {
         let kind = self.page.records[self.at].kind;
         let is_dir = matches!(kind, Kind::EmptyDirectory | Kind::Directory);
@@ -100,23 +100,23 @@ impl<'a> InodeMut<'a> {
     }
 }
 
-/// A file, to change.
+/// A mutable reference to a file.
 pub(crate) struct FileMut<'a>(InodeMut<'a>);
 
 impl FileMut<'_> {
-    /// The file as it is now.
+    /// Returns a read-only view of the file.
     pub(crate) fn read(&self) -> FileRef<'_> {
         let inode = self.0.page.inode(self.0.at);
         inode.file().expect("it is one")
     }
 
-    /// Sets the number of replicas wanted.
+    /// Sets the replication factor.
     pub(crate) fn set_replication(&mut self, replication: u16) {
         self.0
             .change(|common| common.flags = flags(replication, common.is_open()));
     }
 
-    /// Marks the file as open for write, or as closed.
+    /// Marks the file as open for write or closed.
     pub(crate) fn set_open(&mut self, is_open: bool) {
         self.0
             .change(|common| common.flags = flags(common.replication(), is_open));
@@ -147,7 +147,7 @@ impl FileMut<'_> {
         (record.kind, record.content) = (kind, content);
     }
 
-    /// Drops the last block.
+    /// Removes and returns the last block.
     pub(crate) fn pop_block(&mut self) -> Option<Block> {
         let last = self.read().blocks.last()?;
         let InodeMut { page, at } = &mut self.0;

@@ -1,4 +1,4 @@
-//! Compares pages with a simple model.
+//! Tests pages against a simple model.
 
 use super::*;
 use alloc::collections::BTreeMap;
@@ -23,7 +23,7 @@ fn file(blocks: BlockList) -> Inode {
     Inode::new(0o644, 5, 7, Body::File(body))
 }
 
-/// What a page must return for an inode.
+/// The expected state of an inode.
 #[derive(Clone, PartialEq, Debug)]
 struct Model {
     name: String,
@@ -88,7 +88,7 @@ fn check(page: &InodePage, model: &BTreeMap<u32, Model>) {
         .collect();
     assert_eq!(&all, model);
     assert_eq!(page.is_empty(), model.is_empty());
-    // Nothing is stored that no inode needs, and nothing twice.
+    // The page stores no unused or duplicate entries.
     let of_use = |at: usize| page.records.iter().any(|it| usize::from(it.common) == at);
     assert!((0..page.common.len()).all(of_use));
     assert!((0..page.common.len()).all(|at| !page.common[..at].contains(&page.common[at])));
@@ -275,7 +275,7 @@ fn a_full_page_has_no_room_to_spare() {
     for slot in 0..64 {
         page.insert(slot, file(BlockList::One(block(1))), "part-00000001");
     }
-    // 32 bytes and the name for each, and the shared attributes.
+    // Allow 32 bytes plus the name for each inode, and some space for shared attributes.
     assert!(
         page.heap_bytes() <= 64 * (32 + 13) + 256,
         "{}",
@@ -294,7 +294,7 @@ fn few_that_are_left_do_not_keep_the_room_of_all() {
         .for_each(|slot| assert!(page.remove(slot)));
     assert_eq!(page.inodes().count(), 4);
     assert!(page.iter().all(|(_, _, name)| name == "part-00000001"));
-    // At most four times what they need, and the page itself.
+    // Allow four times the space the remaining inodes need, plus the page itself.
     assert!(
         page.heap_bytes() <= 4 * 4 * (32 + 13) + 256,
         "{}",

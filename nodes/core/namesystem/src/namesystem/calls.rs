@@ -1,4 +1,4 @@
-//! Calls of clients, DataNodes and operators.
+//! Entry points for calls from clients, DataNodes and operators.
 
 use super::Namesystem;
 use crate::caller::Caller;
@@ -15,11 +15,11 @@ use hadal_proto::{Fault, FaultClass, JavaException, admin, datanode};
 use hadal_types::{ClientId, HaState, Planted, Principal, Tick};
 
 impl Namesystem {
-    /// Takes a client's call. [`Self::poll_output`] yields the answer with this ticket, once everything that it could
-    /// have seen is committed.
+    /// Handles a client call. [`Self::poll_output`] yields the reply with the same ticket once
+    /// every edit the call could have observed is committed.
     ///
-    /// The driver must hold the active lease when it calls this, and must check it after it has read the request.
-    /// Otherwise the answer could miss what another active NameNode did.
+    /// The driver must hold the active lease, and must check the lease after reading the request.
+    /// Otherwise, the reply could miss changes made by another active NameNode.
     pub fn handle_client(
         &mut self,
         now: Tick,
@@ -31,7 +31,7 @@ impl Namesystem {
         self.answer_client(now, wall_ms, caller, ticket, call, None);
     }
 
-    /// As [`Self::handle_client`]. `checked` is set if the call is a mutation that comes back from a walk.
+    /// Like [`Self::handle_client`]. `checked` is set for a mutation that is resuming after a walk.
     pub(crate) fn answer_client(
         &mut self,
         now: Tick,
@@ -41,7 +41,8 @@ impl Namesystem {
         call: ClientCall,
         checked: Option<CheckedSubtree>,
     ) {
-        // Who is active, and refusals that depend on nothing else, need no barrier.
+        // Service state queries and the rejections below do not depend on the namespace, so they
+        // bypass the barrier.
         if matches!(call.request, Request::GetServiceState) {
             let reply = Reply {
                 txid: self.committed(),
@@ -59,7 +60,7 @@ impl Namesystem {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
         self.state.leases.set_now(now);
-        // Plain reads do not ask for the holder.
+        // Plain reads do not need the holder ID.
         let known = match call.request.is_standby_read() {
             true => None,
             false => self.holders.get(&caller.user, call.client),
@@ -97,7 +98,7 @@ impl Namesystem {
             return self.barrier.send(ticket, Answer::Client(outcome));
         }
         let seen = self.applied();
-        // After `seen` was taken, so that the reader does not wait for this edit.
+        // Record the access after capturing `seen`, so that the reader does not wait for this edit.
         if opens
             && let Ok(reply) = &outcome
             && let Response::Locations { locations } = &reply.response
@@ -107,11 +108,12 @@ impl Namesystem {
         self.barrier.answer(seen, ticket, Answer::Client(outcome));
     }
 
-    /// Answers a read as of the last committed edit, even if newer ones are applied. The answer shows nothing uncommitted, so it
-    /// leaves at once. This is for the time when no majority of JournalNodes answers.
+    /// Serves a read as of the last committed edit, even if newer edits have been applied. The
+    /// reply exposes nothing uncommitted, so it can be sent immediately. Use this while the
+    /// JournalNode quorum is unavailable.
     ///
-    /// `None` if the call needs the journal or takes long, or if this NameNode is not active or not
-    /// [`NamesystemConfig::alone`].
+    /// Returns `None` if the call needs the journal or a long walk, if this NameNode is not active,
+    /// or if [`NamesystemConfig::alone`] is false.
     pub fn read_committed(
         &mut self,
         now: Tick,
@@ -128,14 +130,14 @@ impl Namesystem {
         let context = Context::new(now, 0, caller, call.client, call.call, &holder);
         let response = match &call.request {
             Request::GetServiceState => Ok(self.service_state()),
-            // Renewals go to the real leases: they are no part of the journaled state.
+            // Apply renewals to the live leases, since renewal times are not journaled.
             Request::RenewLease { files } => {
                 let renewed = self.renew_leases(context, files);
                 renewed.map_err(Unanswered::from)
             }
             Request::RenewAllLeases => Ok(self.renew_all_leases(context)),
             request => {
-                // All operations read `self.state`, so the committed one takes its place for this call.
+                // All operations read `self.state`, so swap in the committed state for this call.
                 core::mem::swap(&mut self.state, &mut committed);
                 let response = self.begin_call(context, request.clone(), None);
                 core::mem::swap(&mut self.state, &mut committed);
@@ -190,7 +192,8 @@ impl Namesystem {
                 let time_ms = entry.time_ms;
                 let response = self.repeat(context, time_ms, (retry, outcome), &request)?;
                 let txid = match response {
-                    // The call made two edits, and the cache knows the first. The block's edit follows it.
+                    // The call wrote two edits, and the cache recorded the first. The edit that
+                    // added the block comes right after it.
                     Response::Created { block: Some(_), .. } => txid.next(),
                     _ => txid,
                 };
@@ -219,7 +222,8 @@ impl Namesystem {
         })
     }
 
-    /// HDFS's error for something that safe mode prevents. `what` is its first sentence.
+    /// Builds the HDFS error for an operation that safe mode blocks. `what` is the first sentence
+    /// of the message.
     pub(crate) fn safe_mode_fault(&self, what: &str) -> Fault {
         // Shells print only the first line, and a restored backup needs the operator's attention.
         let separator = if self.blocks.is_set_back() { ' ' } else { '\n' };
@@ -229,15 +233,16 @@ impl Namesystem {
         );
         let ends_by_itself = u64::from(self.blocks.safe_mode_ends_by_itself());
         let fault = Fault::new(FaultClass::SafeMode, message).with_value(ends_by_itself);
-        // Only with high availability do Hadoop's clients know how to handle a RetriableException.
+        // Hadoop clients only handle a RetriableException when high availability is configured.
         match self.config.alone {
             true => fault.thrown_as(JavaException::SafeMode),
             false => fault,
         }
     }
 
-    /// Takes a DataNode's call from the address `origin`. Its answer leaves at once, because the block manager itself holds back commands whose
-    /// cause is not committed. A call that makes an edit is answered when that edit is committed.
+    /// Handles a DataNode call from the address `origin`. Most calls get an immediate reply,
+    /// because the block manager already holds back commands that depend on uncommitted edits. A
+    /// call that writes an edit gets its reply once that edit is committed.
     pub fn handle_datanode(
         &mut self,
         now: Tick,
@@ -297,12 +302,13 @@ impl Namesystem {
         }
     }
 
-    /// Takes an operator's call. Status, statistics, the DataNode report and safe mode are answered at once, everything
-    /// else like a client's call. What concerns images, roles and health is done by the driver and answered
-    /// `Unsupported` here.
+    /// Handles an admin call. Status, statistics, DataNode report and safe mode requests get an
+    /// immediate reply. Other requests pass through the barrier like client calls. The driver
+    /// handles image, HA state and health requests, so this method rejects them with `Unsupported`.
     pub fn handle_admin(&mut self, now: Tick, wall_ms: u64, ticket: u64, request: admin::Request) {
         self.state.leases.set_now(now);
-        // What operators watch must stay visible while the journal is stuck. None of it is part of the namespace.
+        // Monitoring must keep working while the journal is stuck. None of this information is part
+        // of the namespace.
         let is_watching = matches!(
             request,
             admin::Request::GetStatus

@@ -1,4 +1,4 @@
-//! The role of the NameNode: active, standby or observer.
+//! Transitions between the active, standby and observer states.
 
 use super::Namesystem;
 use crate::committed_view::CommittedView;
@@ -11,11 +11,11 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Epoch, HaState, Tick, TxId};
 
 impl Namesystem {
-    /// Takes the active role. Before this call the driver has claimed `epoch` at a majority of JournalNodes and
-    /// replayed everything before `next_txid`. Emits the `StartSegment` edit.
+    /// Becomes active and emits the `StartSegment` edit. The driver must already have claimed
+    /// `epoch` on a majority of JournalNodes and replayed every edit before `next_txid`.
     ///
     /// # Panics
-    /// If `next_txid` does not follow the last applied edit.
+    /// Panics if `next_txid` does not follow the last applied edit.
     pub fn become_active(&mut self, now: Tick, wall_ms: u64, epoch: Epoch, next_txid: TxId) {
         assert_eq!(
             next_txid,
@@ -26,7 +26,7 @@ impl Namesystem {
         self.ha = HaState::Active;
         self.epoch = epoch;
         self.state.leases.set_now(now);
-        // Clients could renew only at the active NameNode before this one.
+        // Until now, clients could renew their leases only on the previous active NameNode.
         self.state.leases.renew_all(now);
         let recovering = self.state.leases.recovering();
         let first_check = now.after_ms(self.config.lease_check_ms);
@@ -36,15 +36,18 @@ impl Namesystem {
         self.own_edit(wall_ms, EditOp::StartSegment { epoch });
         self.has_caught_up = true;
         self.blocks.start_counting(now);
-        // DataNodes may have told it while it was a standby, when it could not make edits.
+        // DataNodes may have reported newer state while this NameNode was a standby and could not
+        // write edits.
         self.journal_newer_history(wall_ms);
         self.drain_block_events();
     }
 
-    /// Takes the standby role. Waiting calls get a retriable fault, and edits that were not handed out are dropped.
+    /// Becomes standby. Pending calls fail with a retriable fault, and edits not yet sent to the
+    /// journal are dropped.
     ///
-    /// Returns `true` if edits were applied that are not known to be committed. The next active NameNode may or may not
-    /// have them, so this state must be dropped and loaded again from image and journal.
+    /// Returns `true` if some applied edits are not known to be committed. The next active NameNode
+    /// may or may not have those edits, so the driver must drop this state and reload it from the
+    /// image and the journal.
     #[must_use]
     pub fn become_standby(&mut self, now: Tick) -> bool {
         let dirty = self.applied() > self.committed();
@@ -73,7 +76,8 @@ impl Namesystem {
         if count > 0 {
             self.event(Event::RepliesFailed { count });
         }
-        // A state that may differ from the journal serves nothing until the driver has loaded it again.
+        // The state may have diverged from the journal, so serve nothing until the driver has
+        // reloaded it.
         self.ha = if dirty {
             HaState::Initializing
         } else {
@@ -87,7 +91,8 @@ impl Namesystem {
         dirty
     }
 
-    /// The fault for calls whose edits were under way when the active role ended.
+    /// Returns the fault for calls whose edits were in flight when this NameNode stopped being
+    /// active.
     #[must_use]
     pub fn outcome_unknown(&self) -> Fault {
         Fault::new(
@@ -99,18 +104,21 @@ impl Namesystem {
         )
     }
 
-    /// From now on the driver holds answers to clients back, not the commit barrier. [`Self::poll_output`] yields each answer at
-    /// once, with the edit that must be committed before it may leave. So the threads that send answers wait for commits
-    /// themselves, and need not wake the one of the namespace. When the active role ends, the driver fails the answers that it still
-    /// holds, with [`Self::outcome_unknown`].
+    /// Makes the driver, rather than the commit barrier, responsible for holding back client
+    /// replies. [`Self::poll_output`] then yields each reply immediately, along with the txid that
+    /// must be committed before it is sent. This lets the sending threads wait for commits without
+    /// waking the namespace thread. When this NameNode stops being active, the driver must fail any
+    /// replies it still holds with [`Self::outcome_unknown`].
     pub fn let_driver_hold_answers(&mut self) {
         self.barrier.driver_holds = true;
     }
 
-    /// Goes on as a standby or as an observer, which takes part in neither elections nor checkpoints. Replay goes on.
+    /// Switches between standby and observer. An observer takes no part in elections or
+    /// checkpoints. Replay continues in both states.
     ///
     /// # Panics
-    /// If it is active or not started, or if `state` is neither of the two.
+    /// Panics if this NameNode is active or has not started, or if `state` is neither standby nor
+    /// observer.
     pub fn follow_as(&mut self, now: Tick, state: HaState) {
         let follows = |state| matches!(state, HaState::Standby | HaState::Observer);
         assert!(
@@ -123,7 +131,8 @@ impl Namesystem {
         self.drain_block_events();
     }
 
-    /// Sets the name of the active NameNode, for redirects; empty if unknown.
+    /// Sets the name of the active NameNode for use in redirects. An empty name means that it is
+    /// unknown.
     pub fn set_active_hint(&mut self, name: impl Into<String>) {
         self.active_hint = name.into();
     }
@@ -151,7 +160,7 @@ impl Namesystem {
         }
     }
 
-    /// What this NameNode waits for, if no NameNode is active and this one is in safe mode.
+    /// Explains what this NameNode is waiting for, if it is in safe mode and no NameNode is active.
     fn why_no_active(&self) -> String {
         if !self.active_hint.is_empty() || !self.in_safe_mode() {
             return String::new();

@@ -1,7 +1,8 @@
-//! Access control lists, as far as the permission bits can express them.
+//! Access control lists, limited to what the permission bits can express.
 //!
-//! Every inode has a minimal ACL: one entry each for its owner, its group and others. Programs such
-//! as Spark and `distcp -p` read that list and write it back, which must work without extended ACLs.
+//! Every inode has a minimal ACL, with one entry each for the owner, the group and others. Programs
+//! such as Spark and `distcp -p` read this ACL and write it back, which must work even without
+//! extended ACLs.
 
 use super::{invalid, unsupported};
 use crate::caller::Caller;
@@ -18,7 +19,7 @@ use hadal_proto::{Fault, JavaException};
 
 const BASE_ENTRIES_REQUIRED: &str = "the user, group and other entries are required.";
 
-/// What a call does to an ACL.
+/// A requested change to an ACL.
 #[derive(Clone, Copy)]
 pub(super) enum AclChange<'a> {
     Replace(&'a [AclEntry]),
@@ -72,7 +73,7 @@ impl Namesystem {
 }
 
 impl AclChange<'_> {
-    /// Why HDFS would refuse the resulting ACL, if it would.
+    /// Returns the reason HDFS would reject the resulting ACL, if any.
     fn flaw(self, is_dir: bool) -> Option<&'static str> {
         let entries = match self {
             Self::Remove(entries) => {
@@ -101,7 +102,7 @@ impl AclChange<'_> {
     }
 }
 
-/// Where the bits of a base entry are in the mode; `None` for any other entry.
+/// Returns the bit offset of a base entry within the mode, or `None` for any other entry.
 fn shift_of(entry: &AclEntry) -> Option<u32> {
     if entry.is_default || !entry.name.is_empty() {
         return None;

@@ -1,4 +1,4 @@
-//! What operators ask of a NameNode.
+//! Admin requests to the NameNode.
 
 use super::unsupported;
 use crate::namesystem::Namesystem;
@@ -103,7 +103,7 @@ impl Namesystem {
         Ok(Response::Done)
     }
 
-    /// Blocks on a DataNode that the balancer may move.
+    /// Returns blocks on a DataNode that the balancer may move.
     fn get_blocks(
         &self,
         datanode: DatanodeUuid,
@@ -122,7 +122,7 @@ impl Namesystem {
         Ok(Response::Blocks { page })
     }
 
-    /// The file of a block.
+    /// Returns the path of the file that a block belongs to.
     fn find_block(&self, block: BlockId) -> Result<Response, Fault> {
         self.require_active()?;
         let stored = self.blocks.stored(block).ok_or_else(|| {
@@ -134,8 +134,8 @@ impl Namesystem {
         })
     }
 
-    /// Every DataNode in detail. For those that are being decommissioned and cannot leave yet, also the files that they
-    /// wait for.
+    /// Returns the detailed status of every DataNode. For a decommissioning DataNode, this includes
+    /// the files that are blocking it.
     fn datanode_report(&self, now: Tick) -> Vec<DatanodeStatus> {
         let mut nodes = self.blocks.datanode_report(now);
         for node in &mut nodes {
@@ -155,10 +155,11 @@ impl Namesystem {
         nodes
     }
 
-    /// Part `part` of the text of `dfsadmin -metasave`, from 0 on. `None` behind the last one.
+    /// Returns one part of the `dfsadmin -metasave` output. Parts are numbered from 0, and the
+    /// result is `None` after the last part.
     ///
     /// # Errors
-    /// If this NameNode is not active.
+    /// Fails if this NameNode is not active.
     pub fn metasave_part(&self, part: usize) -> Result<Option<String>, Fault> {
         self.require_active()?;
         let Some(part) = part.checked_sub(1) else {
@@ -173,11 +174,11 @@ impl Namesystem {
         Ok(self.blocks.metasave_part(part, path_of))
     }
 
-    /// Ends the journal segment with an `EndSegment` edit and starts the next one. Returns the first txid of the new
-    /// segment.
+    /// Ends the current journal segment with an `EndSegment` edit and starts a new one. Returns the
+    /// first txid of the new segment.
     ///
     /// # Panics
-    /// If this NameNode is not active.
+    /// Panics if this NameNode is not active.
     pub fn roll_edits(&mut self, wall_ms: u64) -> TxId {
         self.own_edit(wall_ms, EditOp::EndSegment);
         let next = self.applied().next();
@@ -197,7 +198,8 @@ impl Namesystem {
         }
     }
 
-    /// Figures for `debug nn-stats`. The driver adds what only it knows (`journal_lag`).
+    /// Returns the statistics for `debug nn-stats`. The driver fills in `journal_lag`, which is not
+    /// known here.
     #[must_use]
     pub fn namenode_stats(&self) -> NamenodeStats {
         let counts = self.state.tree.counts;

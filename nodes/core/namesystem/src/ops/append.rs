@@ -1,4 +1,4 @@
-//! append: opens a closed file again.
+//! The `append` operation, which reopens a closed file.
 
 use super::recovery::Opening;
 use crate::context::Context;
@@ -29,14 +29,16 @@ impl Namesystem {
         if let Some(last) = last {
             self.check_append_to(path, last)?;
         }
-        // A rollback returns to the blocks as they were when the upgrade began, so those stay closed.
+        // A rollback restores blocks to their state at the start of the upgrade, so those blocks
+        // must stay closed.
         let is_open_ended =
             |last: &Block| last.length < block_size && !self.blocks.is_needed_for_rollback(last.id);
         let reopened = last.filter(|last| !new_block && is_open_ended(last));
         let located = reopened.and_then(|block| self.blocks.locate(block.id, writer_host));
         let mut replicas = located.map(|block| block.locations).unwrap_or_default();
-        // A file closes with the first reports, and the next append may arrive before the others.
-        // Without those DataNodes, each such append would cost the block replicas.
+        // A file can close as soon as the first replicas are reported, and the next append may
+        // arrive before the remaining reports. Include those DataNodes too, or the block would lose
+        // replicas on every such append.
         if let Some(block) = reopened {
             replicas.extend(self.blocks.unreported_replicas(block.id));
         }
@@ -53,7 +55,7 @@ impl Namesystem {
         Ok(self.appended(inode, reopened, writer_host))
     }
 
-    /// Finds the file to append to. The checks come in HDFS's order.
+    /// Resolves the file to append to, running the checks in the same order as HDFS.
     fn check_append(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
         let checker = self.checker(context.caller);
         let resolved = checker.resolve(path, Intent::Write)?;
@@ -77,7 +79,8 @@ impl Namesystem {
         Ok(target.id)
     }
 
-    /// The last block must have enough live replicas, or the writer's pipeline would start with none.
+    /// Checks that the last block has enough live replicas. Otherwise, the writer would start with
+    /// an empty pipeline.
     fn check_append_to(&self, path: &str, last: Block) -> Result<(), Fault> {
         let live = self.blocks.stored(last.id).map_or(0, |stored| stored.live);
         let wanted = u64::from(self.config.min_replication)
@@ -95,7 +98,8 @@ impl Namesystem {
         Ok(())
     }
 
-    /// The answer to an append, once the file is open. `reopened` is 0 if its last block stayed closed.
+    /// Builds the response to an append after the file has been opened. `reopened` is 0 if the last
+    /// block stayed closed.
     fn appended(&self, inode: InodeId, reopened: BlockId, writer_host: Option<IpAddr>) -> Response {
         let entry = self.state.tree.get(inode).expect("looked at by the caller");
         let file = entry.inode.file().expect("only files are appended to");
@@ -117,7 +121,7 @@ impl Namesystem {
         }
     }
 
-    /// The answer to a repeated append, as long as the caller still has the file open.
+    /// Builds the response to a retried append, provided the caller still has the file open.
     pub(super) fn repeat_append(
         &self,
         context: Context<'_>,

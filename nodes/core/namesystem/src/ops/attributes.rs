@@ -1,4 +1,4 @@
-//! setPermission, setOwner, setTimes, setReplication.
+//! The `setPermission`, `setOwner`, `setTimes` and `setReplication` operations.
 
 use super::invalid;
 use crate::context::Context;
@@ -13,7 +13,7 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_types::{InodeId, U48};
 
 impl Namesystem {
-    /// The inode at a path, which the caller must own.
+    /// Resolves a path to an inode and checks that the caller owns it.
     fn owned(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
         let checker = self.checker(context.caller);
         let resolved = checker.resolve(path, Intent::Write)?;
@@ -99,7 +99,8 @@ impl Namesystem {
         Ok(Response::Done)
     }
 
-    /// Updates the access time of a file that a reader just opened, unless it is recent enough.
+    /// Updates the access time of a file that was just opened for reading, unless the stored time
+    /// is recent enough.
     pub(crate) fn record_access(&mut self, wall_ms: u64, inode: InodeId) {
         let precision_ms = self.config.access_time_precision_ms;
         let file = self.state.tree.get(inode).expect("opened just now").inode;

@@ -1,4 +1,5 @@
-//! concat (HDFS's `FSDirConcatOp`): moves blocks from one file to another. No byte is copied.
+//! The `concat` operation (`FSDirConcatOp` in HDFS), which moves blocks between files without
+//! copying any data.
 
 use super::{illegal, invalid, refused};
 use crate::context::Context;
@@ -88,7 +89,8 @@ impl Namesystem {
         })
     }
 
-    /// Checks one of the files that are joined to the file at `resolved`. Returns its inode and how many blocks it has.
+    /// Validates one source file for the target at `resolved`. Returns the source's inode ID and
+    /// block count.
     fn check_source(
         &self,
         context: Context<'_>,
@@ -99,7 +101,7 @@ impl Namesystem {
         let joined = resolved.last();
         let directory = resolved.parent().expect("a file is in a directory");
         let Some(entry) = file_beside(tree, resolved, source) else {
-            // The call fails, so there is time to find out why.
+            // The call is going to fail, so it is fine to do a full lookup to find the right error.
             let elsewhere = checker.resolve_for(source, Intent::Write, Access::target(READ))?;
             checker.check(&elsewhere, Access::REMOVE)?;
             elsewhere.require_file()?;
@@ -107,8 +109,8 @@ impl Namesystem {
                 "Source file {source} is not in the same directory with the target {resolved}"
             )));
         };
-        // The source's bytes become readable under another name, and its own name disappears. The way to the directory was
-        // checked with the target.
+        // Concat exposes the source's data under another name and removes the source's own name.
+        // Access to the directory was already checked for the target.
         if !checker.exempt() {
             checker.need(entry, READ)?;
             checker.sticky(directory, entry)?;
@@ -137,8 +139,8 @@ impl Namesystem {
     }
 }
 
-/// The file at `source`, if it is in the directory of `target`. This compares the paths: to follow thousands of deep ones
-/// would take too long.
+/// Returns the file at `source` if it is in the same directory as `target`. Compares the path
+/// strings, because resolving thousands of deep paths would take too long.
 fn file_beside<'t>(tree: &'t Tree, target: &Resolved<'_>, source: &str) -> Option<Entry<'t>> {
     let (directory, name) = source.trim_end_matches('/').rsplit_once('/')?;
     let (_, expected) = target.components.split_last()?;

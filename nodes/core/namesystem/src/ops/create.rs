@@ -1,4 +1,4 @@
-//! create.
+//! The `create` operation.
 
 use super::namespace::{Missing, implicit_permission, parent_missing};
 use super::recovery::Opening;
@@ -17,7 +17,7 @@ use hadal_proto::client::Response;
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_proto::{Fault, FaultClass};
 
-/// What the client asked for.
+/// The client's options for the new file.
 #[derive(Clone, Copy)]
 pub(super) struct NewFile {
     pub(super) permission: u16,
@@ -41,7 +41,7 @@ impl Namesystem {
             let resolved = self.check_create(context, path, new)?;
             (
                 Missing::of(self, &resolved, resolved.components.len() - 1),
-                // Directories created on the way get their parent's mode.
+                // Implicitly created directories inherit their parent's mode.
                 implicit_permission(resolved.last().inode.permission()),
                 resolved.name().to_string(),
                 resolved.target().map(|target| target.id),
@@ -50,8 +50,8 @@ impl Namesystem {
         if let Some(existing) = replaced
             && !new.overwrite
         {
-            // A writer that is gone must not block the name for ever. So recover its lease, even though this call
-            // fails.
+            // A dead writer must not block the name forever, so recover its lease even though this
+            // call fails.
             self.recover_for(context, path, existing, Opening::Create)?;
             return Err(Fault::new(
                 FaultClass::AlreadyExists,
@@ -78,7 +78,8 @@ impl Namesystem {
             call: context.call,
             op,
         };
-        // The answer is made from the edit, like that to a repeated call, so the two are equal.
+        // Build the response from the edit, just as for a retried call, so that the two responses
+        // are identical.
         let Some(Outcome::Created(file)) = outcome_of(&edit) else {
             unreachable!("a create by a client has this outcome");
         };
@@ -94,7 +95,7 @@ impl Namesystem {
         })
     }
 
-    /// Checks everything that does not depend on leases.
+    /// Runs all the checks that do not depend on leases.
     fn check_create<'a>(
         &'a self,
         context: Context<'a>,
@@ -144,7 +145,7 @@ impl Namesystem {
     }
 
     pub(super) fn check_replication(&self, path: &str, replication: u16) -> Result<(), Fault> {
-        // A file needs at least one replica, whatever is configured.
+        // A file needs at least one replica, regardless of the configuration.
         let (min, max) = (
             self.config.min_replication.max(1),
             self.config.max_replication.min(REPLICATION_MAX),

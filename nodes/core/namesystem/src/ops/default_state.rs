@@ -1,9 +1,9 @@
-//! Features of HDFS of which Hadal has only the default state: no extended attributes, quotas,
-//! erasure coding, encryption zones or snapshots, and a single storage policy.
+//! HDFS features that Hadal supports only in their default state. There are no extended attributes,
+//! quotas, erasure coding, encryption zones or snapshots, and there is only one storage policy.
 //!
-//! Ordinary programs ask about that state, or ask for it: MapReduce turns erasure coding off for
-//! every staging directory. Such calls make HDFS's checks and succeed. A call that asks for any other
-//! state fails with `Unsupported`.
+//! Ordinary applications query or explicitly request the default state. For example, MapReduce
+//! disables erasure coding on every staging directory. Such calls go through the same checks as in
+//! HDFS and succeed. A call that requests any other state fails with `Unsupported`.
 
 use super::{illegal, invalid, refused, unsupported};
 use crate::caller::Caller;
@@ -15,7 +15,7 @@ use alloc::string::String;
 use hadal_proto::client::{QuotaChange, REPLICATION_POLICY, Response, STORAGE_POLICY};
 use hadal_proto::{Fault, JavaException};
 
-/// The other storage policies that HDFS has.
+/// The HDFS storage policies that Hadal does not support.
 const OTHER_STORAGE_POLICIES: [&str; 7] = [
     "PROVIDED",
     "COLD",
@@ -90,7 +90,7 @@ impl Namesystem {
         Ok(Response::Done)
     }
 
-    /// Sets the policy with this name, or with `None` unsets it.
+    /// Sets the named storage policy, or unsets the policy if `policy` is `None`.
     pub(super) fn set_storage_policy(
         &self,
         caller: &Caller,
@@ -127,7 +127,7 @@ impl Namesystem {
         Ok(Response::Done)
     }
 
-    /// Sets the policy with this name, or with `None` unsets it.
+    /// Sets the named erasure coding policy, or unsets the policy if `policy` is `None`.
     pub(super) fn set_erasure_coding(
         &self,
         caller: &Caller,
@@ -147,7 +147,7 @@ impl Namesystem {
         }
     }
 
-    /// The path need not exist: clients ask before they create it.
+    /// Succeeds even if the path does not exist, because clients call this before creating a file.
     pub(super) fn get_encryption_zone(
         &self,
         caller: &Caller,

@@ -1,4 +1,5 @@
-//! discard: a writer removes the file that it wrote, unless somebody else has changed or replaced it meanwhile.
+//! The `discard` operation, which lets a writer remove the file it wrote unless another client has
+//! since modified or replaced it.
 
 use crate::context::Context;
 use crate::namesystem::Namesystem;
@@ -41,9 +42,10 @@ impl Namesystem {
         Ok(true)
     }
 
-    /// Whether a file is as the calling client left it: still open and leased to it, or closed with the last block that
-    /// the client names. Anybody else who opens the file gives that block a newer generation stamp or adds a block, and
-    /// a truncate changes the length.
+    /// Returns whether the file is as the calling client left it: either still open under that
+    /// client's lease, or closed with the last block the client specifies. Any other writer would
+    /// have bumped that block's generation stamp or added a block, and a truncate would have
+    /// changed the length.
     fn is_unchanged(&self, context: Context<'_>, entry: Entry<'_>, last: Option<Block>) -> bool {
         let Some(file) = entry.inode.file() else {
             return false;
@@ -54,7 +56,8 @@ impl Namesystem {
         }
         let is_its_own = match (now, last) {
             (None, None) => true,
-            // The writer may already have a newer stamp for a pipeline that it had no time to report.
+            // The writer may already have a newer generation stamp for a pipeline it has not
+            // reported yet.
             (Some(now), Some(last)) => {
                 now.id == last.id && now.generation_stamp <= last.generation_stamp
             }

@@ -1,8 +1,9 @@
-//! `recoverLease` on a file whose last block no DataNode has reported.
+//! Handles `recoverLease` on a file whose last block no DataNode has reported.
 //!
-//! After a restart HDFS drops such a block unasked and answers `true`, which loses flushed bytes if
-//! a report is merely late. Hadal asks the pipeline first. That takes one heartbeat, and the call
-//! waits for it, so that its caller still sees the file close at once.
+//! After a restart, HDFS drops such a block without consulting the DataNodes and returns `true`,
+//! which loses flushed data if a report is merely late. Hadal queries the pipeline first. That
+//! takes one heartbeat, so the NameNode holds the call until then, and the caller still sees the
+//! file close in a single call.
 
 use crate::caller::Caller;
 use crate::namesystem::Namesystem;
@@ -13,10 +14,11 @@ use alloc::vec::Vec;
 use hadal_proto::client::{Reply, Request, Response};
 use hadal_types::{BlockId, BlockState, InodeId, Tick};
 
-/// A call is answered `false` at the lease monitor's first turn after this time, in ms.
+/// How long to hold a call, in milliseconds. After that, the next lease monitor run replies
+/// `false`.
 const HOLD_MS: u64 = 5_000;
 
-/// The ticket and deadline of the call that started the recovery of each file.
+/// Maps each file to the ticket and deadline of the call that started its recovery.
 #[derive(Debug, Default)]
 pub(crate) struct HeldRecoveries(BTreeMap<InodeId, (u64, Tick)>);
 
@@ -44,7 +46,8 @@ impl HeldRecoveries {
 }
 
 impl Namesystem {
-    /// The last block of the file, if `request` recovers a lease and that block looks unwritten.
+    /// Returns the file's last block if `request` is a lease recovery and the block appears to be
+    /// unwritten.
     pub(crate) fn unwritten_block(&self, caller: &Caller, request: &Request) -> Option<BlockId> {
         let Request::RecoverLease { path } = request else {
             return None;
@@ -55,7 +58,8 @@ impl Namesystem {
         self.blocks.looks_unwritten(last.id).then_some(last.id)
     }
 
-    /// Holds the answer to a call if it has started the recovery of `block`. Returns whether it has.
+    /// Holds the reply to a call that has started the recovery of `block`. Returns whether the
+    /// reply was held.
     pub(crate) fn hold_for_recovery(&mut self, now: Tick, ticket: u64, block: BlockId) -> bool {
         let stored = self.blocks.stored(block);
         let Some(stored) = stored.filter(|it| it.state == BlockState::UnderRecovery) else {
@@ -65,7 +69,7 @@ impl Namesystem {
         true
     }
 
-    /// Answers the call that waits for this file, if there is one.
+    /// Replies to the call that is waiting for this file, if any.
     pub(super) fn release_held_recovery(&mut self, inode: InodeId, is_closed: bool) {
         if let Some(ticket) = self.held_recoveries.take(inode) {
             let txid = self.applied();

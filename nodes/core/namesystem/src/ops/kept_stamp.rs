@@ -1,9 +1,10 @@
-//! Appends whose writer keeps the generation stamp, as the Go client and hdfs-native do.
+//! Supports appends from writers that keep the old generation stamp, such as the Go client and
+//! hdfs-native.
 //!
-//! Only a new stamp distinguishes the replicas that took part in an append from those that missed
-//! it. So the first DataNode of the pipeline makes the two calls that such a writer leaves out, and
-//! from then on the block is like any other. The lease remembers the stamp that the writer still
-//! uses, and the writer's calls are translated.
+//! A new generation stamp is the only way to tell replicas that took part in an append from those
+//! that missed it. The first DataNode in the pipeline therefore makes the two calls that these
+//! writers skip, after which the block behaves like any other. The lease records the stamp that the
+//! writer still uses, so that the writer's calls can be translated.
 
 use super::invalid;
 use crate::context::Context;
@@ -17,7 +18,8 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockState, DatanodeUuid, GenerationStamp, InodeId};
 
 impl Namesystem {
-    /// Hands out the stamp for an append to `block`. The counterpart of UpdateBlockForPipeline.
+    /// Allocates the generation stamp for an append to `block`. This is the equivalent of
+    /// UpdateBlockForPipeline.
     pub(crate) fn begin_append(&mut self, wall_ms: u64, block: Block) -> Result<Response, Fault> {
         let inode = self.check_reopened(block)?;
         let generation_stamp = self.state.counters.generation_stamp.next();
@@ -33,7 +35,8 @@ impl Namesystem {
         })
     }
 
-    /// Gives `block` the stamp that its pipeline has now. The counterpart of UpdatePipeline.
+    /// Updates `block` to the generation stamp that its pipeline now uses. This is the equivalent
+    /// of UpdatePipeline.
     pub(crate) fn confirm_append(
         &mut self,
         wall_ms: u64,
@@ -51,7 +54,7 @@ impl Namesystem {
             generation_stamp,
             ..block
         };
-        // The DataNode repeats the call if the answer is lost.
+        // The DataNode retries the call if the response is lost.
         if self.check_reopened(renewed).is_ok() {
             return Ok(Response::Done);
         }
@@ -59,7 +62,7 @@ impl Namesystem {
         if self.state.leases.kept_stamp(inode) != Some(block.generation_stamp) {
             return Err(invalid(format!("no append to {block} has begun")));
         }
-        // The Go client does not pass storage ids on, so the members come from the append's edit.
+        // The Go client does not forward storage IDs, so take the members from the append edit.
         let mut members = self.state.leases.pipeline(inode).to_vec();
         members.retain(|member| pipeline.contains(&member.datanode));
         let edit = EditOp::UpdatePipeline {
@@ -71,10 +74,11 @@ impl Namesystem {
         Ok(Response::Done)
     }
 
-    /// The file whose last block is exactly `block`, if a client may still write that block.
+    /// Returns the file whose last block matches `block` exactly, provided a client may still write
+    /// that block.
     ///
-    /// DataNodes do not know who holds a lease, but the stamp fences a former holder: lease
-    /// recovery and every append that writes a byte change it.
+    /// DataNodes do not know who holds a lease, but the generation stamp fences a former holder. It
+    /// changes on lease recovery and on every append that writes data.
     fn check_reopened(&self, block: Block) -> Result<InodeId, Fault> {
         if self.blocks.in_safe_mode() {
             return Err(self.safe_mode_fault(&format!("Cannot append to {block}")));
@@ -91,10 +95,12 @@ impl Namesystem {
         })
     }
 
-    /// Translates the block that a writer commits to the stamp that its replicas have.
+    /// Replaces the generation stamp of a block that the writer is committing with the stamp its
+    /// replicas actually have.
     ///
     /// # Errors
-    /// `LeaseExpired` if the append began and was never confirmed. Lease recovery closes the file.
+    /// Returns `LeaseExpired` if the append started but was never confirmed. Lease recovery then
+    /// closes the file.
     pub(super) fn translate_kept_stamp(
         &mut self,
         context: Context<'_>,
@@ -107,9 +113,9 @@ impl Namesystem {
             return Ok(reported);
         };
         if generation_stamp == reported.generation_stamp {
-            // The Go client closes a file at its old length after the setup of its pipeline failed.
-            // DataNodes may have reopened their replicas by then, perhaps all that are alive, and
-            // these would not match the closed block. Only block recovery finalizes them again.
+            // If pipeline setup fails, the Go client closes the file at its old length. By then,
+            // some or all of the live DataNodes may have reopened their replicas, which would no
+            // longer match the closed block. Only block recovery can finalize them again.
             self.release_lease(context.now, context.wall_ms, inode)?;
             return Err(Fault::new(
                 FaultClass::LeaseExpired,

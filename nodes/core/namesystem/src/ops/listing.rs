@@ -1,4 +1,4 @@
-//! Directory listings, one page at a time.
+//! Paginated directory listings.
 
 use super::invalid;
 use crate::caller::Caller;
@@ -14,13 +14,14 @@ use alloc::{format, vec};
 use hadal_proto::client::{FileStatus, Listing, ListingCursor, PathListing, Response};
 use hadal_proto::{Fault, FaultClass, JavaException};
 
-/// Most paths in a batched listing (HDFS: `dfs.batched.ls.limit`).
+/// Maximum number of paths in a batched listing (`dfs.batched.ls.limit` in HDFS).
 const BATCH_PATHS_MAX: usize = 100;
-/// A page ends after as many blocks as this number of the largest files have, because a file's
-/// length is the sum over its blocks.
+/// The block budget of a page, expressed as a number of maximum-size files. Blocks are limited
+/// because computing a file's length requires summing its blocks.
 const LARGEST_FILES_PAGE: usize = 25;
 
-/// What still fits on a page. The entry that uses up any of the three is the page's last one.
+/// The remaining budget for a page. The page ends with the entry that exhausts any of the three
+/// limits.
 struct Room {
     entries: usize,
     blocks: usize,
@@ -93,19 +94,20 @@ impl Namesystem {
         Ok(Response::BatchedListing { listings, next })
     }
 
-    /// An empty page for at most `limit` entries, or as many as are allowed if that is 0.
+    /// Returns the budget for a new page of at most `limit` entries. A `limit` of 0 means the
+    /// configured maximum.
     fn room(&self, limit: u32, locations: bool) -> Room {
         let most = self.config.listing_limit.max(1);
         let blocks = self.config.max_blocks_per_file;
         Room {
             entries: if limit == 0 { most } else { limit.min(most) } as usize,
             blocks: blocks.saturating_mul(LARGEST_FILES_PAGE),
-            // HDFS applies its limit on entries to replicas as well.
+            // HDFS applies the entry limit to replicas as well.
             replicas: locations.then_some(most as usize),
         }
     }
 
-    /// Lists a path until `room` is used up; `None` if the path does not exist.
+    /// Lists a path until `room` is exhausted. Returns `None` if the path does not exist.
     fn list(
         &self,
         caller: &Caller,
@@ -161,7 +163,8 @@ impl Namesystem {
         }))
     }
 
-    /// NFS gateways know the last entry of the previous page only by its inode path.
+    /// Converts `start_after` to an entry name. NFS gateways identify the last entry of the
+    /// previous page only by its inode path.
     fn name_to_start_after<'a>(&'a self, start_after: &'a str) -> Result<&'a str, Fault> {
         if !start_after.starts_with('/') || !has_reserved_prefix(start_after) {
             return Ok(start_after);
@@ -173,8 +176,8 @@ impl Namesystem {
         })
     }
 
-    /// The status of one entry, which takes up `room`. As in HDFS, a user who may list a file learns
-    /// where its blocks are, but gets no tokens to read them.
+    /// Returns the status of one entry and charges it to `room`. As in HDFS, a user who can list a
+    /// file sees its block locations, but gets no tokens to read the blocks.
     fn list_entry(&self, entry: Entry<'_>, room: &mut Room) -> FileStatus {
         let mut status = file_status(&self.state.tree, entry);
         room.entries -= 1;

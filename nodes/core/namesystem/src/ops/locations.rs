@@ -1,4 +1,4 @@
-//! Where the blocks of a file are.
+//! Block location lookups.
 
 use crate::caller::Caller;
 use crate::inode::FileRef;
@@ -24,10 +24,10 @@ impl Namesystem {
         reader_host: Option<IpAddr>,
     ) -> Result<Response, Fault> {
         let checker = self.checker(caller);
-        // For this call alone, HDFS reports a missing file before any lack of permission.
+        // For this call only, HDFS reports a missing file before checking permissions.
         let resolved = checker.permissive().resolve(path, Intent::Read)?;
-        // The error names the resolved path, though, so guessing inode numbers would reveal the
-        // names inside directories that the caller may not enter.
+        // Skip that for reserved paths. The error includes the resolved path, so a caller could
+        // guess inode IDs to learn the names inside directories it cannot access.
         if !has_reserved_prefix(path) {
             resolved.require_file()?;
         }
@@ -36,8 +36,8 @@ impl Namesystem {
         checker.check(&resolved, Access::target(READ))?;
         let file = entry.inode.file().expect("required just now");
         let mut locations = self.locate_range(entry.id, file, range, limit as usize, reader_host);
-        // In safe mode a block without locations may only be unreported. A standby sends the
-        // reader to the active NameNode instead.
+        // In safe mode, a block without locations may just not have been reported yet. A standby
+        // redirects the reader to the active NameNode instead.
         let is_unlocated = |block: &LocatedBlock| block.locations.is_empty();
         if opens
             && self.ha == HaState::Active
@@ -50,7 +50,7 @@ impl Namesystem {
         Ok(Response::Locations { locations })
     }
 
-    /// All blocks of a file.
+    /// Locates all blocks of a file.
     pub(super) fn locate_file(
         &self,
         inode: InodeId,
@@ -60,15 +60,15 @@ impl Namesystem {
         self.locate_range(inode, file, 0..u64::MAX, usize::MAX, reader_host)
     }
 
-    /// Whether the last block of an open file has its final length, as after an append that starts a
-    /// new block.
+    /// Returns whether the last block of an open file has its final length, as it does after an
+    /// append that starts a new block.
     fn is_finished(&self, block: Block) -> bool {
         let stored = self.blocks.stored(block.id);
         stored.is_some_and(|stored| stored.state == BlockState::Complete && stored.block == block)
     }
 
-    /// Up to `limit` blocks that overlap `range`. As in HDFS, an empty range has the block that
-    /// contains its start.
+    /// Locates up to `limit` blocks that overlap `range`. As in HDFS, an empty range selects the
+    /// block that contains its start offset.
     fn locate_range(
         &self,
         inode: InodeId,
@@ -81,7 +81,8 @@ impl Namesystem {
             let found = self.blocks.locate(block.id, reader_host);
             let found = found.or_else(|| self.blocks.locate_removed(block.id));
             LocatedBlock {
-                // If this tree is the committed one, the block manager may be ahead of it.
+                // Use the tree's version of the block, because the block manager may be ahead of a
+                // committed view.
                 block,
                 offset,
                 under_construction,
@@ -113,7 +114,7 @@ impl Namesystem {
     }
 }
 
-/// A block without any known replica.
+/// Builds a located block with no known replicas.
 pub(super) fn unlocated(block: Block) -> LocatedBlock {
     LocatedBlock {
         block,

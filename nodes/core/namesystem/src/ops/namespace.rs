@@ -1,4 +1,4 @@
-//! mkdirs and delete.
+//! The `mkdirs` and `delete` operations.
 
 use crate::context::Context;
 use crate::inode::PERMISSION_MASK;
@@ -16,20 +16,21 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_types::InodeId;
 use smallvec::SmallVec;
 
-/// The directories of a path that do not exist yet.
+/// The directories in a path that do not exist yet.
 pub(super) struct Missing {
-    /// The deepest directory that exists.
+    /// The deepest existing directory.
     pub(super) parent: InodeId,
     /// The group that new inodes inherit.
     pub(super) group: String,
-    /// The names of the missing ones, from the top down.
+    /// The names of the missing directories, outermost first.
     pub(super) names: SmallVec<[String; 1]>,
-    /// Why the name after these cannot be created. HDFS still creates the directories above it.
+    /// The reason the next path component cannot be created. HDFS still creates the directories
+    /// above it.
     pub(super) refusal: Option<Fault>,
 }
 
 impl Missing {
-    /// The missing ones among the first `depth` components.
+    /// Finds the missing directories among the first `depth` components.
     pub(super) fn of(namesystem: &Namesystem, resolved: &Resolved<'_>, depth: usize) -> Self {
         let existing = (resolved.entries.len() - 1).min(depth);
         let parent = resolved.entries[existing];
@@ -50,18 +51,19 @@ impl Missing {
     }
 }
 
-/// The mode of a directory that is created on the way to another inode: its owner can always go on.
+/// Returns the mode for an implicitly created parent directory. The owner always gets write and
+/// execute permission.
 pub(super) fn implicit_permission(template: u16) -> u16 {
     template & 0o777 | 0o300
 }
 
-/// How much is below a directory that is to be deleted.
+/// The size class of a subtree that is about to be deleted.
 pub(super) enum Below {
-    /// Little enough to be removed with one edit.
+    /// Small enough to remove in a single edit.
     Little,
-    /// More than that. The caller may delete all of it.
+    /// Too large for a single edit. The caller is allowed to delete all of it.
     Much,
-    /// So much that it takes a walk to find out whether the caller may delete it.
+    /// So large that checking the caller's permissions requires a walk.
     Unchecked(Walker),
 }
 
@@ -101,10 +103,11 @@ impl Namesystem {
         Ok(Response::Flag { value: true })
     }
 
-    /// Creates nested directories and returns the last one. Those above it get the mode `above`.
+    /// Creates nested directories and returns the deepest one. Intermediate directories get the
+    /// mode `above`.
     ///
     /// # Errors
-    /// [`Missing::refusal`], after the directories above the refused name were created.
+    /// Returns [`Missing::refusal`] after creating the directories above the rejected name.
     pub(super) fn make_directories(
         &mut self,
         context: Context<'_>,
@@ -139,11 +142,12 @@ impl Namesystem {
         missing.refusal.map_or(Ok(parent), Err)
     }
 
-    /// Removes a file or directory. A large directory disappears at once. What was below it is removed in pieces
-    /// afterwards, and nobody sees it any more.
+    /// Deletes a file or directory. A large directory is unlinked immediately, which hides its
+    /// contents, and is then reclaimed incrementally.
     ///
-    /// Everybody but the superuser needs rights on all directories below. `checked` says that a walk found these
-    /// rights, except for what changed since.
+    /// Every caller except the superuser needs permission on all subdirectories. If `checked` is
+    /// set, a walk has already verified those permissions, apart from anything that has changed
+    /// since.
     pub(super) fn delete(
         &mut self,
         context: Context<'_>,
@@ -164,7 +168,7 @@ impl Namesystem {
             let op = match self.look_below(&checker, target, checked)? {
                 Below::Little => EditOp::Delete { inode },
                 Below::Unchecked(walker) if recursive => return Ok(Progress::Unfinished(walker)),
-                // Without `recursive` the call fails below, which is not worth a walk.
+                // Without `recursive`, the call fails below anyway, so skip the walk.
                 Below::Much | Below::Unchecked(_) => EditOp::Detach { inode },
             };
             if !recursive && target.inode.child_count() > 0 {
@@ -183,10 +187,10 @@ impl Namesystem {
         Ok(Progress::Done(Response::Flag { value: true }))
     }
 
-    /// Looks at what is below a path that is to be deleted.
+    /// Inspects the subtree under a path that is about to be deleted.
     ///
     /// # Errors
-    /// `AccessDenied` if the caller may not delete all of it.
+    /// Returns `AccessDenied` if the caller is not allowed to delete all of it.
     pub(super) fn look_below(
         &self,
         checker: &Checker<'_>,
@@ -215,8 +219,8 @@ impl Namesystem {
         })
     }
 
-    /// Checks that deleting or renaming a path removes no protected directory that has entries. This
-    /// applies to superusers too.
+    /// Checks that deleting or renaming a path would not remove a non-empty protected directory.
+    /// This also applies to superusers.
     pub(super) fn check_unprotected(&self, resolved: &Resolved<'_>) -> Result<(), Fault> {
         let protected = &self.config.protected_directories;
         let has_entries = |path: &Resolved<'_>| {

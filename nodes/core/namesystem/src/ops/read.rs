@@ -1,4 +1,4 @@
-//! Reads of single inodes and of the whole cluster.
+//! Read operations on single inodes and on the cluster as a whole.
 
 use crate::ancestors::Whereabouts;
 use crate::caller::Caller;
@@ -17,18 +17,19 @@ use hadal_proto::client::{BadReplica, OpenFile, Response, ServerDefaults};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{BlockId, InodeId};
 
-/// Bytes of paths after which a page ends, so that the answer fits a frame.
+/// Limit on the total path bytes in a page, so that the response fits in a frame.
 const OPEN_FILES_BYTES: usize = 1 << 20;
-/// Most replicas that a client can call corrupt in one call. Those of files in deep directories count several times.
+/// Maximum number of replicas a client can report as corrupt in one call. Replicas of deeply nested
+/// files are weighted more heavily.
 const SUSPECTS_MAX: u64 = 1000;
-/// Files with missing blocks per page (HDFS: 100).
+/// Number of files with missing blocks per page (100, as in HDFS).
 const CORRUPT_FILES_PAGE: usize = 100;
 
 /// Which open files to list.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OpenFiles {
     All,
-    /// Those with a block that delays a decommission.
+    /// Only files with a block that is holding up a decommission.
     BlockingDecommission,
 }
 
@@ -60,7 +61,7 @@ impl Namesystem {
         let Some((entry, file, resolved)) = found else {
             return self.get_file_info(caller, path);
         };
-        // HDFS skips this check, and hands block tokens to any user who can see the file.
+        // HDFS skips this check and issues block tokens to any user who can see the file.
         if for_reading {
             self.checker(caller)
                 .check(&resolved, Access::target(READ))?;
@@ -74,8 +75,8 @@ impl Namesystem {
         })
     }
 
-    /// Resolves a path for its status. When the path leads through a file, HDFS tells the superuser
-    /// that nothing is there (`None`), and other users that access is denied.
+    /// Resolves a path for a status request. If the path goes through a file, HDFS reports "not
+    /// found" (`None`) to the superuser and "access denied" to other users.
     fn look_up<'a>(
         &'a self,
         caller: &'a Caller,
@@ -113,8 +114,8 @@ impl Namesystem {
         Ok(Response::Done)
     }
 
-    /// Counts what is below a path. The caller must be allowed to list every directory there.
-    /// `missing` starts the message for a path that does not exist.
+    /// Computes the content summary of a subtree. The caller must be allowed to list every
+    /// directory in it. `missing` is the error message prefix for a path that does not exist.
     pub(super) fn summarize(
         &self,
         caller: &Caller,
@@ -190,7 +191,7 @@ impl Namesystem {
         Ok(Response::OpenFiles { files, next })
     }
 
-    /// Whether a DataNode cannot be decommissioned yet because of a block of this file.
+    /// Returns whether a block of this file is holding up a DataNode's decommission.
     fn blocks_decommission(&self, inode: InodeId) -> bool {
         let file = self
             .state
@@ -218,7 +219,7 @@ impl Namesystem {
         let after = (cookie != 0).then_some(BlockId(cookie));
         let budget = usize::try_from(self.config.inodes_at_once).unwrap_or(usize::MAX);
         let (missing, next) = self.blocks.missing(after, CORRUPT_FILES_PAGE, budget);
-        // The same cookie again says that there are no more.
+        // Returning the same cookie signals the end of the list.
         let cookie = next.map_or(cookie, |next| next.0);
         let paths: Vec<String> = missing
             .iter()
@@ -228,8 +229,8 @@ impl Namesystem {
         Ok(Response::CorruptFiles { paths, cookie })
     }
 
-    /// Has DataNodes check replicas that a client found corrupt. For each they read the whole replica, so this is only for
-    /// users who may read the file themselves.
+    /// Asks DataNodes to verify replicas that a client reported as corrupt. Verification reads the
+    /// whole replica, so only users who can read the file may request it.
     pub(super) fn suspect_blocks(
         &mut self,
         context: Context<'_>,
@@ -250,13 +251,14 @@ impl Namesystem {
         Response::Done
     }
 
-    /// Whether a file belongs in a list of those below `top`. If it is too deep to tell, the operator had better see it.
+    /// Returns whether a file should appear in a listing of the files under `top`. A file that is
+    /// too deep to check is included, so that the operator does not miss it.
     fn may_be_within(&self, file: InodeId, top: InodeId) -> bool {
         self.state.tree.whereabouts(file, top) != Whereabouts::Outside
     }
 
-    /// The inode below which a list is wanted. The path is only a filter, so if it does not exist
-    /// (`None`), nothing matches.
+    /// Resolves the path filter of a listing. Returns `None` if the path does not exist, in which
+    /// case nothing matches.
     fn filter(&self, path: &str) -> Result<Option<InodeId>, Fault> {
         if path.is_empty() {
             return Ok(Some(InodeId::ROOT));

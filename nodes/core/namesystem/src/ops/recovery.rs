@@ -1,7 +1,7 @@
-//! Lease recovery: closes files whose writer is gone.
+//! Lease recovery, which closes files that their writers have abandoned.
 //!
-//! If the last block is unfinished, a DataNode first brings its replicas to one length (block recovery). Its result
-//! arrives in `synchronization.rs` and closes the file.
+//! If the last block is incomplete, a DataNode first brings its replicas to the same length (block
+//! recovery). `synchronization.rs` handles the result and closes the file.
 
 use crate::context::Context;
 use crate::lease::{NAMENODE_HOLDER, TRUNCATE_HOLDER, is_namenode};
@@ -16,12 +16,13 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, inode_path};
 use hadal_types::{Block, BlockId, BlockState, ClientId, InodeId, Tick};
 
-/// Most leases of clients that it looks at in one turn.
+/// Maximum number of client leases that the lease monitor checks per run.
 const LEASES_PER_TURN: usize = 1_000;
-/// Pause between two turns while more is due, in ms. Other callers have their turn.
+/// Delay between lease monitor runs while there is a backlog, in milliseconds. The pause lets other
+/// calls proceed.
 const BUSY_PAUSE_MS: u64 = 2;
 
-/// The call that found the file open and may take it over (HDFS's `RecoverLeaseOp`).
+/// An operation that found the file open and may take over its lease (`RecoverLeaseOp` in HDFS).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Opening {
     Create,
@@ -86,7 +87,7 @@ impl Namesystem {
             let checker = self.checker(context.caller);
             let resolved = checker.resolve(path, Intent::Write)?;
             let inode = resolved.require_file()?.id;
-            // A closed file needs no recovery, and so no permission.
+            // A closed file needs no recovery, so no permission is required.
             if self.state.leases.holder(inode).is_some() {
                 checker.check(&resolved, Access::target(WRITE))?;
             }
@@ -94,18 +95,20 @@ impl Namesystem {
         };
         let value = match self.release_lease(context.now, context.wall_ms, inode) {
             Ok(closed) => closed,
-            // It waits for replicas. "Not yet" is all the caller needs to know; the monitor goes on.
+            // Recovery is waiting for replicas. The caller only needs to know that the file is
+            // still open, and the lease monitor keeps trying.
             Err(fault) if fault.class == FaultClass::RecoveryInProgress => false,
             Err(fault) => return Err(fault),
         };
         Ok(Response::Flag { value })
     }
 
-    /// Takes an open file over for a create, append or truncate, if its holder's lease is past the soft limit. Returns
-    /// `Ok` when the file is closed.
+    /// Takes over an open file for a create, append or truncate if the holder's lease has passed
+    /// the soft limit. Returns `Ok` once the file is closed.
     ///
     /// # Errors
-    /// `AlreadyBeingCreated` while the holder's lease is valid; `RecoveryInProgress` while the file is being recovered.
+    /// Returns `AlreadyBeingCreated` while the holder's lease is valid, and `RecoveryInProgress`
+    /// while the file is being recovered.
     pub(super) fn recover_for(
         &mut self,
         context: Context<'_>,
@@ -123,13 +126,13 @@ impl Namesystem {
                 opening.name(),
                 context.client()
             );
-            // A client recognises its own leases by the id that it gives itself.
+            // A client recognizes its own leases by the ID it chose for itself.
             let named = if is_own { context.own_id } else { holder };
             let fault = Fault::new(class, message).with_value(inode.0);
             Err(fault.with_hint(format!("{named}")))
         };
-        // The client may have lost the stream that took this lease. Only the client knows, and asks for lease recovery
-        // then.
+        // The client may have lost the stream that acquired this lease. Only the client can tell,
+        // and it requests lease recovery if so.
         if is_own {
             return refuse(
                 FaultClass::AlreadyBeingCreated,
@@ -161,11 +164,11 @@ impl Namesystem {
         }
     }
 
-    /// The lease monitor's turn: recovers files past the hard limit, and goes on with those under recovery. Returns how
-    /// long to wait for the next turn, in ms.
+    /// Runs the lease monitor, which recovers files past the hard limit and retries recoveries in
+    /// progress. Returns the delay until the next run, in milliseconds.
     pub(crate) fn check_leases(&mut self, now: Tick, wall_ms: u64) -> u64 {
         self.expire_held_recoveries(now);
-        // In safe mode DataNodes have not reported yet, so nobody knows which replicas there are.
+        // In safe mode, DataNodes have not reported yet, so the set of replicas is unknown.
         if self.blocks.in_safe_mode() {
             return self.config.lease_check_ms;
         }
@@ -182,7 +185,7 @@ impl Namesystem {
                 self.lease_monitor.remove(inode);
                 continue;
             }
-            // An error only means "not yet".
+            // An error only means that the file cannot be closed yet.
             if self.release_lease(now, wall_ms, inode).is_err() {
                 self.lease_monitor.back_off(now, inode);
             }
@@ -194,8 +197,8 @@ impl Namesystem {
         }
     }
 
-    /// Closes an open file without its writer (HDFS's `internalReleaseLease`). Returns `true` if it is closed now,
-    /// `false` if a block recovery was started or is running.
+    /// Closes an open file without involving its writer (`internalReleaseLease` in HDFS). Returns
+    /// `true` if the file is now closed, or `false` if a block recovery is in progress.
     pub(super) fn release_lease(
         &mut self,
         now: Tick,
@@ -222,13 +225,14 @@ impl Namesystem {
                 Ok(true)
             }
             Some(BlockState::Committed) if ready && stored.is_some_and(|s| s.block.length == 0) => {
-                // Its writer said that the block is empty.
+                // The writer committed the block as empty.
                 self.drop_last(wall_ms, inode, holder, last.id);
                 Ok(true)
             }
             Some(BlockState::Committed) if ready && self.lease_monitor.has_waited(now, inode) => {
-                // Its writer said that the block was finished, but no finished replica was reported. Perhaps its
-                // DataNodes restarted and have unfinished replicas (RWR). Block recovery finishes those.
+                // The writer committed the block, but no finalized replica has been reported. The
+                // DataNodes may have restarted and left their replicas in the RWR state, in which
+                // case block recovery finalizes them.
                 self.recover_block(now, wall_ms, inode, holder, last)
             }
             Some(BlockState::Complete | BlockState::Committed) => {
@@ -255,7 +259,7 @@ impl Namesystem {
     ) -> Result<bool, Fault> {
         match self.blocks.check_start(now, last.id) {
             Ok(()) => {}
-            // Neither counts as a failed attempt.
+            // Neither case counts as a failed attempt.
             Err(RecoveryError::Running { .. } | RecoveryError::AwaitsOthers(_)) => {
                 self.take_over(wall_ms, inode, holder);
                 self.lease_monitor.await_recovery(now, inode);
@@ -271,8 +275,8 @@ impl Namesystem {
                 return Err(in_progress(format!("{error}")));
             }
         }
-        // The recovery id is a new generation stamp. The old holder loses the lease first, so its calls fail from here
-        // on.
+        // The recovery ID is a new generation stamp. Revoke the lease first, so that the old
+        // holder's calls fail from now on.
         self.take_over(wall_ms, inode, holder);
         let recovery_id = self.state.counters.generation_stamp.next();
         let txid = self.own_edit(
@@ -306,7 +310,7 @@ impl Namesystem {
         }
     }
 
-    /// Closes a file whose last block exists on no DataNode.
+    /// Closes a file whose last block has no replica on any DataNode.
     pub(super) fn close_without_replicas(
         &mut self,
         wall_ms: u64,
@@ -317,8 +321,9 @@ impl Namesystem {
         if last.length == 0 {
             self.drop_last(wall_ms, inode, holder, last.id);
         } else {
-            // These bytes existed once: a flush recorded the length, or a truncate left it. A
-            // shorter file that looks whole would hide the loss, so the block shows as missing.
+            // This data did exist: a flush recorded the length, or a truncate set it. Silently
+            // shortening the file would hide the loss, so keep the block and let it show up as
+            // missing.
             self.close(wall_ms, inode, holder, Some(last));
         }
     }

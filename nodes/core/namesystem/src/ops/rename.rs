@@ -1,5 +1,5 @@
-//! HDFS's two renames. They share their checks, but the original one answers `false` where
-//! `rename2` fails.
+//! The two HDFS rename operations. They share the same checks, but the original `rename` returns
+//! `false` where `rename2` fails.
 
 use super::namespace::Below;
 use super::refused;
@@ -23,8 +23,8 @@ pub(super) struct Options {
 }
 
 impl Namesystem {
-    /// `rename2`. A move to the trash needs the same rights as a delete, which may take a walk;
-    /// `checked` is the result of that walk.
+    /// Implements `rename2`. Moving to the trash requires the same permissions as a delete, and
+    /// checking them may require a walk. `checked` is the result of that walk.
     pub(super) fn rename(
         &mut self,
         context: Context<'_>,
@@ -51,7 +51,8 @@ impl Namesystem {
             }
             refuse_reserved(&target)?;
             let parent = new_parent(&source, &target, options.overwrite)?;
-            // To replace is to remove, so the sticky bit applies. HDFS does not check it here.
+            // Overwriting removes the target, so the sticky bit applies. HDFS does not check it
+            // here.
             checker.check(&target, Access::REMOVE)?;
             rename_edit(moved, parent, &target)?
         };
@@ -59,7 +60,7 @@ impl Namesystem {
         Ok(Progress::Done(Response::Done))
     }
 
-    /// The original `rename`, on which job committers rely.
+    /// Implements the original `rename`, which job committers rely on.
     pub(super) fn move_path(
         &mut self,
         context: Context<'_>,
@@ -124,7 +125,7 @@ fn refuse_reserved(target: &Resolved<'_>) -> Result<(), Fault> {
     }
 }
 
-/// The directory into which the source moves, if the source can take the target's place.
+/// Checks that the source can be moved to the target path, and returns the new parent directory.
 fn new_parent<'a>(
     source: &Resolved<'_>,
     target: &Resolved<'a>,

@@ -1,4 +1,5 @@
-//! commitBlockSynchronization: a DataNode reports the result of a block recovery, which closes the file.
+//! The `commitBlockSynchronization` operation. A DataNode reports the result of a block recovery,
+//! and the NameNode closes the file.
 
 use crate::lease::TRUNCATE_HOLDER;
 use crate::namesystem::Namesystem;
@@ -9,8 +10,8 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockId, GenerationStamp};
 
 impl Namesystem {
-    /// Takes the result of a block recovery. The caller has checked that this NameNode is active. On a standby it
-    /// fails, and the new active NameNode starts another recovery.
+    /// Applies the result of a block recovery. The caller has already checked that this NameNode is
+    /// active. On a standby, the call fails and the new active NameNode starts another recovery.
     pub(crate) fn commit_synchronization(
         &mut self,
         wall_ms: u64,
@@ -28,7 +29,7 @@ impl Namesystem {
         }
         let Some(stored) = self.blocks.stored(block) else {
             if delete {
-                // Repeated after it was done.
+                // This is a retry of a call that already succeeded.
                 return Ok(());
             }
             return Err(Fault::new(
@@ -40,7 +41,8 @@ impl Namesystem {
         let tree = &self.state.tree;
         let file = tree.get(inode).and_then(|entry| entry.inode.file());
         let Some(file) = file.filter(|file| file.is_open) else {
-            // Repeated after it closed the file, or too late.
+            // This is either a retry of the call that closed the file, or a result that arrived too
+            // late.
             return if stored.block.generation_stamp == recovery_id {
                 Ok(())
             } else {
@@ -85,7 +87,8 @@ impl Namesystem {
             generation_stamp: recovery_id,
             length,
         };
-        // Stamp, length, closed file and released lease are one edit, so that no standby ever sees half of it.
+        // A single edit records the generation stamp and length, closes the file and releases the
+        // lease, so a standby never sees a partial result.
         let pipeline = self.blocks.pipeline_members(nodes);
         self.blocks.set_pipeline(block, pipeline.into());
         self.close(wall_ms, inode, holder, Some(recovered));

@@ -1,7 +1,8 @@
-//! truncate: at once if the new length is on a block boundary, else by recovery of the last block to its new length.
+//! The `truncate` operation. It completes immediately if the new length falls on a block boundary.
+//! Otherwise, block recovery shortens the last block.
 //!
-//! Replicas are cut in place and keep their block id. While a rolling upgrade is open, DataNodes first set a copy aside. (HDFS gives the
-//! shorter copy a new block id.)
+//! Replicas are truncated in place and keep their block ID, whereas HDFS gives the shorter copy a
+//! new one. During a rolling upgrade, DataNodes first set aside a copy of the replica.
 
 use super::illegal;
 use super::recovery::Opening;
@@ -30,7 +31,7 @@ impl Namesystem {
             let file = entry.inode.file().expect("checked to be a file");
             file.blocks.length()
         };
-        // The same length again while the recovery runs: not an error.
+        // Repeating the same truncate while its recovery is running is not an error.
         if self.state.leases.holder(inode) == Some(TRUNCATE_HOLDER) && length_now(self) == length {
             return Ok(Response::Flag { value: false });
         }
@@ -61,7 +62,7 @@ impl Namesystem {
         );
         if let Some(block) = recovering {
             let to = Some(block.length);
-            // If no DataNode has the block at the moment, the lease monitor starts the recovery later.
+            // If no DataNode currently has the block, the lease monitor starts the recovery later.
             let started = self
                 .blocks
                 .start_recovery(context.now, txid, block.id, stamp, to);
@@ -87,7 +88,8 @@ impl Namesystem {
     }
 }
 
-/// The block that `length` cuts in two, with the length that stays of it. `None` on a block boundary.
+/// Returns the block that `length` falls inside, with its truncated length. Returns `None` on a
+/// block boundary.
 fn cut(blocks: BlocksRef<'_>, length: u64) -> Option<Block> {
     let mut start = 0;
     for block in blocks.iter() {

@@ -1,4 +1,4 @@
-//! Calls of a writer: blocks, pipelines, closing.
+//! Operations used by writers: allocating blocks, updating pipelines and closing files.
 
 use super::locations::unlocated;
 use super::{refused, reused_call_id};
@@ -15,7 +15,7 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{Block, BlockId, BlockState, DatanodeUuid, GenerationStamp, InodeId};
 
-/// What a writer's call needs to know of its open file.
+/// The properties of an open file that write operations need.
 #[derive(Clone, Copy)]
 struct OpenFile {
     inode: InodeId,
@@ -27,7 +27,7 @@ struct OpenFile {
     penultimate: Option<Block>,
 }
 
-/// Where a writer wants its next block.
+/// A writer's placement preferences for its next block.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Preferences<'a> {
     pub(super) exclude: &'a [DatanodeUuid],
@@ -59,7 +59,8 @@ impl OpenFile {
 }
 
 impl Namesystem {
-    /// The inode of a writer's call. By id, so that a rename meanwhile does not matter; by path if the id is 0.
+    /// Identifies the file that a writer's call refers to. Uses the inode ID, so that a concurrent
+    /// rename has no effect, and falls back to the path if the ID is 0.
     fn file_of(&self, context: Context<'_>, path: &str, inode: InodeId) -> Result<InodeId, Fault> {
         if inode != InodeId::default() {
             return Ok(inode);
@@ -68,7 +69,7 @@ impl Namesystem {
         Ok(checker.resolve(path, Intent::Write)?.require()?.id)
     }
 
-    /// The inode of a call that may name its file by nothing but the block that it writes.
+    /// Identifies the file for a call that may specify only the block being written.
     pub(super) fn file_by_block(
         &self,
         path: &str,
@@ -88,7 +89,7 @@ impl Namesystem {
         Ok(stored.inode)
     }
 
-    /// Checks that the caller may write this file: it is open and the caller holds its lease.
+    /// Checks that the file is open and that the caller holds its lease.
     fn check_lease(
         &self,
         context: Context<'_>,
@@ -132,7 +133,7 @@ impl Namesystem {
         Ok(OpenFile::of(inode, file))
     }
 
-    /// As [`Self::check_lease`], with the message that HDFS has for calls that name a block.
+    /// Like [`Self::check_lease`], but uses the HDFS error message for calls that specify a block.
     fn check_block_lease(
         &self,
         context: Context<'_>,
@@ -154,7 +155,8 @@ impl Namesystem {
         block.is_none_or(|block| self.blocks.is_complete(block.id))
     }
 
-    /// Checks the length and stamp that a client reports for its last block against what is recorded.
+    /// Validates the length and generation stamp that a client reports for its last block against
+    /// the recorded values.
     fn check_final(
         &self,
         path: &str,
@@ -167,7 +169,7 @@ impl Namesystem {
                 "Commit block with mismatching GS. NN has {known}, client submits {reported} for {path}"
             )));
         }
-        // A COMPLETE block does not grow any more, even if the tree does not know its length yet.
+        // A COMPLETE block cannot grow, even if the tree has not recorded its length yet.
         let most = match self.blocks.stored(known.id) {
             Some(stored) if stored.state == BlockState::Complete => stored.block.length,
             _ => open.block_size,
@@ -192,12 +194,13 @@ impl Namesystem {
         let open = self.check_lease(context, path, inode)?;
         let previous = previous.map(|block| self.translate_kept_stamp(context, open.inode, block));
         let previous = previous.transpose()?;
-        // After an append that reopened no block, clients of HDFS do not name the previous one.
+        // After an append that did not reopen a block, Hadoop clients omit the previous block.
         let is_closed = |last: &Block| self.blocks.is_complete(last.id);
         let previous = previous.or_else(|| open.last.filter(is_closed));
         let same = |a: Option<Block>, b: Option<Block>| a.map(|a| a.id) == b.map(|b| b.id);
         if !same(previous, open.last) {
-            // The same request under a new call id: the block exists, and nothing is written to it yet.
+            // This is the same request with a new call ID. The block already exists and is still
+            // empty.
             if let Some(last) = open.last
                 && last.length == 0
                 && same(previous, open.penultimate)
@@ -260,9 +263,10 @@ impl Namesystem {
         Ok(located(block, open.length - before + added, targets))
     }
 
-    /// Adds the first block of a file that this call just created. The edit names no call, because the outcome of the
-    /// call is the new file, and a retry finds the block in it. Without a DataNode the file is still created: the
-    /// writer will ask with AddBlock and learn the reason.
+    /// Adds the first block of a file that this call just created. The edit carries no call ID,
+    /// because the call's outcome is the new file, and a retry finds the block there. If no
+    /// DataNode is available, the file is still created, and the writer gets the error when it
+    /// calls AddBlock.
     pub(super) fn add_first_block(
         &mut self,
         context: Context<'_>,
@@ -276,12 +280,12 @@ impl Namesystem {
             .ok()
     }
 
-    /// The first block for the answer to a repeated create. A client that has no answer yet has written nothing and
-    /// asked for no other block, so the block must be the file's only one, and empty. If not, somebody else took the
-    /// file over.
+    /// Returns the first block for the response to a retried create. A client that never got the
+    /// response has not written anything or requested another block, so the file must have exactly
+    /// one block, which must be empty. Otherwise, another client has taken over the file.
     ///
-    /// If no DataNode can be named, the answer has the block without locations: the writer must know the block to
-    /// abandon it.
+    /// If no DataNode is available, the block is returned without locations, because the writer
+    /// needs to know the block in order to abandon it.
     pub(super) fn repeat_first_block(
         &mut self,
         context: Context<'_>,
@@ -307,7 +311,7 @@ impl Namesystem {
         Some(placed.unwrap_or_else(|_| located(only, open.length - only.length, Vec::new())))
     }
 
-    /// A file, without a check of its lease.
+    /// Looks up a file without checking its lease.
     fn open_file(&self, inode: InodeId) -> Option<OpenFile> {
         let entry = self.state.tree.get(inode)?;
         let file = entry.inode.file()?;
@@ -332,8 +336,8 @@ impl Namesystem {
             .map_err(|error| Fault::new(FaultClass::NoDatanodes, format!("File {path} {error}")))
     }
 
-    /// The last block of a file with its pipeline, for a writer that asks for it again. If no
-    /// member of the pipeline is usable, the block gets other DataNodes.
+    /// Returns a file's last block and pipeline to a writer that requests it again. Chooses new
+    /// DataNodes if no pipeline member is usable.
     fn locate_last(
         &mut self,
         context: Context<'_>,
@@ -343,14 +347,14 @@ impl Namesystem {
     ) -> Result<LocatedBlock, Fault> {
         let mut targets = self.blocks.usable_pipeline(last.id);
         if targets.is_empty() {
-            // A repeated call is answered even in safe mode, but must not make an edit then.
+            // Retries are served even in safe mode, but must not write an edit there.
             let path = self.state.tree.path_of(open.inode);
             if self.blocks.in_safe_mode() {
                 return Err(self.safe_mode_fault(&format!("Cannot add block to {path}")));
             }
             targets = self.choose_pipeline(&path, &open, preferences)?;
-            // The old members stay. This call may be a late duplicate of one whose answer the
-            // writer has long used.
+            // Keep the old members. This may be a delayed duplicate of a call whose response the
+            // writer acted on long ago.
             let mut pipeline = self.blocks.pipeline_members(&targets);
             pipeline.extend_from_slice(&self.state.leases.pipeline(open.inode));
             pipeline.truncate(PIPELINE_MAX);
@@ -364,7 +368,7 @@ impl Namesystem {
         Ok(located(last, open.length - last.length, targets))
     }
 
-    /// The answer to a repeated AddBlock.
+    /// Builds the response to a retried AddBlock.
     pub(super) fn repeat_add_block(
         &mut self,
         context: Context<'_>,
@@ -408,10 +412,10 @@ impl Namesystem {
         block: Block,
     ) -> Result<Response, Fault> {
         let open = self.check_lease(context, path, inode)?;
-        // If it is not the last block, it was abandoned before or is in use. Either way there is
-        // nothing to do.
+        // Any block other than the last has either been abandoned already or is in use. Either way,
+        // there is nothing to do.
         if open.last.is_some_and(|last| last.id == block.id) {
-            // After an append, the last block can be one that an earlier writer finished.
+            // After an append, the last block may be one that an earlier writer completed.
             if self.blocks.is_complete(block.id) {
                 return Err(block_is_complete(block));
             }
@@ -450,7 +454,7 @@ impl Namesystem {
                 self.blocks.committed(txid, reported);
             }
             (None, _) => {}
-            // The writer abandoned that block, and the one before it is finished.
+            // The writer abandoned the reported block, and the previous block is complete.
             (Some(reported), known)
                 if self.blocks.stored(reported.id).is_none()
                     && known.is_some()
@@ -465,7 +469,8 @@ impl Namesystem {
                 )));
             }
         }
-        // The file stays open until these have their minimal replication, and the client asks again. `AddBlock` has checked those before.
+        // The file stays open until the last two blocks are minimally replicated, and the client
+        // keeps retrying. `AddBlock` has already checked the earlier blocks.
         if !self.is_complete(open.penultimate) || !self.is_complete(open.last) {
             return Ok(Response::Flag { value: false });
         }
@@ -483,7 +488,7 @@ impl Namesystem {
         Ok(Response::Flag { value: true })
     }
 
-    /// Whether this complete is a repetition of the one that closed the file.
+    /// Returns whether this `complete` call is a retry of the one that closed the file.
     fn was_completed(
         &self,
         context: Context<'_>,
@@ -535,8 +540,9 @@ impl Namesystem {
         Ok(Response::Done)
     }
 
-    /// Checks that a block may get a new pipeline: it must be the last of an open file, and not COMPLETE. After an
-    /// append to a full block even the last one is complete.
+    /// Checks that a block may get a new pipeline. It must be the last block of an open file and
+    /// must not be COMPLETE. Even the last block is complete after an append to a file whose last
+    /// block was full.
     fn check_open_block(&self, path: &str, open: &OpenFile, block: Block) -> Result<Block, Fault> {
         match open.last {
             Some(last) if last.id == block.id && self.blocks.is_complete(last.id) => {
@@ -576,7 +582,7 @@ impl Namesystem {
         }
     }
 
-    /// The answer to a repeated call for a new generation stamp.
+    /// Builds the response to a retried request for a new generation stamp.
     pub(super) fn repeat_new_stamp(
         &self,
         context: Context<'_>,

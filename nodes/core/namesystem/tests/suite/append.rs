@@ -1,4 +1,4 @@
-//! append, and the leases that it needs.
+//! Tests for `append` and its lease handling.
 
 use crate::datanode::{
     BLOCK, Node, YES, add, added, append, assert_replays, cluster, complete, locate, of_length,
@@ -26,7 +26,8 @@ fn appended(response: Response) -> (Option<LocatedBlock>, Option<Block>, FileSta
     }
 }
 
-/// A partial last block is reopened in place, goes on under a new generation stamp, and closes longer.
+/// A partial last block is reopened in place, extended under a new generation stamp, and closed at
+/// its new length.
 #[test]
 fn append_reopens_a_partial_block_under_a_new_stamp() {
     let (mut world, mut nodes) = cluster();
@@ -45,7 +46,7 @@ fn append_reopens_a_partial_block_under_a_new_stamp() {
     let nodes_of_it = reopened.locations.clone();
     let new = update_pipeline(&mut world, "/f", inode, blocks[1], nodes_of_it);
     let done = of_length(new, 300);
-    // A replica with the old stamp does not count for the close.
+    // A replica with the old generation stamp is not enough to close the file.
     nodes[0].says(&mut world, ChangeKind::Received, blocks[1]);
     assert_ne!(world.ok(complete("/f", inode, Some(done))), YES);
     received(&mut world, &mut nodes, done);
@@ -57,7 +58,7 @@ fn append_reopens_a_partial_block_under_a_new_stamp() {
     assert_replays(&world);
 }
 
-/// A full last block stays COMPLETE. The writer begins a new one and must not touch the old one.
+/// A full last block stays COMPLETE. The writer starts a new block and must not modify the old one.
 #[test]
 fn append_to_a_full_block_begins_a_new_one() {
     let (mut world, mut nodes) = cluster();
@@ -91,7 +92,8 @@ fn append_to_a_full_block_begins_a_new_one() {
     assert_replays(&world);
 }
 
-/// HDFS's NEW_BLOCK flag leaves a partial block in the middle of a file. Its length is final.
+/// The HDFS NEW_BLOCK flag leaves a partial block in the middle of the file, and that block's
+/// length is final.
 #[test]
 fn append_to_a_new_block_leaves_the_partial_one() {
     let (mut world, mut nodes) = cluster();
@@ -110,7 +112,8 @@ fn append_to_a_new_block_leaves_the_partial_one() {
     assert_replays(&world);
 }
 
-/// An append that writes nothing leaves the file as it was, and the old replicas count again.
+/// An append that writes nothing leaves the file unchanged, and the old replicas become valid
+/// again.
 #[test]
 fn an_append_that_writes_nothing_changes_nothing() {
     let (mut world, mut nodes) = cluster();
@@ -120,14 +123,14 @@ fn an_append_that_writes_nothing_changes_nothing() {
     let located = locate(&mut world, "/f", 0, 1);
     assert_eq!(located.blocks[0].block, blocks[0]);
     assert_eq!(located.blocks[0].locations.len(), 3);
-    // An empty file has nothing to reopen.
+    // An empty file has no block to reopen.
     world.touch("/empty");
     let (reopened, last, status) = appended(world.ok(append("/empty", false)));
     assert_eq!((reopened, last, status.length), (None, None, 0));
     assert_replays(&world);
 }
 
-/// Each refusal has HDFS's message.
+/// Each rejection uses the same message as HDFS.
 #[test]
 fn append_refuses_what_cannot_be_appended_to() {
     let (mut world, mut nodes) = cluster();
@@ -146,13 +149,14 @@ fn append_refuses_what_cannot_be_appended_to() {
     let denied = world.call_as(&alice, 5, append("/f", false)).unwrap_err();
     assert_eq!(denied.class, AccessDenied);
     assert!(denied.message.contains("access=WRITE"), "{denied}");
-    // All DataNodes with its replicas are gone.
+    // Let every DataNode that holds a replica time out.
     world.pass(700_000);
     assert_eq!(world.fails(append("/f", false)).0, NotReplicatedYet);
     assert!(!world.stat("/f").unwrap().under_construction);
 }
 
-/// Another client's lease refuses the append. After the soft limit recovery begins, and append works once it has ended.
+/// An append fails while another client holds the lease. Once the soft limit passes, the append
+/// triggers recovery, and it succeeds after recovery completes.
 #[test]
 fn append_to_a_file_leased_by_another_waits_for_recovery() {
     let (mut world, mut nodes) = cluster();
@@ -181,7 +185,7 @@ fn append_to_a_file_leased_by_another_waits_for_recovery() {
     world.pass(2_000);
     let fault = theirs(&mut world).unwrap_err();
     assert_eq!(fault.class, RecoveryInProgress);
-    // Recovery gives all replicas the old length and a new generation stamp.
+    // Recovery keeps the old length and gives all replicas a new generation stamp.
     let work = recoveries(&mut world, &nodes);
     assert_eq!(work.len(), 1);
     let (by, work) = &work[0];
@@ -202,7 +206,8 @@ fn append_to_a_file_leased_by_another_waits_for_recovery() {
     assert_replays(&world);
 }
 
-/// A repeated append gets its answer again, from the next active NameNode too. It does not run twice.
+/// A retried append gets the original response without running again, even on the next active
+/// NameNode.
 #[test]
 fn a_retried_append_runs_once() {
     let (mut world, mut nodes) = cluster();
@@ -226,7 +231,7 @@ fn a_retried_append_runs_once() {
     let (reopened, ..) = appended(next.answer(ticket).unwrap().unwrap().response);
     let reopened = reopened.unwrap();
     assert_eq!((reopened.block, reopened.locations.len()), (blocks[0], 3));
-    // The file was closed meanwhile, so the old call has no answer any more.
+    // Once the file is closed, the old call can no longer be answered.
     let ticket = next.send(&root(), 9, 71, complete("/f", inode, Some(blocks[0])));
     assert_eq!(next.answer(ticket).unwrap().unwrap().response, YES);
     let ticket = next.send(&root(), 9, 70, append("/f", false));

@@ -1,5 +1,5 @@
-//! The commit barrier: an answer that could have seen an edit leaves only when the edit is on a majority of
-//! JournalNodes.
+//! Tests for the commit barrier, which holds a reply until every edit it could have observed is on
+//! a majority of JournalNodes.
 
 use crate::support::{Rng, World, create, delete, info, mkdirs, root, some_call};
 use hadal_namesystem::{Answer, Event, Output};
@@ -7,7 +7,8 @@ use hadal_proto::client::{ClientCall, Request, Response};
 use hadal_proto::{FaultClass, admin};
 use hadal_types::{CallId, ClientId, HaState, TxId};
 
-/// A mutation waits for its edit, and so do a later read and a later error. An earlier read does not.
+/// A mutation waits for its edit to commit, as do any later reads and errors. An earlier read does
+/// not wait.
 #[test]
 fn no_answer_leaves_before_the_edits_it_could_have_seen() {
     let mut world = World::new();
@@ -40,8 +41,8 @@ fn no_answer_leaves_before_the_edits_it_could_have_seen() {
     assert_eq!(world.answer(again).unwrap().unwrap(), made);
 }
 
-/// Under random load with random commit points, every answer has a committed txid, and every call is answered once in
-/// the end.
+/// Under random load with random commit points, every reply carries a committed txid, and every
+/// call eventually gets exactly one reply.
 #[test]
 fn answers_never_overtake_the_journal_under_random_load() {
     for seed in 0..20 {
@@ -78,8 +79,9 @@ fn answers_never_overtake_the_journal_under_random_load() {
     }
 }
 
-/// The namespace never waits for a sync. While the journal is busy with one batch, further changes are made and leave
-/// as edits in their order. One sync then answers all calls that it covers.
+/// The namespace never waits for a sync. While the journal is busy with one batch, further changes
+/// are applied and emitted as edits in order. A single sync then releases the replies to all the
+/// calls it covers.
 #[test]
 fn changes_go_on_while_the_journal_syncs() {
     let mut world = World::new();
@@ -111,7 +113,7 @@ fn changes_go_on_while_the_journal_syncs() {
     }
 }
 
-/// Edits made between two polls are one batch, so one sync pays for all of them.
+/// Edits made between two polls form one batch, so they share a single sync.
 #[test]
 fn edits_of_a_burst_are_one_batch() {
     let mut world = World::new();
@@ -138,8 +140,8 @@ fn edits_of_a_burst_are_one_batch() {
     assert_eq!(world.ns.poll_output(), None);
 }
 
-/// A NameNode that loses the active role with uncommitted edits fails the waiting calls and must be loaded again.
-/// Without uncommitted edits its state stays good.
+/// A NameNode that steps down with uncommitted edits fails the waiting calls and must be reloaded.
+/// If all edits are committed, its state remains valid.
 #[test]
 fn stepping_down_fails_waiting_calls_and_says_whether_to_reload() {
     let mut world = World::new();
@@ -157,14 +159,14 @@ fn stepping_down_fails_waiting_calls_and_says_whether_to_reload() {
     assert_eq!(fault.class, FaultClass::Retry);
     assert!(fault.is_retriable());
     assert!(world.events.contains(&Event::RepliesFailed { count: 1 }));
-    // What may differ from the journal is not served.
+    // State that may have diverged from the journal is not served.
     let ticket = world.send(&root(), 1, 2, info("/b"));
     let fault = world.answer(ticket).unwrap().unwrap_err();
     assert_eq!(fault.class, FaultClass::Retry);
 }
 
-/// A driver that sends answers on other threads gets them at once, with the edit that each must wait for. Those to DataNodes and
-/// operators still wait here.
+/// A driver that sends replies from other threads receives them immediately, each with the txid it
+/// must wait for. Replies to DataNodes and operators still wait at the barrier.
 #[test]
 fn a_driver_that_holds_answers_back_learns_what_they_wait_for() {
     let mut world = World::new();
@@ -206,7 +208,7 @@ fn a_driver_that_holds_answers_back_learns_what_they_wait_for() {
     assert!(world.events.contains(&Event::RepliesFailed { count: 2 }));
 }
 
-/// A standby answers at once and names the active NameNode.
+/// A standby replies immediately with the name of the active NameNode.
 #[test]
 fn a_standby_sends_clients_to_the_active() {
     let mut world = World::standby(crate::support::fresh(crate::support::config()));
@@ -224,7 +226,7 @@ fn a_standby_sends_clients_to_the_active() {
     );
 }
 
-/// Beyond the limit, callers are told to try again later, and nothing is applied.
+/// Once the limit is reached, callers are told to retry later and their changes are not applied.
 #[test]
 fn the_queue_of_waiting_answers_is_bounded() {
     let mut config = crate::support::config();
@@ -245,7 +247,7 @@ fn the_queue_of_waiting_answers_is_bounded() {
     assert_eq!(world.answers.len(), 10);
 }
 
-/// Safe mode refuses changes and allows reads. A repeated call still gets its first answer.
+/// Safe mode rejects changes but allows reads. A retried call still gets its original response.
 #[test]
 fn safe_mode_refuses_changes() {
     let mut world = World::new();
@@ -275,7 +277,7 @@ fn safe_mode_refuses_changes() {
     world.mkdirs("/b");
 }
 
-/// RollEdits ends the segment with its own edit and starts the next one.
+/// RollEdits ends the current segment with an `EndSegment` edit and starts the next one.
 #[test]
 fn rolling_edits_marks_the_border() {
     use hadal_proto::edit::EditOp;

@@ -1,4 +1,5 @@
-//! No call takes long, whatever it lists and however deep renames have made a tree.
+//! Tests that every call does a bounded amount of work, regardless of the size of its arguments or
+//! how deep renames have made the tree.
 
 use crate::datanode::{Node, YES, add, cluster, complete, open_wide, written};
 use crate::support::{World, config, delete, info, list, mkdirs, reload, rename};
@@ -12,12 +13,13 @@ fn ann() -> Caller {
     Caller::user("ann", &["staff"])
 }
 
-/// A chain of 900 directories below `top`.
+/// Returns a path with 900 nested directories under `top`.
 fn chain(top: &str) -> String {
     format!("{top}{}", "/d".repeat(900))
 }
 
-/// Ann's `/deep` has 3 600 levels. The superuser has a file open at the bottom.
+/// Builds `/deep`, which is owned by Ann and has 3,600 levels. The superuser has a file open at the
+/// bottom.
 fn too_deep() -> (World, InodeId) {
     let mut world = World::new();
     world.ok(Request::SetPermission {
@@ -53,7 +55,7 @@ fn a_file_that_is_too_deep_goes_by_its_number_until_it_is_moved_back() {
     let (class, message) = world.fails(info(&inode_path(file)));
     assert_eq!(class, FaultClass::InvalidArgument);
     assert!(message.contains("Pathname too long"), "{message}");
-    // Its writer goes on, also while another directory waits for its removal.
+    // The writer can still close the file, even while another directory is waiting to be reclaimed.
     world.mkdirs(&chain("/other"));
     world.ok(delete("/other", true));
     assert_eq!(world.ok(complete("/file", file, None)), YES);
@@ -72,7 +74,7 @@ fn a_file_that_is_too_deep_goes_by_its_number_until_it_is_moved_back() {
 fn its_owner_deletes_a_tree_that_is_too_deep() {
     let (mut world, _) = too_deep();
     assert_eq!(world.call_as(&ann(), 2, delete("/deep", true)), Ok(YES));
-    // The first piece does not go down all the way, so it removes nothing.
+    // The first reclaim batch does not reach the bottom, so it removes nothing.
     let before = (world.journal.len(), world.ns.namenode_stats().inodes);
     while world.journal.len() == before.0 {
         world.pass(1);
@@ -131,7 +133,7 @@ fn long_lists_are_refused_before_they_are_looked_at() {
     }
 }
 
-/// The sources of a concat are not looked up like other paths.
+/// Concat sources do not go through normal path resolution.
 #[test]
 fn the_sources_of_a_concat_must_be_plain_paths_in_the_targets_directory() {
     let (mut world, mut nodes) = cluster();

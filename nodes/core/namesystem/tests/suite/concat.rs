@@ -1,4 +1,4 @@
-//! concat: HDFS's rules, and the moved blocks.
+//! Tests for the HDFS `concat` rules and for the blocks that it moves.
 
 use crate::datanode::{BLOCK, NO, assert_replays, cluster, locate, open_wide, truncate, written};
 use crate::support::{config, delete, root};
@@ -14,8 +14,8 @@ fn concat(target: &str, sources: &[&str]) -> Request {
     }
 }
 
-/// The blocks of the sources follow the target's in order and get the target's replication. Partial blocks stay
-/// partial. The sources are gone.
+/// The source blocks are appended to the target in order and take on its replication factor.
+/// Partial blocks stay partial, and the source files are removed.
 #[test]
 fn concat_moves_the_blocks() {
     let (mut world, mut nodes) = cluster();
@@ -43,7 +43,7 @@ fn concat_moves_the_blocks() {
     }
     assert_eq!(world.ns.blocks().stats().blocks, ids.len() as u64);
     assert_replays(&world);
-    // Truncates inside a block that came from a source.
+    // Truncate in the middle of a block that came from a source.
     assert_eq!(world.ok(truncate("/d/a", BLOCK + 10 + BLOCK + 1)), NO);
     assert_replays(&world);
     world.ok(delete("/d", true));
@@ -51,7 +51,7 @@ fn concat_moves_the_blocks() {
     assert_eq!(world.ns.blocks().stats().blocks, 0);
 }
 
-/// Each refusal has HDFS's message and changes nothing.
+/// Each rejection uses the same message as HDFS and changes nothing.
 #[test]
 fn concat_refuses() {
     let (mut world, mut nodes) = cluster();
@@ -146,7 +146,8 @@ fn concat_refuses() {
         path: path.into(),
         permission,
     };
-    // The right to write the target is not enough: the sources are read and leave their directory.
+    // Write permission on the target is not enough, because the sources are read and removed from
+    // their directory.
     world.ok(chmod("/d/a", 0o666));
     refused(&mut world);
     world.ok(chmod("/d", 0o777));

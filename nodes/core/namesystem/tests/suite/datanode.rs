@@ -1,4 +1,4 @@
-//! Simple DataNodes, and the calls of a writer.
+//! Fake DataNodes, and helpers for the calls that a writer makes.
 
 use crate::support::{World, reload};
 use hadal_namesystem::Answer;
@@ -19,15 +19,15 @@ use std::net::SocketAddr;
 pub(crate) const YES: Response = Response::Flag { value: true };
 pub(crate) const NO: Response = Response::Flag { value: false };
 
-/// A DataNode, as its NameNode sees it.
+/// A fake DataNode that implements only its side of the NameNode protocol.
 pub(crate) struct Node {
     pub(crate) id: u128,
     sequence: u64,
-    /// The last command received. The next heartbeat confirms it.
+    /// The sequence number of the last command received, which the next heartbeat acknowledges.
     executed: Cell<u64>,
-    /// Blocks it was told to delete.
+    /// Blocks that this DataNode was told to delete.
     pub(crate) deleted: RefCell<BTreeSet<BlockId>>,
-    /// The newest ids that it claims to know.
+    /// The newest IDs that this DataNode claims to have seen.
     pub(crate) newest: Cell<Newest>,
 }
 
@@ -61,7 +61,7 @@ impl Node {
         }]
     }
 
-    /// A DataNode that has sent nothing yet.
+    /// Creates a DataNode that has not contacted the NameNode yet.
     pub(crate) fn silent(id: u128) -> Self {
         Self {
             id,
@@ -78,12 +78,12 @@ impl Node {
         node
     }
 
-    /// Registers without a report.
+    /// Registers a DataNode without sending a block report.
     pub(crate) fn register_silent(id: u128, world: &mut World) -> Self {
         Self::register_knowing(id, world, Newest::default())
     }
 
-    /// Registers without a report, and tells the newest things it knows.
+    /// Registers a DataNode that claims to have seen `newest`, without sending a block report.
     pub(crate) fn register_knowing(id: u128, world: &mut World, newest: Newest) -> Self {
         let node = Self::silent(id);
         node.newest.set(newest);
@@ -145,7 +145,8 @@ impl Node {
         self.report_empty_as(1, world);
     }
 
-    /// Sends an empty full report. `report_id` must be new for this storage.
+    /// Sends an empty full block report. `report_id` must not have been used for this storage
+    /// before.
     pub(crate) fn report_empty_as(&self, report_id: u64, world: &mut World) {
         self.beat(world);
         let report = hadal_proto::datanode::BlockReport {
@@ -180,7 +181,7 @@ impl Node {
     }
 }
 
-/// An active NameNode with three DataNodes.
+/// Creates an active NameNode with three DataNodes.
 pub(crate) fn cluster() -> (World, Vec<Node>) {
     let mut world = World::new();
     let nodes = (1..=3).map(|id| Node::register(id, &mut world)).collect();
@@ -213,7 +214,7 @@ pub(crate) fn added(response: Response) -> LocatedBlock {
     }
 }
 
-/// A new generation stamp for the block an open file is written to.
+/// Requests a new generation stamp for the block being written.
 pub(crate) fn new_stamp(
     world: &mut World,
     path: &str,
@@ -233,7 +234,7 @@ pub(crate) fn new_stamp(
     }
 }
 
-/// Continues a block on these nodes under a new generation stamp.
+/// Moves a block to the given pipeline under a new generation stamp.
 pub(crate) fn update_pipeline(
     world: &mut World,
     path: &str,
@@ -275,10 +276,10 @@ pub(crate) fn of_length(block: Block, length: u64) -> Block {
     Block { length, ..block }
 }
 
-/// Block size of [`written`] files.
+/// The block size of files created by [`written`].
 pub(crate) const BLOCK: u64 = 1024;
 
-/// A file with block size [`BLOCK`] and three replicas, open for client 1.
+/// Creates a file with block size [`BLOCK`] and three replicas, and leaves it open for client 1.
 pub(crate) fn open_wide(world: &mut World, path: &str) -> InodeId {
     let request = Request::Create {
         path: path.into(),
@@ -297,7 +298,7 @@ pub(crate) fn open_wide(world: &mut World, path: &str) -> InodeId {
     }
 }
 
-/// A closed file with blocks of these lengths, each on all three DataNodes.
+/// Writes and closes a file with blocks of the given lengths, each stored on all three DataNodes.
 pub(crate) fn written(
     world: &mut World,
     nodes: &mut [Node],
@@ -317,14 +318,15 @@ pub(crate) fn written(
     (inode, blocks)
 }
 
-/// All DataNodes report a finished replica of this block.
+/// Makes every DataNode report a finalized replica of `block`.
 pub(crate) fn received(world: &mut World, nodes: &mut [Node], block: Block) {
     for node in nodes {
         node.says(world, ChangeKind::Received, block);
     }
 }
 
-/// The block recoveries that these DataNodes are ordered to run, each with the index of its DataNode.
+/// Collects the block recovery commands sent to these DataNodes, each paired with the DataNode's
+/// index.
 pub(crate) fn recoveries(world: &mut World, nodes: &[Node]) -> Vec<(usize, RecoveryWork)> {
     let mut all = Vec::new();
     for (at, node) in nodes.iter().enumerate() {
@@ -337,7 +339,7 @@ pub(crate) fn recoveries(world: &mut World, nodes: &[Node]) -> Vec<(usize, Recov
     all
 }
 
-/// The result of a block recovery in which all locations took part.
+/// Builds the result of a block recovery in which every location took part.
 pub(crate) fn synchronized(work: &RecoveryWork, length: u64) -> FromNode {
     FromNode::CommitBlockSynchronization {
         block: work.block.id,
@@ -363,7 +365,7 @@ pub(crate) fn truncate(path: &str, length: u64) -> Request {
     }
 }
 
-/// Checks that replay and an image give the same namespace.
+/// Checks that replaying the journal and loading an image both reproduce the namespace.
 pub(crate) fn assert_replays(world: &World) {
     let digest = world.ns.view().digest();
     assert_eq!(world.replayed().view().digest(), digest, "by replay");

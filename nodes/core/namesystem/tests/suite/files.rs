@@ -1,4 +1,4 @@
-//! Writing files: blocks, pipelines, closing.
+//! Tests for writing files: block allocation, pipelines and closing.
 
 use crate::datanode::{NO, Node, YES, add, added, cluster, complete, locate, new_stamp, of_length};
 use crate::support::{World, config, create, delete, overwrite, reload, rename, root};
@@ -10,8 +10,8 @@ use hadal_proto::client::{ReplicaTarget, Request, Response};
 use hadal_proto::datanode::{Action, ChangeKind, Command};
 use hadal_types::{Block, DatanodeUuid, Epoch, GenerationStamp, InodeId, StorageUuid};
 
-/// Complete answers `false` until a replica of that stamp and length is reported FINALIZED. Then it answers `true`, and
-/// again if repeated.
+/// Complete returns `false` until a FINALIZED replica with the right generation stamp and length is
+/// reported. After that, it returns `true`, including on retries.
 #[test]
 fn complete_waits_for_minimal_replication() {
     let (mut world, mut nodes) = cluster();
@@ -39,8 +39,9 @@ fn complete_waits_for_minimal_replication() {
     assert_eq!(closed.class, LeaseExpired);
 }
 
-/// Every generation stamp handed out, for a new block or after a pipeline error, is above all before it, for whichever
-/// file. This also holds on a NameNode that replayed the journal or loaded an image.
+/// Every generation stamp, whether issued for a new block or after a pipeline error, is higher than
+/// all earlier stamps for any file. This still holds after replaying the journal or loading an
+/// image.
 #[test]
 fn generation_stamps_only_rise() {
     let (mut world, _nodes) = cluster();
@@ -78,7 +79,7 @@ fn generation_stamps_only_rise() {
     }
 }
 
-/// The next block commits the one before. A third block needs the first to be complete.
+/// Adding a block commits the previous one. Adding a third block requires the first to be complete.
 #[test]
 fn the_next_block_commits_the_one_before() {
     let (mut world, mut nodes) = cluster();
@@ -133,8 +134,8 @@ fn add_block_checks_what_the_client_says() {
     assert_eq!(world.stat("/f").unwrap().length, 0);
 }
 
-/// A lost answer to AddBlock must not leave a hole. The same request gets the same block, under the same or a new call
-/// id, here or at the next active NameNode.
+/// A lost AddBlock response must not leave a hole in the file. The same request gets the same
+/// block, with either the same or a new call ID, and even on the next active NameNode.
 #[test]
 fn a_repeated_add_block_gets_the_same_block() {
     let (mut world, _nodes) = cluster();
@@ -156,7 +157,8 @@ fn a_repeated_add_block_gets_the_same_block() {
     assert_eq!(again.locations[0].datanode, DatanodeUuid(9));
 }
 
-/// Only the holder of the lease writes: this client of this user. Readers are never blocked.
+/// Only the lease holder, identified by both client ID and user, may write. Readers are never
+/// blocked.
 #[test]
 fn only_the_lease_holder_writes() {
     let (mut world, _nodes) = cluster();
@@ -228,7 +230,8 @@ fn only_the_lease_holder_writes() {
     assert!(read.is_ok());
 }
 
-/// A writer's calls name the inode. So a rename, or a new file of the same name, does not confuse them.
+/// A writer's calls identify the file by inode ID, so they are unaffected by a rename or by a new
+/// file with the same name.
 #[test]
 fn writers_follow_their_file_through_a_rename() {
     let (mut world, mut nodes) = cluster();
@@ -311,7 +314,8 @@ fn abandon_fsync_and_pipeline_updates() {
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
 
-/// An INVALIDATE that left before its delete is committed would destroy a file that exists after a failover.
+/// Sending INVALIDATE before the delete is committed would destroy a file that may still exist
+/// after a failover.
 #[test]
 fn no_replica_is_deleted_before_the_delete_is_committed() {
     let (mut world, mut nodes) = cluster();
@@ -335,7 +339,7 @@ fn no_replica_is_deleted_before_the_delete_is_committed() {
     assert!(deletes(&nodes[by].beat(&mut world)));
 }
 
-/// Deleting or overwriting an open file ends its lease.
+/// Deleting or overwriting an open file releases its lease.
 #[test]
 fn deleting_an_open_file_ends_its_lease() {
     let (mut world, _nodes) = cluster();

@@ -1,4 +1,4 @@
-//! The first block in the answer to a create.
+//! Tests for returning the first block in the create response.
 
 use crate::datanode::{
     BLOCK, Node, YES, add, added, assert_replays, cluster, complete, locate, of_length, received,
@@ -25,8 +25,8 @@ fn abandon(path: &str, status: &FileStatus, block: Block) -> Request {
     }
 }
 
-/// A create that asks for it gets the block that AddBlock would have given. The edits of both leave together, so they
-/// cost one append to the journal. Other creates get no block.
+/// A create that requests a first block gets the one that AddBlock would have returned. Both edits
+/// are emitted together, so they need only one journal append. Other creates get no block.
 #[test]
 fn a_create_that_asks_for_it_is_answered_with_the_first_block() {
     let (mut world, mut nodes) = cluster();
@@ -63,7 +63,7 @@ fn a_create_that_asks_for_it_is_answered_with_the_first_block() {
     for (at, edit) in edits.into_iter().enumerate() {
         world.journal.push((TxId(first.0 + at as u64), edit));
     }
-    // Both edits wait for the journal before the answer leaves.
+    // The reply is held until both edits are committed.
     world.ns.handle_committed(before.next());
     world.pump_without_commit();
     assert!(world.answer(1 << 30).is_none(), "the block is not durable");
@@ -77,7 +77,7 @@ fn a_create_that_asks_for_it_is_answered_with_the_first_block() {
     assert_eq!((block.offset, block.block.length), (0, 0));
     assert_eq!(block.locations.len(), 1, "as many as the file has copies");
 
-    // The same request under another call id gets the same block.
+    // AddBlock with a different call ID returns the same block.
     assert_eq!(
         added(world.ok(add("/f", status.inode, None))).block,
         block.block
@@ -96,7 +96,7 @@ fn a_create_that_asks_for_it_is_answered_with_the_first_block() {
     assert!(locate(&mut world, "/not-asked", 0, 1).blocks.is_empty());
 }
 
-/// Without DataNodes the file is still created, and AddBlock gives the reason.
+/// Without DataNodes, the file is still created, and AddBlock reports the error.
 #[test]
 fn without_datanodes_the_file_is_created_without_a_block() {
     let mut world = World::new();
@@ -109,7 +109,8 @@ fn without_datanodes_the_file_is_created_without_a_block() {
     assert_replays(&world);
 }
 
-/// A writer with nothing to write abandons the block. The empty file has none, and nobody knows it any more.
+/// A writer with nothing to write abandons the block. The file ends up with no blocks, and the
+/// block manager forgets the block.
 #[test]
 fn an_empty_file_has_no_block_after_its_close() {
     let (mut world, _nodes) = cluster();
@@ -127,7 +128,7 @@ fn an_empty_file_has_no_block_after_its_close() {
     assert_replays(&world);
 }
 
-/// An overwritten file loses its blocks, written or not.
+/// Overwriting a file removes its blocks, whether or not they were written.
 #[test]
 fn overwriting_a_file_with_an_unwritten_block_removes_it() {
     let (mut world, _nodes) = cluster();
@@ -145,8 +146,9 @@ fn overwriting_a_file_with_an_unwritten_block_removes_it() {
     assert_replays(&world);
 }
 
-/// A retry gets the block that is in the file: here, at a NameNode that replayed the edits, and at one that loaded an
-/// image. It makes no edit, even if the first answer had no block.
+/// A retry gets the file's existing block on the same NameNode, on one that replayed the edits, and
+/// on one that loaded an image. The retry writes no edit, even if the original response had no
+/// block.
 #[test]
 fn a_retried_create_is_answered_with_the_same_block() {
     let (mut world, _nodes) = cluster();
@@ -164,7 +166,8 @@ fn a_retried_create_is_answered_with_the_same_block() {
     for ns in [world.replayed(), crate::support::reload(&world.ns)] {
         let mut next = World::standby(ns);
         next.activate(2);
-        // A client with nothing to write must know the block to abandon it, though nobody can write it yet.
+        // No DataNode is available yet, but a client with nothing to write still needs to know the
+        // block in order to abandon it.
         let early = created(ask(&mut next, 1).response)
             .1
             .expect("the file's only block");
@@ -177,7 +180,7 @@ fn a_retried_create_is_answered_with_the_same_block() {
         let again = again.expect("the file's only block");
         assert_eq!(again.block, block);
         assert_eq!(again.locations.len(), 1, "the journaled pipeline");
-        // Written through the failover.
+        // The write completes after the failover.
         let last = of_length(block, 10);
         received(&mut next, &mut nodes, last);
         let ticket = next.send(&root(), 7, 2, complete("/f", status.inode, Some(last)));
@@ -193,7 +196,7 @@ fn a_retried_create_is_answered_with_the_same_block() {
     assert_eq!(empty.ns.applied(), applied);
 }
 
-/// A client that lost the file to somebody else gets no block of it.
+/// A client whose file has been taken over does not get its block.
 #[test]
 fn a_retried_create_gives_no_block_of_a_file_that_was_taken_over() {
     let (mut world, nodes) = cluster();

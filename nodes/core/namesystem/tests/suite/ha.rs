@@ -1,4 +1,4 @@
-//! Changes of role: what survives them, and what must not happen between them.
+//! Tests for HA transitions: what must survive them, and what must not happen in between.
 
 use crate::datanode::{
     Node, add, added, append, cluster, complete, of_length, received, truncate, written,
@@ -14,8 +14,8 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, CallId, GenerationStamp, Tick, TxId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A NameNode is active, standby and active again, after a create and a recursive delete. In between it replays on the
-/// same tree what the other one did.
+/// A NameNode creates files and deletes them recursively, steps down, and becomes active again.
+/// While standby, it replays the other NameNode's edits onto the same tree.
 #[test]
 fn a_namenode_becomes_active_again_on_the_same_tree() {
     let mut one = World::new();
@@ -51,8 +51,9 @@ fn a_namenode_becomes_active_again_on_the_same_tree() {
     assert_eq!(one.replayed().view().digest(), one.ns.view().digest());
 }
 
-/// Fifty clients make and remove directories while the role comes and goes. A standby changes nothing. Every
-/// acknowledged call is in the journal. A tree that ran ahead of the journal is dropped.
+/// Fifty clients create and delete directories while the NameNode switches between active and
+/// standby. A standby changes nothing, every acknowledged call is in the journal, and a tree that
+/// got ahead of the journal is discarded.
 #[test]
 fn no_write_takes_effect_between_roles() {
     for seed in 0..10 {
@@ -71,7 +72,7 @@ fn no_write_takes_effect_between_roles() {
                     world.pump();
                     assert_eq!(dirty, world.ns.applied() > committed);
                     if dirty {
-                        // Recovery keeps what was committed, and any part of the rest.
+                        // Recovery keeps all committed edits and an arbitrary prefix of the rest.
                         let rest = world.ns.applied().0 - committed.0;
                         let end = TxId(committed.0 + rng.below(rest + 1));
                         world.journal.retain(|(txid, _)| *txid <= end);
@@ -142,7 +143,7 @@ fn no_write_takes_effect_between_roles() {
     }
 }
 
-/// An answer without the DataNodes that it names: a failover may choose others.
+/// Formats a response without its DataNodes, which may differ after a failover.
 fn essence(response: &Response) -> String {
     match response {
         Response::LocatedBlock { block: Some(block) } => format!("{:?}", block.block),
@@ -161,14 +162,14 @@ fn essence(response: &Response) -> String {
     }
 }
 
-/// A client that repeats each call as if the answer was lost.
+/// A client that retries every call as if the response had been lost.
 struct Caller {
     world: World,
     nodes: Vec<Node>,
     call: u64,
-    /// Replicas that are finished.
+    /// Blocks whose replicas have been finalized.
     finished: Vec<Block>,
-    /// The kinds of calls made.
+    /// The kinds of calls made so far.
     made: Vec<&'static str>,
 }
 
@@ -179,7 +180,8 @@ impl Caller {
         outcome.map(|reply| (reply.txid, essence(&reply.response)))
     }
 
-    /// The call, the same call again, and again at a NameNode that replayed the edits and became active.
+    /// Makes a call, retries it, and retries it once more on a NameNode that replayed the edits and
+    /// became active.
     fn once(&mut self, kind: &'static str, request: Request) -> Response {
         assert!(request.is_mutation(), "{kind}");
         self.made.push(kind);
@@ -222,8 +224,9 @@ impl Caller {
     }
 }
 
-/// Every mutating call runs, loses its answer and is repeated, here and at a new active NameNode. It gets the same
-/// answer, runs once, and leaves equal retry caches.
+/// Every mutating call is retried as if its response had been lost, both on the same NameNode and
+/// on a new active one. The call gets the same response, runs only once, and leaves identical retry
+/// caches.
 #[test]
 fn every_mutating_call_runs_once() {
     let (world, nodes) = cluster();
@@ -335,7 +338,8 @@ fn every_mutating_call_runs_once() {
     client.once("delete", delete("/c1", false));
     client.made.sort_unstable();
     client.made.dedup();
-    // Clients repeat RecoverLease under new call ids until it answers true: see `recovery.rs`.
+    // RecoverLease is not covered, because clients repeat it with new call IDs until it returns
+    // true. See `recovery.rs`.
     assert_eq!(client.made.len(), 19, "{:?}", client.made);
 }
 
@@ -360,8 +364,8 @@ fn loaded(world: &World, chunks: &[(hadal_namesystem::Section, bytes::Bytes)]) -
     ns
 }
 
-/// The log is rolled and images are made again and again between writes. Segments follow each other without gaps, each
-/// begins with its own record, and every image with the edits after it gives the same tree.
+/// Rolls the log and saves images repeatedly between writes. Segments are contiguous, each starts
+/// with a `StartSegment` edit, and every image plus its subsequent edits yields the same tree.
 #[test]
 fn rolls_and_images_between_writes_lose_nothing() {
     for seed in 0..5 {

@@ -1,4 +1,4 @@
-//! Answers that programs written for HDFS depend on. The expected values are those of HDFS 3.5.0.
+//! Tests for behavior that Hadoop clients depend on. The expected values come from HDFS 3.5.0.
 
 use crate::datanode::{BLOCK, NO, YES, add, added, cluster, locate, open_wide, written};
 use crate::support::{
@@ -15,7 +15,7 @@ fn bob() -> Caller {
     Caller::user("bob", &["users"])
 }
 
-/// `/d` has a directory `e` and a file `f`. `/empty` is a directory and `/g` a file.
+/// Builds a tree with the directories `/d/e` and `/empty` and the files `/d/f` and `/g`.
 fn tree() -> World {
     let mut world = World::new();
     world.mkdirs("/d/e");
@@ -64,7 +64,7 @@ fn repeated_and_trailing_slashes_are_ignored() {
     assert_eq!(world.ok(delete("//new//g/", false)), YES);
 }
 
-/// Names of several bytes per character catch code that computes offsets into the path.
+/// Multi-byte names catch bugs in code that computes offsets into the path.
 #[test]
 fn slashes_change_no_answer_whatever_the_names() {
     const NAMES: [&str; 9] = [
@@ -88,7 +88,7 @@ fn slashes_change_no_answer_whatever_the_names() {
             spelled.extend([*rng.pick(&["/", "/", "//"]), name]);
         }
         spelled += *rng.pick(&["", "/", "//"]);
-        // Only some of the names can be created.
+        // Some of these names are invalid, so ignore errors.
         world.call(mkdirs(&path)).ok();
         for request in [info, locations, |path: &str| list(path, "", 10)] {
             let expected = world.call(request(&path)).map_err(|fault| fault.class);
@@ -216,7 +216,7 @@ fn a_retried_move_does_not_move_what_has_taken_the_source_since() {
 
 #[test]
 fn a_move_to_the_trash_needs_the_rights_of_a_delete() {
-    // With many directories the check takes a walk.
+    // With many directories, the check requires a walk.
     for directories in [0, 50] {
         let mut world = World::new();
         chmod(&mut world, "/", 0o777);

@@ -1,4 +1,4 @@
-//! Calls that mean one particular file, even if another one has its path by now.
+//! Tests for calls that refer to one specific file, even if another file has since taken its path.
 
 use crate::datanode::{
     NO, YES, add, added, append, cluster, complete, locate, of_length, received, truncate, written,
@@ -43,7 +43,7 @@ fn a_path_by_number_follows_its_inode_through_renames() {
     assert_eq!(world.fails(info(&file)).0, NotFound);
 }
 
-/// A user without rights on a directory cannot reach its files by guessing inode numbers.
+/// A user without access to a directory cannot reach its files by guessing inode IDs.
 #[test]
 fn a_path_by_number_gives_no_rights() {
     let mut world = World::new();
@@ -77,23 +77,23 @@ fn a_writer_discards_what_is_still_its_own() {
 fn a_writer_discards_nothing_that_another_one_made_or_changed() {
     let (mut world, mut nodes) = cluster();
 
-    // Another file has the name.
+    // Another file has replaced it.
     let mine = world.open("/replaced");
     world.call_as(&root(), 2, overwrite("/replaced")).unwrap();
     assert_eq!(world.ok(discard("/replaced", mine, None)), NO);
 
-    // It has another name.
+    // The file has been renamed.
     let moved = world.open("/moved");
     world.ok(rename("/moved", "/precious", false));
     assert_eq!(world.ok(discard("/moved", moved, None)), NO);
 
-    // Another client took it over, and has it open.
+    // Another client has taken over the file and has it open.
     let (taken, blocks) = written(&mut world, &mut nodes, "/taken", &[100]);
     let last = blocks.last().copied();
     world.call_as(&root(), 2, append("/taken", false)).unwrap();
     assert_eq!(world.ok(discard("/taken", taken, last)), NO);
 
-    // Another client cut it.
+    // Another client has truncated the file.
     let (cut, blocks) = written(&mut world, &mut nodes, "/cut", &[1024, 100]);
     let last = blocks.last().copied();
     world.call_as(&root(), 2, truncate("/cut", 1024)).unwrap();
@@ -123,7 +123,7 @@ fn discarding_needs_the_rights_of_deleting() {
     assert_eq!(refused.unwrap_err().class, AccessDenied);
 }
 
-/// A program that goes on writing other files must not keep a file open whose writer it dropped.
+/// A program that keeps writing other files must not keep an abandoned file open.
 #[test]
 fn only_files_that_are_named_are_renewed() {
     let mut world = World::new();
@@ -147,7 +147,8 @@ fn only_files_that_are_named_are_renewed() {
     assert!(world.call(renew(&many)).is_err());
 }
 
-/// The client uses this to decide whether the writer in its way is a lost stream of its own.
+/// The client uses this information to tell whether the conflicting writer is one of its own lost
+/// streams.
 #[test]
 fn a_refused_writer_is_told_who_holds_which_file() {
     let mut world = World::new();
@@ -161,7 +162,7 @@ fn a_refused_writer_is_told_who_holds_which_file() {
     }
 }
 
-/// Whoever repeats the call of another user gets no answer that was meant for that user.
+/// A user who replays another user's call does not get that user's response.
 #[test]
 fn the_outcome_of_a_call_is_for_its_user() {
     let mut world = World::new();
@@ -173,7 +174,8 @@ fn the_outcome_of_a_call_is_for_its_user() {
     }
 }
 
-/// The NameNode itself holds the leases of files that it recovers. Its id is no secret, either.
+/// The NameNode holds the leases of the files it is recovering. Its holder ID is not secret, so
+/// clients must not be able to use it.
 #[test]
 fn nobody_speaks_for_the_namenode() {
     let (mut world, mut nodes) = cluster();
@@ -187,8 +189,9 @@ fn nobody_speaks_for_the_namenode() {
     }
 }
 
-/// Answers with a block get a token that opens it. So the writer of one file must not get at other blocks by repeating a call with
-/// another request, nor at its own ones once somebody else writes them.
+/// A response that contains a block includes a token for it. A writer must therefore not be able to
+/// reach other blocks by reusing a call ID with a different request, or to reach its own blocks
+/// once another client is writing them.
 #[test]
 fn a_repeated_call_opens_no_block_of_others() {
     let (mut world, mut nodes) = cluster();
@@ -224,7 +227,7 @@ fn a_repeated_call_opens_no_block_of_others() {
         assert!(taken.is_err(), "{path}: {taken:?}");
     }
 
-    // She closes the file, and somebody else appends to it.
+    // Alice closes the file, and another user appends to it.
     let last = of_length(block, 100);
     received(&mut world, &mut nodes[..1], last);
     let closed = ask(&mut world, 90_003, complete("/alice/f", mine, Some(last)));

@@ -1,4 +1,5 @@
-//! Appends whose writer keeps the generation stamp. The first DataNode takes a new one for it.
+//! Tests for appends whose writer keeps the old generation stamp. The first DataNode requests a new
+//! stamp on the writer's behalf.
 
 use crate::datanode::{
     BLOCK, Node, YES, add, added, append, assert_replays, cluster, complete, locate, of_length,
@@ -11,7 +12,7 @@ use hadal_proto::client::{Request, Response};
 use hadal_proto::datanode::{ChangeKind, Request as FromNode, Response as ToNode};
 use hadal_types::{Block, DatanodeUuid, GenerationStamp, InodeId};
 
-/// `/f`, with one partial block that is reopened.
+/// Creates `/f` with one partial block and reopens it for append.
 fn reopened() -> (World, Vec<Node>, InodeId, Block) {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
@@ -19,7 +20,7 @@ fn reopened() -> (World, Vec<Node>, InodeId, Block) {
     (world, nodes, inode, blocks[0])
 }
 
-/// The block with the stamp that the DataNode is given.
+/// Begins an append, and returns the block with the generation stamp issued to the DataNode.
 fn begin(world: &mut World, node: &Node, block: Block) -> Result<Block, Fault> {
     match node.ask(world, FromNode::BeginAppend { block })? {
         ToNode::NewStamp {
@@ -61,7 +62,8 @@ fn the_writer_closes_the_file_under_the_stamp_that_it_kept() {
     let closed = locate(&mut world, "/f", 0, u64::MAX).blocks.remove(0);
     assert_eq!(closed.block, of_length(new, 300));
     assert_eq!(closed.locations.len(), 2);
-    // A writer whose lease was recovered has an old stamp too, and must not be told that it succeeded.
+    // A writer whose lease was recovered also has an old generation stamp, and its close must not
+    // appear to succeed.
     assert_eq!(world.fails(close()).0, LeaseExpired);
 }
 
@@ -102,7 +104,8 @@ fn a_close_before_the_confirmation_starts_lease_recovery() {
     assert_eq!((status.length, status.under_construction), (100, false));
 }
 
-/// A writer keeps its block token after it has closed the file or lost the lease.
+/// A writer still has its block token after closing the file or losing the lease, so the NameNode
+/// must check that the block is open.
 #[test]
 fn only_a_block_that_is_open_for_its_writer_gets_a_stamp() {
     let (mut world, nodes, inode, kept) = reopened();
@@ -127,8 +130,8 @@ fn only_a_block_that_is_open_for_its_writer_gets_a_stamp() {
     refused(&mut world, first);
 }
 
-/// Such a writer adds no DataNode to a short pipeline, so back-to-back appends would end with one
-/// replica.
+/// These writers never add DataNodes to a short pipeline, so back-to-back appends would otherwise
+/// end up with a single replica.
 #[test]
 fn an_append_includes_datanodes_whose_reports_are_on_their_way() {
     let (mut world, mut nodes) = cluster();

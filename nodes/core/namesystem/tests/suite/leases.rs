@@ -1,4 +1,4 @@
-//! Leases and their recovery.
+//! Tests for leases and lease recovery.
 
 use crate::datanode::{
     NO, Node, YES, add, added, cluster, complete, locate, open_wide, recoveries,
@@ -14,7 +14,8 @@ use hadal_proto::client::{LocatedBlock, Request, Response};
 use hadal_proto::datanode::{Action, ChangeKind, Command, Request as FromNode, Response as ToNode};
 use hadal_types::{Block, BlockState, GenerationStamp, InodeId};
 
-/// Begins to write `/f`. Returns its inode, its first block, and the index of the DataNode that has it.
+/// Starts writing `/f`. Returns its inode, its first block, and the index of the DataNode that
+/// stores the block.
 fn being_written(world: &mut World, nodes: &mut [Node]) -> (InodeId, LocatedBlock, usize) {
     let inode = world.open("/f");
     let found = added(world.ok(add("/f", inode, None)));
@@ -23,7 +24,7 @@ fn being_written(world: &mut World, nodes: &mut [Node]) -> (InodeId, LocatedBloc
     (inode, found, by)
 }
 
-/// Another client can take a file over once its holder is past the soft limit, not before.
+/// Another client can take over a file only after the holder's lease passes the soft limit.
 #[test]
 fn another_client_takes_a_file_over_after_the_soft_limit() {
     let mut world = World::new();
@@ -50,7 +51,8 @@ fn another_client_takes_a_file_over_after_the_soft_limit() {
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
 
-/// The lease monitor closes files past the hard limit. A client that renews keeps its files.
+/// The lease monitor closes files that pass the hard limit. A client that renews its leases keeps
+/// its files open.
 #[test]
 fn files_are_closed_after_the_hard_limit() {
     let mut world = World::new();
@@ -77,8 +79,8 @@ fn files_are_closed_after_the_hard_limit() {
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
 
-/// When very many leases end at the same moment, other callers have their turn in between. In the end every file is
-/// closed.
+/// When many leases expire at once, the lease monitor works in batches so that other calls can run.
+/// Every file is eventually closed.
 #[test]
 fn a_mass_expiry_lets_others_have_their_turn() {
     const FILES: usize = 2_000;
@@ -102,7 +104,8 @@ fn a_mass_expiry_lets_others_have_their_turn() {
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
 
-/// Clients could renew only at the old active NameNode, so a promotion renews all leases.
+/// Clients could only renew their leases on the old active NameNode, so becoming active renews all
+/// leases.
 #[test]
 fn leases_are_renewed_at_promotion() {
     let mut world = World::new();
@@ -135,7 +138,7 @@ fn no_lease_is_recovered_in_safe_mode() {
     assert!(!world.stat("/f").unwrap().under_construction);
 }
 
-/// A block that its writer committed without writing to it does not keep the file open.
+/// A block that the writer committed as empty does not keep the file open.
 #[test]
 fn an_unwritten_block_is_dropped_by_recovery() {
     let (mut world, _nodes) = cluster();
@@ -147,8 +150,8 @@ fn an_unwritten_block_is_dropped_by_recovery() {
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
 
-/// Data flushed to DataNodes that are now dead are not dropped, whoever else has reported: these DataNodes may come
-/// back.
+/// Data flushed to DataNodes that are now dead is not dropped, even if other DataNodes have
+/// reported, because the dead ones may come back.
 #[test]
 fn a_block_whose_datanodes_are_away_waits_for_them() {
     let (mut world, mut nodes) = cluster();
@@ -164,7 +167,7 @@ fn a_block_whose_datanodes_are_away_waits_for_them() {
     world.pass(10_000_000);
     assert!(world.stat("/f").unwrap().under_construction);
     assert!(world.ns.blocks().stored(found.block.id).is_some());
-    // One is back with its replica. Recovery goes on with it.
+    // One DataNode returns with its replica, and recovery proceeds.
     Node::register(1, &mut world);
     assert_eq!(world.ok(recover()), NO);
     let state = world.ns.blocks().stored(found.block.id).unwrap().state;
@@ -172,7 +175,8 @@ fn a_block_whose_datanodes_are_away_waits_for_them() {
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
 
-/// The same after a failover. The new active NameNode knows these DataNodes only from their reports before they died.
+/// Data on dead DataNodes is also kept after a failover. The new active NameNode knows about those
+/// DataNodes only from the reports they sent before dying.
 #[test]
 fn what_a_dead_datanode_had_reported_is_remembered_over_a_failover() {
     let (mut world, _nodes) = cluster();
@@ -187,15 +191,15 @@ fn what_a_dead_datanode_had_reported_is_remembered_over_a_failover() {
     Node::register(4, &mut next);
     let recover = || Request::RecoverLease { path: "/f".into() };
     assert_eq!(next.call_as(&root(), 2, recover()).unwrap(), NO);
-    // It is back, but has not reported the replica yet. Recovery asks it.
+    // The DataNode returns but has not reported the replica yet, so recovery queries it.
     Node::register(1, &mut next);
     assert_eq!(next.call_as(&root(), 2, recover()).unwrap(), NO);
     let state = next.ns.blocks().stored(found.block.id).unwrap().state;
     assert_eq!(state, BlockState::UnderRecovery);
 }
 
-/// Allocates a block of `/f` on three DataNodes, and restarts the NameNode from its journal or
-/// from an image. No DataNode has registered with the result.
+/// Allocates a block for `/f` on three DataNodes, then restarts the NameNode from its journal or an
+/// image. No DataNode is registered after the restart.
 fn restarted_after_add_block(from_image: bool) -> (World, Block) {
     let (mut world, _nodes) = cluster();
     let inode = open_wide(&mut world, "/f");
@@ -215,7 +219,7 @@ fn recover_lease(world: &mut World) -> Response {
     world.call_as(&root(), 2, request).unwrap()
 }
 
-/// Lets time pass while these DataNodes send heartbeats.
+/// Advances the clock while `nodes` keep sending heartbeats.
 fn wait(world: &mut World, nodes: &[Node], minutes: u64) {
     for _ in 0..minutes {
         world.pass(60_000);
@@ -223,7 +227,7 @@ fn wait(world: &mut World, nodes: &[Node], minutes: u64) {
     }
 }
 
-/// The NameNode knows the pipeline, so it asks those DataNodes and waits for no others.
+/// The NameNode knows the pipeline, so it queries those DataNodes without waiting for any others.
 #[test]
 fn an_unwritten_block_is_dropped_right_after_a_restart() {
     for from_image in [false, true] {
@@ -262,7 +266,7 @@ fn a_call_that_waits_for_a_recovery_is_answered_even_if_the_recovery_never_ends(
     }
 }
 
-/// The members that are there may have lost what the missing one still has.
+/// The registered pipeline members may have lost data that the missing member still has.
 #[test]
 fn recovery_waits_for_a_member_that_has_not_registered_yet() {
     let (mut world, _) = restarted_after_add_block(false);
@@ -276,7 +280,7 @@ fn recovery_waits_for_a_member_that_has_not_registered_yet() {
     assert_eq!((work.locations.len(), work.awaits_others), (3, false));
 }
 
-/// A replica that is still being written has every flushed byte.
+/// A replica that is still being written contains every flushed byte.
 #[test]
 fn recovery_does_not_wait_for_other_members_if_one_has_kept_running() {
     let (mut world, block) = restarted_after_add_block(false);
@@ -287,8 +291,8 @@ fn recovery_does_not_wait_for_other_members_if_one_has_kept_running() {
     assert!(work.awaits_others, "it may have restarted since its report");
 }
 
-/// The only DataNodes that can have synced bytes were down when the NameNode started. The file
-/// waits for them until the operator gives them up.
+/// The only DataNodes that could have synced data were down when the NameNode started. The file
+/// stays open until the operator excludes them.
 #[test]
 fn a_block_is_not_dropped_while_its_whole_pipeline_is_away() {
     let (mut world, _) = restarted_after_add_block(true);
@@ -298,7 +302,7 @@ fn a_block_is_not_dropped_while_its_whole_pipeline_is_away() {
     let fault = world.call_as(&root(), 3, create("/f")).unwrap_err();
     assert_eq!(fault.class, RecoveryInProgress);
     assert!(fault.message.contains("dn1, dn2, dn3"), "{}", fault.message);
-    // One has registered and died again, and the others were never seen.
+    // One DataNode registers and dies again, and the other two never appear.
     Node::register(1, &mut world);
     wait(&mut world, &others, 12);
     assert!(world.stat("/f").unwrap().under_construction);
@@ -312,7 +316,7 @@ fn a_block_is_not_dropped_while_its_whole_pipeline_is_away() {
     assert_eq!((status.length, status.under_construction), (0, false));
 }
 
-/// `fsck` still gets its answer.
+/// Opening the file fails, but `fsck` can still get its locations.
 #[test]
 fn in_safe_mode_a_file_with_an_unlocated_block_cannot_be_opened() {
     let (mut world, _) = restarted_after_add_block(false);
@@ -335,7 +339,7 @@ fn in_safe_mode_a_file_with_an_unlocated_block_cannot_be_opened() {
     world.ok(locations(true));
 }
 
-/// A reader may take a block for empty only if it can ask the whole pipeline.
+/// A reader may treat a block as empty only if it can query the entire pipeline.
 #[test]
 fn readers_learn_whether_part_of_a_pipeline_is_away() {
     let (mut world, _) = restarted_after_add_block(false);
@@ -346,8 +350,9 @@ fn readers_learn_whether_part_of_a_pipeline_is_away() {
     assert!(locate(&mut world, "/f", 0, 1).blocks[0].may_be_unwritten());
 }
 
-/// RecoverLease on a file with a block in flight starts block recovery under a new stamp. Its result closes the file,
-/// but only at the active NameNode, and only the result of the latest recovery.
+/// RecoverLease on a file with a block in flight starts block recovery with a new generation stamp.
+/// The result closes the file, but only on the active NameNode and only if it comes from the latest
+/// recovery.
 #[test]
 fn lease_recovery_goes_through_block_recovery() {
     let (mut world, mut nodes) = cluster();
@@ -374,7 +379,8 @@ fn lease_recovery_goes_through_block_recovery() {
     let recovery_id = work[0].recovery_id;
     assert!(recovery_id > found.block.generation_stamp);
 
-    // The writer is refused, and the NameNode holds the lease. To ask again does not start another recovery.
+    // The NameNode now holds the lease, so the writer is rejected. Repeating the request does not
+    // start another recovery.
     let fault = world.call(add("/f", inode, Some(found.block))).unwrap_err();
     assert_eq!(fault.class, LeaseExpired);
     let Response::OpenFiles { files, .. } = world.ok(Request::ListOpenFiles {
@@ -417,7 +423,8 @@ fn lease_recovery_goes_through_block_recovery() {
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
 
-/// Recovery found no bytes. The block is removed and the file closed, both as edits: a standby must not miss them.
+/// If recovery finds no data, it removes the block and closes the file. Both changes are journaled
+/// so that a standby does not miss them.
 #[test]
 fn a_recovery_that_drops_the_block_is_journaled() {
     let (mut world, mut nodes) = cluster();
@@ -441,7 +448,7 @@ fn a_recovery_that_drops_the_block_is_journaled() {
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
 
-/// The next active NameNode takes up a recovery that was under way, under a new stamp.
+/// The next active NameNode restarts an in-progress recovery with a new generation stamp.
 #[test]
 fn recovery_goes_on_after_a_failover() {
     let (mut world, mut nodes) = cluster();

@@ -1,4 +1,5 @@
-//! Images loaded on several threads: the same namespace, the same block map, the same errors.
+//! Tests that loading an image on several threads produces the same namespace, block map and errors
+//! as loading it on one.
 
 use crate::datanode::Node;
 use crate::locations::{Chunks, load, root_of};
@@ -16,11 +17,11 @@ use std::thread::JoinHandle;
 
 const FILES: u64 = 50_000;
 const STORAGES: u64 = 6;
-/// Files in the one large directory, which takes several records and chunks.
+/// Number of files in the single large directory, which spans several records and chunks.
 const LARGE: u64 = 40_000;
 const NOW: Tick = Tick::from_ms(1_000);
 
-/// Loads with a few pieces at a time, each on its own thread.
+/// Loads an image with a few work items in flight at a time, each on its own thread.
 fn load_on_threads(chunks: &Chunks) -> Result<Loaded, ImageError> {
     type UnderWay = VecDeque<JoinHandle<ChunkDone>>;
     fn take_results(
@@ -54,7 +55,8 @@ fn load_on_threads(chunks: &Chunks) -> Result<Loaded, ImageError> {
     loader.finish()
 }
 
-/// Sorts the partitions of the block map, each on its own thread, and returns them in reverse order.
+/// Sorts each partition of the block map on its own thread, and hands the partitions back in
+/// reverse order.
 fn sort_on_threads(ns: &mut Namesystem) {
     let threads: Vec<_> = ns
         .take_sorting()
@@ -74,10 +76,11 @@ fn block(id: u64) -> Block {
     }
 }
 
-/// The locations in an image: for each file its blocks and their storages.
+/// The locations stored in an image, as a map from each file to its blocks and their storages.
 type Known = BTreeMap<u64, Vec<(Block, Vec<u64>)>>;
 
-/// Files with no, one and two blocks, some of them open. Their blocks have no known replica, three, or five.
+/// Builds a namespace of files with zero, one or two blocks, some of them open. Each block has
+/// zero, three or five known replicas.
 fn large_namespace() -> (Namesystem, Known) {
     let mut ns = Namesystem::format(config(), BlockConfig::default(), 1);
     let mut apply = |op| {
@@ -151,7 +154,7 @@ fn large_namespace() -> (Namesystem, Known) {
     (ns, known)
 }
 
-/// The image, with side sections for these locations.
+/// Builds the image, with side sections for the given locations.
 fn image(ns: &Namesystem, known: &Known) -> Chunks {
     let mut chunks: Chunks = ImageSource::new(ns.view()).collect();
     let storages: Vec<u8> = (1..=u128::from(STORAGES))
@@ -186,8 +189,8 @@ fn image(ns: &Namesystem, known: &Known) -> Chunks {
     chunks
 }
 
-/// The tree, every block, every remembered location and their sums are the same as from one thread, and as in the
-/// original namespace.
+/// The tree, the blocks, the saved locations and their digests match both a single-threaded load
+/// and the original namespace.
 #[test]
 fn several_threads_load_what_one_does() {
     let (old, known) = large_namespace();
@@ -219,7 +222,8 @@ fn several_threads_load_what_one_does() {
         assert!(of(&one).is_some());
         assert_eq!(of(&one), of(&many));
     }
-    // A storage's digest confirms exactly the closed blocks that the image remembers for it.
+    // A storage's digest report confirms exactly the closed blocks that the image lists for that
+    // storage.
     let mut world = World::standby(many);
     world.activate(9);
     let is_closed = |world: &World, block: &Block| {
@@ -252,7 +256,8 @@ fn several_threads_load_what_one_does() {
     assert!(storages.into_iter().eq(ids));
 }
 
-/// Damage in any section gives the same error on several threads as on one, and never a panic.
+/// Corruption in any section produces the same error on several threads as on one, and never causes
+/// a panic.
 #[test]
 fn damage_in_each_section_is_the_same_refusal() {
     let (old, known) = large_namespace();
@@ -291,7 +296,7 @@ fn damage_in_each_section_is_the_same_refusal() {
         }
         assert!(refused >= 2, "{section:?} was refused {refused} times");
     }
-    // A missing chunk, and one that comes twice.
+    // Try a missing chunk and a duplicated chunk.
     for at in 0..chunks.len() {
         let (section, mut fewer, mut twice) = (chunks[at].0, chunks.clone(), chunks.clone());
         if section.is_side() || at % 5 != 0 {
@@ -310,7 +315,7 @@ fn damage_in_each_section_is_the_same_refusal() {
     }
 }
 
-/// Chunks may end anywhere, not only where a page of inodes or a directory ends.
+/// A chunk may end after any record, not just at the end of an inode page or directory.
 #[test]
 fn chunks_may_be_cut_anywhere_between_records() {
     let header = [
@@ -363,7 +368,8 @@ fn chunks_may_be_cut_anywhere_between_records() {
             loaded,
         ))
     };
-    // Differences are zigzag: from 1 to 2, to 4, to 5; from 2 to 3.
+    // The deltas are zigzag-encoded. They lead from directory 1 to entries 2, 4 and 5, and from
+    // directory 2 to entry 3.
     let good = load(&[[1, 1, 2], [1, 1, 6], [1, 1, 8], [2, 1, 2]]).unwrap();
     let whole: Vec<_> = ImageSource::new(good.view()).collect();
     let of = |section| whole.iter().filter(move |(of, _)| *of == section);
@@ -372,7 +378,7 @@ fn chunks_may_be_cut_anywhere_between_records() {
         .flat_map(|(_, b)| b.to_vec())
         .collect();
     assert_eq!(again, [&id(1)[..], &[3, 2, 4, 2], &id(2), &[1, 2]].concat());
-    // Names out of order, in different chunks of one directory.
+    // Put a directory's names out of order across chunks.
     let swapped = load(&[[1, 1, 6], [1, 1, 2], [1, 1, 8], [2, 1, 2]]);
     let entry = ImageError::Entry {
         directory: InodeId::ROOT,

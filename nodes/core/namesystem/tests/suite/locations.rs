@@ -1,4 +1,4 @@
-//! Images that remember where blocks are, for a fast restart.
+//! Tests for images that store block locations to speed up a restart.
 
 use crate::datanode::{BLOCK, Node, cluster, locate, written};
 use crate::support::{World, config};
@@ -13,7 +13,7 @@ use hadal_types::{Block, DatanodeUuid, DigestKey, DigestTree, StorageUuid};
 
 pub(crate) type Chunks = Vec<(Section, bytes::Bytes)>;
 
-/// All chunks that a driver writes.
+/// Returns all the chunks that a driver would write.
 fn image(ns: &Namesystem) -> Chunks {
     let mut chunks: Chunks = ImageSource::new(ns.view()).collect();
     let mut source = LocationSource::new(ns.view(), ns);
@@ -31,7 +31,8 @@ pub(crate) fn load(chunks: &Chunks) -> Result<Loaded, ImageError> {
     loader.finish()
 }
 
-/// Three DataNodes that have every block of some files. Files have one or two blocks, and one file has none.
+/// Creates files whose blocks are stored on all three DataNodes. One file is empty, and the rest
+/// have one or two blocks.
 fn known_files() -> (World, Vec<Block>) {
     let (mut world, mut nodes) = cluster();
     world.mkdirs("/dir");
@@ -46,7 +47,7 @@ fn known_files() -> (World, Vec<Block>) {
     (world, blocks)
 }
 
-/// The first digest report of a DataNode with these replicas.
+/// Builds the first digest report for a DataNode that has these replicas.
 pub(crate) fn root_of(id: u128, world: &World, blocks: &[Block]) -> FromNode {
     let mut tree = DigestTree::new(DigestKey::new(&world.ns.config().info));
     blocks.iter().for_each(|block| tree.insert(block));
@@ -66,7 +67,7 @@ pub(crate) fn root_of(id: u128, world: &World, blocks: &[Block]) -> FromNode {
     }
 }
 
-/// Readers get no remembered location until a digest of its DataNode has confirmed it.
+/// A saved location is not returned to readers until the DataNode's digest report confirms it.
 #[test]
 fn an_image_remembers_and_digests_confirm() {
     let (old, blocks) = known_files();
@@ -103,11 +104,11 @@ fn an_image_remembers_and_digests_confirm() {
         assert_eq!(known(&mut world), confirmed);
     }
     assert_eq!(world.ns.blocks().unconfirmed(), 0);
-    // The next image remembers the confirmed locations, with the same bytes.
+    // The next image stores the confirmed locations as identical bytes.
     assert_eq!(image(&world.ns).last(), chunks.last());
 }
 
-/// An image can lack these sections. One of another version is refused.
+/// The side sections are optional. An image with an unsupported version is rejected.
 #[test]
 fn an_image_without_locations_is_read() {
     let (old, _) = known_files();
@@ -122,7 +123,8 @@ fn an_image_without_locations_is_read() {
     }
 }
 
-/// Damaged bytes are refused or harmless. They never cause a panic, neither here nor in the loaded namespace.
+/// Corrupt bytes are either rejected or harmless. They never cause a panic, during or after
+/// loading.
 #[test]
 fn damaged_locations_are_refused_or_harmless() {
     let (old, _) = known_files();
@@ -158,7 +160,8 @@ fn damaged_locations_are_refused_or_harmless() {
     assert!(load(&twice).is_err(), "files twice");
 }
 
-/// A replica that was deleted before the digest came is no longer remembered.
+/// A saved location is dropped if the DataNode reports deleting the replica before it sends its
+/// digest.
 #[test]
 fn what_a_datanode_says_first_counts() {
     let (old, blocks) = known_files();

@@ -1,4 +1,5 @@
-//! Tests of the namespace as a value: calls go in, edits and answers come out.
+//! Tests of the namespace as a pure state machine, which takes calls and produces edits and
+//! replies.
 
 mod append;
 mod barrier;

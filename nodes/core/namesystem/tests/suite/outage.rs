@@ -1,5 +1,5 @@
-//! Reads while no majority of JournalNodes answers: a NameNode without a peer answers them as of the last committed
-//! edit.
+//! Tests for reads without a JournalNode quorum. A NameNode with no peer serves them as of the last
+//! committed edit.
 
 use crate::datanode::{Node, added, complete, of_length};
 use crate::support::{
@@ -15,7 +15,7 @@ use hadal_types::{CallId, ClientId, HaState, InodeId, TxId};
 fn alone() -> NamesystemConfig {
     NamesystemConfig {
         alone: true,
-        // Walks are not answered while the journal is away, so avoid them.
+        // Calls that need a walk are not served during an outage, so avoid walks.
         inodes_at_once: 1_000,
         ..config()
     }
@@ -54,8 +54,8 @@ fn exists(reply: &Reply) -> bool {
     }
 }
 
-/// Whatever is applied and however far the journal got, reads answer like a namespace that ends at the committed edit.
-/// The run is long enough to change the snapshot several times.
+/// No matter how far the applied edits are ahead of the journal, reads behave as if the namespace
+/// ended at the last committed edit. The run is long enough to replace the snapshot several times.
 #[test]
 fn reads_show_the_committed_edits_and_nothing_else() {
     for seed in 0..4 {
@@ -165,7 +165,8 @@ fn permissions_are_the_committed_ones() {
     assert_eq!(outcome.unwrap_err().class, FaultClass::AccessDenied);
 }
 
-/// A file whose delete is not committed can be read from its replicas. They are deleted only after the same commit.
+/// A file can still be read while its delete is uncommitted, because its replicas are deleted only
+/// after that commit.
 #[test]
 fn a_file_whose_delete_hangs_has_its_locations() {
     let mut world = World::with(alone());
@@ -194,8 +195,8 @@ fn a_file_whose_delete_hangs_has_its_locations() {
     assert_eq!(nodes[0].beat(&mut world).len(), 1);
 }
 
-/// A writer keeps its lease through an outage. Calls that make edits need the journal. A NameNode with a peer answers
-/// nothing, since the peer may have become active.
+/// A writer keeps its lease during an outage, but calls that write edits need the journal. A
+/// NameNode with a peer serves nothing, since the peer may have become active.
 #[test]
 fn what_needs_the_journal_is_not_answered() {
     let mut world = World::with(alone());

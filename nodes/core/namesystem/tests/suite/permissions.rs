@@ -1,4 +1,4 @@
-//! The permission model against a simple reference, over random trees, users and modes.
+//! Tests permission checks against a simple reference model, using random trees, users and modes.
 
 use crate::datanode::{cluster, written};
 use crate::support::{Rng, World, delete, list, root};
@@ -9,7 +9,7 @@ use hadal_proto::datanode::Action;
 use hadal_types::{DatanodeUuid, StorageUuid};
 use std::collections::BTreeMap;
 
-/// An inode in the reference.
+/// An inode in the reference model.
 #[derive(Clone, Debug)]
 struct Node {
     owner: String,
@@ -18,7 +18,8 @@ struct Node {
     dir: bool,
 }
 
-/// The reference: paths and their nodes, with POSIX rules written down directly.
+/// The reference model: a map from paths to inodes, with a direct implementation of the POSIX
+/// rules.
 #[derive(Clone, Default)]
 struct Model(BTreeMap<String, Node>);
 
@@ -146,7 +147,7 @@ fn grow(rng: &mut Rng, world: &mut World) -> Model {
     model
 }
 
-/// 30,000 checks. Any difference is a bug in one of the two.
+/// Runs 30,000 checks. Any mismatch is a bug in either the namespace or the model.
 #[test]
 fn permissions_agree_with_the_reference() {
     let callers = [
@@ -171,7 +172,8 @@ fn permissions_agree_with_the_reference() {
                 let search = model.search(who, &path);
                 let owns = who.superuser || node.owner == who.user;
                 let free = format!("{}/free", path.trim_end_matches('/'));
-                // Refused calls change nothing, and allowed ones are undone. So each check sees the model's tree.
+                // Denied calls change nothing, and allowed ones are undone, so every check sees the
+                // same tree as the model.
                 let access = rng.below(8) as u8;
                 let cases = [
                     (
@@ -254,7 +256,7 @@ fn permissions_agree_with_the_reference() {
                 }
             }
         }
-        // Removal comes last, since it changes the tree: one per tree.
+        // Deleting changes the tree, so do it last and only once per tree.
         let (path, who) = (rng.pick(&paths).clone(), rng.pick(&callers));
         let allowed = model.may_remove(who, &path);
         let outcome = world.call_as(who, 3, delete(&path, true));
@@ -295,7 +297,7 @@ fn check(
     }
 }
 
-/// Delete and rename against the reference, each on its own tree.
+/// Checks delete and rename against the model, using a fresh tree each time.
 #[test]
 fn removal_agrees_with_the_reference() {
     let (mut yes, mut no) = (0, 0);
@@ -336,7 +338,7 @@ fn removal_agrees_with_the_reference() {
     assert!(yes > 50 && no > 50, "{yes} allowed, {no} refused");
 }
 
-/// Scripts and people know these messages.
+/// Scripts and users rely on these exact messages.
 #[test]
 fn refusals_read_as_hdfs_words_them() {
     let mut world = World::new();
@@ -408,7 +410,8 @@ fn permissions_can_be_disabled() {
     let _ = root();
 }
 
-/// To check a replica, its DataNode reads all of it. Who may not read the file cannot have that done.
+/// Verifying a replica makes the DataNode read all of it, so only users who can read the file may
+/// trigger verification.
 #[test]
 fn only_readers_of_a_file_have_its_replicas_checked() {
     let (mut world, mut nodes) = cluster();

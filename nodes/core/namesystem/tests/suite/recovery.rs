@@ -1,4 +1,5 @@
-//! Block recovery as part of lease recovery: which DataNode runs it, how often, and how it ends.
+//! Tests for block recovery during lease recovery: which DataNode runs it, how often it is retried,
+//! and how it completes.
 
 use crate::datanode::{
     BLOCK, NO, Node, YES, add, added, assert_replays, cluster, complete, locate, new_stamp,
@@ -20,7 +21,7 @@ fn recover() -> Request {
     Request::RecoverLease { path: "/f".into() }
 }
 
-/// An open file with a block that is being written to all three DataNodes.
+/// Creates an open file with a block that is being written to all three DataNodes.
 fn in_flight(world: &mut World, nodes: &mut [Node]) -> Block {
     let inode = open_wide(world, "/f");
     let found = added(world.ok(add("/f", inode, None)));
@@ -31,7 +32,8 @@ fn in_flight(world: &mut World, nodes: &mut [Node]) -> Block {
     found.block
 }
 
-/// Lets time pass with heartbeats until recoveries are ordered. Returns how long that took at most, in ms.
+/// Advances the clock, with heartbeats, until the NameNode sends a recovery command. Returns an
+/// upper bound on the elapsed milliseconds, along with the commands.
 fn next_orders(world: &mut World, nodes: &[Node]) -> (u64, Vec<(usize, RecoveryWork)>) {
     for step in 1..1_000 {
         world.pass(2_000);
@@ -43,8 +45,9 @@ fn next_orders(world: &mut World, nodes: &[Node]) -> (u64, Vec<(usize, RecoveryW
     panic!("no recovery is ordered");
 }
 
-/// If the primary DataNode never answers, another one follows after the time-out, under a higher recovery id. A late
-/// result of the first is refused. The result of the last one closes the file.
+/// If the primary DataNode never responds, another one takes over after the timeout with a higher
+/// recovery ID. A late result from the first primary is rejected, and the result from the last one
+/// closes the file.
 #[test]
 fn a_lost_recovery_is_retried_with_another_primary() {
     let (mut world, mut nodes) = cluster();
@@ -93,8 +96,8 @@ fn a_lost_recovery_is_retried_with_another_primary() {
     assert_replays(&world);
 }
 
-/// If the primary DataNode is gone, the others get their turn, less and less often. Once it is declared dead it takes
-/// no part.
+/// If the primary DataNode dies, the others are tried with increasing delays. Once the DataNode is
+/// declared dead, it is left out of the recovery.
 #[test]
 fn a_dead_primary_does_not_keep_the_file_open() {
     let (mut world, mut nodes) = cluster();
@@ -120,7 +123,7 @@ fn a_dead_primary_does_not_keep_the_file_open() {
     assert!(!world.stat("/f").unwrap().under_construction);
 }
 
-/// No replica has a byte: the block is removed and the file closes empty.
+/// If every replica is empty, the block is removed and the file is closed with length zero.
 #[test]
 fn a_recovery_that_finds_no_bytes_closes_the_file_empty() {
     let (mut world, mut nodes) = cluster();
@@ -142,8 +145,8 @@ fn a_recovery_that_finds_no_bytes_closes_the_file_empty() {
     assert_replays(&world);
 }
 
-/// An hsync recorded bytes that no DataNode has any more. The file is not silently cut: it closes, and its block is
-/// missing.
+/// If an hsync recorded data that no DataNode has anymore, the file is not silently truncated. It
+/// is closed, and its block is reported as missing.
 #[test]
 fn recorded_bytes_that_are_lost_show_as_missing() {
     let (mut world, mut nodes) = cluster();
@@ -170,7 +173,7 @@ fn recorded_bytes_that_are_lost_show_as_missing() {
     assert_replays(&world);
 }
 
-/// A file can be recovered even if all replicas of an earlier, finished block are gone.
+/// A file can be recovered even if all replicas of an earlier, complete block are lost.
 #[test]
 fn lost_finished_blocks_do_not_hold_up_lease_recovery() {
     let (mut world, mut nodes) = cluster();
@@ -199,7 +202,8 @@ fn lost_finished_blocks_do_not_hold_up_lease_recovery() {
     assert_eq!(world.ns.blocks().stats().missing, 1);
 }
 
-/// While no DataNode has a replica, attempts make no edits, become rare, and callers learn the reason.
+/// While no DataNode has a replica, recovery attempts back off and write no edits, and callers are
+/// told why.
 #[test]
 fn recovery_without_any_replica_costs_no_edits() {
     let (mut world, mut nodes) = cluster();
@@ -220,7 +224,7 @@ fn recovery_without_any_replica_costs_no_edits() {
     let fault = fault.unwrap_err();
     assert_eq!(fault.class, RecoveryInProgress);
     assert!(fault.message.contains("no live DataNode holds"), "{fault}");
-    // One comes back: the recovery ends.
+    // One DataNode comes back, and the recovery completes.
     let mut node = Node::register(1, &mut world);
     let known = locate(&mut world, "/f", 0, 1).blocks[0].block;
     node.says(&mut world, ChangeKind::Receiving, known);
@@ -232,8 +236,8 @@ fn recovery_without_any_replica_costs_no_edits() {
     assert_replays(&world);
 }
 
-/// One of three DataNodes is left, minimal replication is two, and the hard limit passes. The file closes, and its
-/// block is copied once there are DataNodes again.
+/// The hard limit expires when minimum replication is two and only one of three DataNodes is left.
+/// The file still closes, and its block is replicated once more DataNodes are available.
 #[test]
 fn a_file_is_recovered_with_fewer_datanodes_than_minimal_replication() {
     let blocks = BlockConfig {
@@ -280,7 +284,8 @@ fn a_file_is_recovered_with_fewer_datanodes_than_minimal_replication() {
     assert_eq!(targets, 2);
 }
 
-/// Another client, or the writer itself, recovers the lease of one file. The writer's other file is not affected.
+/// Recovering the lease on one file does not affect the writer's other file, whether the request
+/// comes from the writer or from another client.
 #[test]
 fn recover_lease_leaves_other_files_alone() {
     for client in [1, 2] {
@@ -299,7 +304,7 @@ fn recover_lease_leaves_other_files_alone() {
     assert_eq!(world.fails(recover()).0, NotFound);
 }
 
-/// Once recovery has begun, all calls of the old writer are refused, also after it has ended.
+/// Once recovery starts, all calls from the old writer are rejected, even after recovery completes.
 #[test]
 fn the_old_writer_is_refused_once_recovery_has_begun() {
     let (mut world, mut nodes) = cluster();
@@ -337,8 +342,8 @@ fn the_old_writer_is_refused_once_recovery_has_begun() {
     assert_eq!(world.stat("/f").unwrap().length, 30);
 }
 
-/// The writer said that the last block was finished, but the DataNodes went down before. They come back with unfinished
-/// replicas, and block recovery closes the file instead of waiting for ever.
+/// The writer committed the last block, but the DataNodes went down before finalizing it. They come
+/// back with unfinalized replicas, and block recovery closes the file instead of waiting forever.
 #[test]
 fn a_committed_block_without_finished_replicas_is_recovered() {
     let (mut world, mut nodes) = cluster();
@@ -361,7 +366,8 @@ fn a_committed_block_without_finished_replicas_is_recovered() {
     assert_replays(&world);
 }
 
-/// One edit holds stamp, length and the end of the lease, so no standby can apply half of it.
+/// A single edit records the generation stamp and length and releases the lease, so a standby
+/// cannot apply a partial result.
 #[test]
 fn the_result_of_a_recovery_is_one_edit() {
     let (mut world, mut nodes) = cluster();
@@ -394,7 +400,8 @@ fn the_result_of_a_recovery_is_one_edit() {
     assert!(seen);
 }
 
-/// Results with stamps that nobody handed out, or longer than a block, are refused.
+/// A result is rejected if its generation stamp was never issued or its length exceeds the block
+/// size.
 #[test]
 fn impossible_recovery_results_are_refused() {
     let (mut world, mut nodes) = cluster();
@@ -415,7 +422,7 @@ fn impossible_recovery_results_are_refused() {
     assert!(world.stat("/f").unwrap().under_construction);
 }
 
-/// A new stamp is given only for the open last block of the caller's own file.
+/// A new generation stamp is issued only for the open last block of the caller's own file.
 #[test]
 fn only_the_writer_of_an_open_block_gets_a_new_stamp() {
     let (mut world, mut nodes) = cluster();
@@ -444,7 +451,8 @@ fn only_the_writer_of_an_open_block_gets_a_new_stamp() {
     assert!(generation_stamp > block.generation_stamp);
 }
 
-/// A DataNode that was declared dead registers again during a write. The pipeline is updated before and after.
+/// A DataNode that was declared dead re-registers during a write. The pipeline is updated both
+/// before and after it returns.
 #[test]
 fn a_datanode_comes_back_during_a_write() {
     let (mut world, mut nodes) = cluster();
@@ -470,7 +478,8 @@ fn a_datanode_comes_back_during_a_write() {
     assert_eq!(world.ok(complete("/f", inode, Some(done))), YES);
 }
 
-/// An hsync with update-length records nothing for 0 bytes, and then what was written.
+/// An hsync that updates the length records nothing for 0 bytes, and otherwise records the number
+/// of bytes written.
 #[test]
 fn the_recorded_length_follows_hsync() {
     let (mut world, mut nodes) = cluster();

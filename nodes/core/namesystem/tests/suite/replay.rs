@@ -1,4 +1,5 @@
-//! Active, standby, replay and images give the same namespace and the same retry cache.
+//! Tests that the active, the standby, replay and image loading all produce the same namespace and
+//! retry cache.
 
 use crate::support::{
     Rng, World, create, delete, inode_varint as id, mkdirs, reload, root, some_call,
@@ -7,7 +8,7 @@ use hadal_namesystem::{ImageError, ImageLoader, ImageSource, NamesystemConfig, S
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 
-/// Random calls by a few clients. Many of them fail.
+/// Makes random calls from a few clients, many of which fail. Returns the number that succeeded.
 fn play(world: &mut World, rng: &mut Rng, calls: u64) -> u64 {
     let mut done = 0;
     for _ in 0..calls {
@@ -21,7 +22,7 @@ fn play(world: &mut World, rng: &mut Rng, calls: u64) -> u64 {
     done
 }
 
-/// Replay of the edits gives the same namespace and the same retry cache.
+/// Replaying the edits reproduces the namespace and the retry cache.
 #[test]
 fn replay_gives_an_equal_namespace() {
     for seed in 0..40 {
@@ -37,7 +38,7 @@ fn replay_gives_an_equal_namespace() {
     }
 }
 
-/// An image holds everything, whatever its txid, and replay goes on after it.
+/// An image taken at any txid captures the full state, and replay can continue from it.
 #[test]
 fn an_image_and_the_edits_behind_it_give_an_equal_namespace() {
     for seed in 100..120 {
@@ -54,7 +55,7 @@ fn an_image_and_the_edits_behind_it_give_an_equal_namespace() {
         }
         assert_eq!(other.view().digest(), world.ns.view().digest());
         assert_eq!(other.view().retry_digest(), world.ns.view().retry_digest());
-        // Images of equal namespaces are equal bytes.
+        // Identical namespaces produce byte-identical images.
         let ours: Vec<_> = ImageSource::new(world.ns.view()).collect();
         for same in [&other, &reload(&other), &world.replayed()] {
             let theirs: Vec<_> = ImageSource::new(same.view()).collect();
@@ -97,7 +98,8 @@ fn the_digest_sees_small_differences() {
     }
 }
 
-/// A view does not change while the namespace goes on, and gives a valid image of its own txid.
+/// A view is unaffected by later changes to the namespace, and yields a valid image at its own
+/// txid.
 #[test]
 fn a_view_is_isolated_from_later_writes() {
     let mut rng = Rng::new(5);
@@ -119,7 +121,7 @@ fn a_view_is_isolated_from_later_writes() {
     }
 }
 
-/// A large tree crosses chunk borders in every section.
+/// A large tree crosses chunk boundaries in every section.
 #[test]
 fn large_directories_survive_the_image() {
     let mut world = World::new();
@@ -131,7 +133,7 @@ fn large_directories_survive_the_image() {
         world.open(&format!("/open/{at}"));
     }
     let chunks: Vec<_> = ImageSource::new(world.ns.view()).collect();
-    // Chunks of directories also end after a number of entries: there are 110 000.
+    // Directory chunks are also limited by entry count, and this directory has 110,000 entries.
     for (section, least) in [
         (Section::Inodes, 2),
         (Section::RetryCache, 2),
@@ -140,13 +142,13 @@ fn large_directories_survive_the_image() {
         let of = chunks.iter().filter(|(s, _)| *s == section).count();
         assert!(of >= least, "{section:?} is in {of} chunks");
     }
-    // Sections written one by one are the same bytes.
+    // Writing the sections one at a time produces the same bytes.
     let parts: Vec<_> = Section::ALL
         .into_iter()
         .flat_map(|section| ImageSource::section(world.ns.view(), section))
         .collect();
     assert_eq!(parts, chunks);
-    // So are pieces, made in any order.
+    // So does writing the pieces in any order.
     let mut source = ImageSource::new(world.ns.view());
     let mut pieces: Vec<_> = core::iter::from_fn(|| source.next_piece()).collect();
     assert!(pieces.len() > 10);
@@ -161,7 +163,7 @@ fn large_directories_survive_the_image() {
     assert_eq!(other.names("/big").len(), page);
 }
 
-/// Damage that got past the container's checksums is refused with an error, never a panic.
+/// Corruption that gets past the container's checksums causes an error, never a panic.
 #[test]
 fn a_wrong_image_is_refused() {
     let mut world = World::new();
@@ -198,15 +200,16 @@ fn a_wrong_image_is_refused() {
                 bytes[byte] ^= flip;
                 let mut flipped = chunks.clone();
                 flipped[at].1 = bytes.into();
-                // Some flips give another valid image (a name, a time); none may panic.
+                // Some flips only change a name or timestamp and leave the image valid, but none
+                // may cause a panic.
                 let _ = load(&flipped);
             }
         }
     }
 }
 
-/// Directories that contain each other, but cannot be reached from the root, match every count. A walk up from them
-/// would never end.
+/// A cycle of directories that is unreachable from the root is consistent with every count, but
+/// following its parent links would loop forever.
 #[test]
 fn an_image_with_a_ring_of_directories_is_refused() {
     let rest = [0, 0, 3, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -246,7 +249,8 @@ fn an_image_with_a_ring_of_directories_is_refused() {
     ));
 }
 
-/// A repeated call gets the first answer and makes no edit: here, after a failover, and after loading an image.
+/// A retried call gets the original response and writes no edit, whether on the same NameNode,
+/// after a failover, or after loading an image.
 #[test]
 fn a_retried_call_runs_once() {
     for seed in 0..20 {
@@ -280,7 +284,8 @@ fn a_retried_call_runs_once() {
     }
 }
 
-/// Mkdirs of several levels is several edits. If the journal ends between them, a retry must run again.
+/// A multi-level mkdirs writes several edits. If the journal ends partway through them, a retry
+/// must run the call again.
 #[test]
 fn half_a_mkdirs_is_not_an_outcome() {
     let mut world = World::new();
@@ -303,7 +308,7 @@ fn half_a_mkdirs_is_not_an_outcome() {
     assert!(other.stat("/x/y/z").is_some());
 }
 
-/// Outcomes expire by the timestamps of edits, after ten minutes by default.
+/// Outcomes expire after ten minutes by default, as measured by edit timestamps.
 #[test]
 fn outcomes_expire_after_ten_minutes() {
     let mut world = World::new();
@@ -320,7 +325,7 @@ fn outcomes_expire_after_ten_minutes() {
     assert!(world.stat("/a").is_some(), "run as a new call");
 }
 
-/// An edit per second.
+/// Writes one edit per second for the given duration.
 fn edits_for(world: &mut World, seconds: u64) {
     for _ in 0..seconds {
         world.pass(1_000);
@@ -329,8 +334,8 @@ fn edits_for(world: &mut World, seconds: u64) {
     }
 }
 
-/// The wall clock jumps ahead by a day and back by two. A client that retries still finds its outcome: on the active,
-/// on a standby that replayed, and after loading an image.
+/// The wall clock jumps forward one day and then back two. A retrying client still finds its
+/// outcome on the active, on a standby that replayed the edits, and after loading an image.
 #[test]
 fn outcomes_survive_a_jumping_wall_clock() {
     let mut world = World::new();

@@ -1,4 +1,4 @@
-//! While a rolling upgrade is open, nothing is lost that a rollback needs.
+//! Tests that everything a rollback needs is preserved while a rolling upgrade is in progress.
 
 use crate::datanode::{
     BLOCK, NO, Node, YES, add, added, append, assert_replays, cluster, complete, of_length,
@@ -13,7 +13,7 @@ use hadal_proto::datanode::{Request as FromNode, Response as ToNode};
 use hadal_proto::upgrade::{OpenUpgrade, UpgradeAction};
 use hadal_types::{Block, Tick};
 
-/// Begins an upgrade. Also returns the namespace for a rollback.
+/// Starts an upgrade, and returns it along with the rollback view.
 fn prepare(world: &mut World) -> (OpenUpgrade, View) {
     let action = UpgradeAction::Prepare;
     let request = admin::Request::RollingUpgrade { action };
@@ -27,7 +27,7 @@ fn prepare(world: &mut World) -> (OpenUpgrade, View) {
     (upgrade.expect("it just began"), view)
 }
 
-/// The block that an append opened again, and the file's last one.
+/// Appends to a file, and returns the reopened block and the file's last block.
 fn opened(world: &mut World, path: &str) -> (Option<Block>, Option<Block>) {
     match world.ok(append(path, false)) {
         Response::Appended { reopened, last, .. } => (reopened.map(|it| it.block), last),
@@ -41,13 +41,13 @@ fn blocks_from_before_the_upgrade_are_not_appended_to() {
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
     prepare(&mut world);
     assert_eq!(opened(&mut world, "/f"), (None, Some(blocks[0])));
-    // Clients of HDFS do not name the previous block then.
+    // Hadoop clients omit the previous block in this case.
     let new = added(world.ok(add("/f", inode, None)));
     assert_eq!(new.offset, 100);
     let new = of_length(new.block, 50);
     received(&mut world, &mut nodes, new);
     assert_eq!(world.ok(complete("/f", inode, Some(new))), YES);
-    // A second append goes on in the new block, so small appends do not make a block each.
+    // A second append continues in the new block, so small appends do not each create a block.
     assert_eq!(opened(&mut world, "/f"), (Some(new), Some(new)));
     assert_replays(&world);
 }
@@ -86,7 +86,7 @@ fn a_rollback_returns_to_the_namespace_and_goes_on_with_new_ids() {
     assert_eq!(world.ns.upgrade_status().upgrade, None);
     assert_eq!(world.names("/"), ["old"]);
 
-    // Every NameNode tells DataNodes, for ever.
+    // Every NameNode reports the rollback to DataNodes from now on.
     let mut other = World::standby(reload(&world.ns));
     for world in [&mut world, &mut other] {
         let answer = Node::silent(1).ask(world, FromNode::VersionRequest);

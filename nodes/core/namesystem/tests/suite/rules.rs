@@ -1,4 +1,4 @@
-//! What namespace calls do and refuse, as in HDFS.
+//! Tests that namespace calls succeed and fail the same way as in HDFS.
 
 use crate::support::{World, config, create, delete, list, mkdirs, overwrite, rename, root};
 use hadal_namesystem::NamesystemConfig;
@@ -39,7 +39,7 @@ fn mkdirs_makes_parents_unless_told_not_to() {
     };
     assert_eq!(world.ok(single("/x/w")), YES);
     assert_eq!(world.stat("/x/w").unwrap().permission, 0o1711);
-    // The newest inode, an older one, and paths that only end like the newest.
+    // Look up the newest inode, an older one, and paths that merely share a suffix with the newest.
     let permission = |path| world.ns.ownership(path).map(|found| found.2);
     assert_eq!(
         (permission("/x/w"), permission("/x/y")),
@@ -60,8 +60,8 @@ fn mkdirs_makes_parents_unless_told_not_to() {
     assert_eq!(world.fails(mkdirs("/a/../b")).0, InvalidArgument);
 }
 
-/// HDFS reserves `.snapshot` in every directory, and `/.reserved`. Nothing new may have such a name, but a read of such
-/// a path is no error.
+/// HDFS reserves `/.reserved`, and `.snapshot` in every directory. These names cannot be created,
+/// but reading such a path is not an error.
 #[test]
 fn reserved_names_are_refused_where_they_would_be_new() {
     let mut world = tree();
@@ -83,7 +83,7 @@ fn reserved_names_are_refused_where_they_would_be_new() {
     world.mkdirs("/d/.reserved");
 }
 
-/// A file has at least one replica, even if the configuration allows none.
+/// A file needs at least one replica, even if the configured minimum is zero.
 #[test]
 fn files_without_copies_are_refused() {
     let mut world = World::with(NamesystemConfig {
@@ -99,7 +99,8 @@ fn files_without_copies_are_refused() {
     assert!(message.contains("minimum of 1"), "{message}");
 }
 
-/// Directories made on the way get u+wx, so that their owner can go on (HDFS addImplicitUwx).
+/// Implicitly created directories get u+wx, so that their owner can create entries in them
+/// (addImplicitUwx in HDFS).
 #[test]
 fn mkdirs_gives_parents_write_and_search_for_their_owner() {
     let mut world = World::new();
@@ -190,7 +191,7 @@ fn delete_wants_recursive_for_full_directories() {
     assert_eq!(stats.inodes, 1);
 }
 
-/// HDFS's rename2, rule by rule.
+/// Checks each rule of HDFS's rename2.
 #[test]
 fn rename_follows_hdfs() {
     for (from, to, over, class, text) in [
@@ -392,7 +393,7 @@ fn attributes_change_and_times_move() {
     );
 }
 
-/// A change of a directory's entries updates its modification time, as in POSIX and HDFS.
+/// Changing a directory's entries updates its modification time, as in POSIX and HDFS.
 #[test]
 fn directories_change_with_their_entries() {
     let mut world = tree();

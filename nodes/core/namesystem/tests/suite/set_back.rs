@@ -1,4 +1,5 @@
-//! Metadata restored from an old backup, while DataNodes remember newer ones.
+//! Tests for stale metadata, where the NameNode is restored from an old backup but DataNodes have
+//! seen newer state.
 
 use crate::datanode::{Node, add, added, complete};
 use crate::support::{World, config, create, fresh, mkdirs, reload, root};
@@ -9,10 +10,10 @@ use hadal_proto::client::{Request, Response};
 use hadal_proto::datanode::{ChangeKind, Newest};
 use hadal_types::{Block, BlockId, Epoch, GenerationStamp, TxId};
 
-/// Newer replicas are kept for a week. This is a day more.
+/// One day longer than the week for which newer replicas are kept.
 const KEPT_MS: u64 = 8 * 24 * 3_600_000;
 
-/// Writes a file with one block to a DataNode.
+/// Writes a single-block file to a DataNode.
 fn write(world: &mut World, node: &mut Node, path: &str) -> Block {
     let Response::Created { status, .. } = world.ok(create(path)) else {
         panic!("created");
@@ -30,7 +31,7 @@ fn write(world: &mut World, node: &mut Node, path: &str) -> Block {
     block
 }
 
-/// What a DataNode knows if it followed this NameNode.
+/// Returns the newest IDs that a DataNode would have seen from this NameNode.
 fn newest(world: &World, block: Block) -> Newest {
     Newest {
         epoch: world.ns.epoch(),
@@ -41,7 +42,7 @@ fn newest(world: &World, block: Block) -> Newest {
     }
 }
 
-/// The namespace as it was after `txid`, active in `epoch`.
+/// Restores the namespace as of `txid` and makes it active in `epoch`.
 fn restored(world: &World, txid: TxId, epoch: u64) -> World {
     let mut ns = fresh(world.ns.config().clone());
     for (at, edit) in world.journal.iter().filter(|(at, _)| *at <= txid) {
@@ -62,7 +63,8 @@ fn safe_mode(world: &mut World, action: SafeModeAction) -> (bool, String) {
     }
 }
 
-/// A cluster with an old and a new file. Its metadata are those from before the new one.
+/// Creates a cluster with an old and a new file, then restores the metadata from before the new
+/// file was written.
 fn set_back(epoch: u64) -> (World, Node, [Block; 2]) {
     let mut world = World::new();
     let mut node = Node::register(1, &mut world);
@@ -81,7 +83,7 @@ fn set_back(epoch: u64) -> (World, Node, [Block; 2]) {
 
 #[test]
 fn nothing_is_changed_or_deleted_until_an_operator_decides() {
-    // With and without a failover since the backup.
+    // Test both with and without a failover since the backup.
     for epoch in [1, 2] {
         let (mut world, node, _) = set_back(epoch);
         let (class, message) = world.fails(mkdirs("/a"));
@@ -95,7 +97,8 @@ fn nothing_is_changed_or_deleted_until_an_operator_decides() {
         assert!(world.stat("/old").is_some(), "reads go on");
         let (on, message) = safe_mode(&mut world, SafeModeAction::Leave);
         assert!(on && message.contains("forceExit"), "{message}");
-        // Other NameNodes take over with epochs above all that DataNodes know, and load an image.
+        // Other NameNodes load an image and take over with higher epochs than any DataNode has
+        // seen.
         for epoch in 5..9 {
             let mut next = World::standby(reload(&world.ns));
             next.activate(epoch);
@@ -109,7 +112,8 @@ fn nothing_is_changed_or_deleted_until_an_operator_decides() {
     }
 }
 
-/// Without block tokens any client can write such a replica to a DataNode. It must not stop all others.
+/// Without block tokens, any client can write a replica with a made-up ID. That must not block all
+/// other clients.
 #[test]
 fn invented_ids_of_replicas_stop_nobody_where_clients_can_invent_them() {
     let mut world = World::with(NamesystemConfig {
@@ -132,7 +136,7 @@ fn invented_ids_of_replicas_stop_nobody_where_clients_can_invent_them() {
     world.pass(60_000);
     node.beat(&mut world);
     assert!(node.deleted.borrow().is_empty(), "it may be of use");
-    // Nor does one that is made while the DataNode restarts.
+    // A replica created while the DataNode restarts does not block clients either.
     let later = Block {
         id: BlockId(next.id.0 + 5_000),
         ..next
@@ -140,7 +144,7 @@ fn invented_ids_of_replicas_stop_nobody_where_clients_can_invent_them() {
     let known = newest(&world, later);
     let node = Node::register_knowing(1, &mut world, known);
     assert!(!world.ns.is_set_back());
-    // What DataNodes heard from a NameNode is believed all the same.
+    // Txids that DataNodes learned from a NameNode are still trusted.
     node.newest.set(Newest {
         txid: TxId(world.ns.applied().0 + 1_000),
         ..newest(&world, next)
@@ -149,7 +153,8 @@ fn invented_ids_of_replicas_stop_nobody_where_clients_can_invent_them() {
     assert!(world.ns.is_set_back());
 }
 
-/// DataNodes that restarted have forgotten the txids. Only their replicas show that the metadata are old.
+/// DataNodes forget txids when they restart, so their replicas are the only evidence that the
+/// metadata is stale.
 #[test]
 fn a_restore_deletes_nothing_without_block_tokens_although_datanodes_restarted() {
     let mut world = World::with(NamesystemConfig {
@@ -166,7 +171,7 @@ fn a_restore_deletes_nothing_without_block_tokens_although_datanodes_restarted()
         ..newest(&world, new)
     };
     let mut world = restored(&world, backup, 2);
-    // At once, and when the time is over for which replicas are kept.
+    // Check immediately, and again after the replica retention period.
     for wait_ms in [0, KEPT_MS, 10_000] {
         world.pass(wait_ms);
         let mut node = Node::register_knowing(1, &mut world, known);
@@ -186,7 +191,8 @@ fn an_operator_goes_on_with_the_older_metadata_and_newer_replicas_are_kept_for_a
     let (on, _) = safe_mode(&mut world, SafeModeAction::ForceExit);
     assert!(!on);
     assert!(world.ns.needs_higher_epoch());
-    // The decision survives a failover. The next active NameNode claims an epoch that DataNodes obey.
+    // The decision survives a failover. The next active NameNode claims an epoch that the DataNodes
+    // accept.
     let mut next = World::standby(reload(&world.ns));
     let epoch = next.ns.known_epoch().next();
     assert!(epoch > node.newest.get().epoch);
@@ -226,7 +232,8 @@ fn a_deposed_namenode_that_hears_of_newer_things_refuses_nobody_for_good() {
         ..Newest::default()
     });
     node.beat(&mut world);
-    // Its journal accepts nothing more, so no client is told of safe mode. The client tries the next NameNode.
+    // Its journal rejects all writes, so no client ever sees the safe mode error. The client moves
+    // on to the next NameNode.
     let ticket = world.send(&root(), 1, 1, mkdirs("/a"));
     assert!(world.answer(ticket).is_none());
     assert!(world.ns.become_standby(world.now), "to be loaded again");
@@ -235,8 +242,8 @@ fn a_deposed_namenode_that_hears_of_newer_things_refuses_nobody_for_good() {
     assert_eq!(fault.class, FaultClass::Retry);
 }
 
-/// Older metadata were in use for a while, with failovers, and then the newer ones were restored. Nothing is lost, so
-/// no operator has to decide anything.
+/// Older metadata was in use for a while, including failovers, and then the newer metadata was
+/// restored. Nothing was lost, so no operator decision is needed.
 #[test]
 fn metadata_brought_back_only_need_a_higher_epoch() {
     let mut world = World::new();
@@ -267,7 +274,8 @@ fn an_ordinary_failover_finds_nothing_newer() {
     let mut world = World::new();
     let mut node = Node::register(1, &mut world);
     let block = write(&mut world, &mut node, "/a");
-    // An edit that was handed out and lost with its writer. Nobody knows of it.
+    // This edit is sent to the journal but lost along with its writer, so no other node ever sees
+    // it.
     world.auto_commit = false;
     let committed = world.ns.committed();
     let ticket = world.send(&root(), 1, 100, create("/b"));
@@ -307,7 +315,8 @@ fn safe_mode_counts_from_the_newest_committed_edit_on() {
     assert!(fault.message.contains(words), "{}", fault.message);
 }
 
-/// The retry cache goes back with the tree. So no client is told that a lost call was carried out.
+/// The retry cache is restored along with the tree, so no client is told that a lost call
+/// succeeded.
 #[test]
 fn a_repeated_call_runs_again_if_the_backup_is_older() {
     let mut world = World::new();

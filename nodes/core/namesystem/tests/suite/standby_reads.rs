@@ -1,5 +1,6 @@
-//! Reads from a standby or observer. A client never reads anything older than it has seen. What is not known well
-//! enough here is read from the active NameNode, and so is everything for clients that did not ask for standby reads.
+//! Tests for reads from a standby or observer. A client never reads state older than what it has
+//! seen. Reads that the follower cannot serve reliably go to the active NameNode, as do all calls
+//! from clients that did not opt in to standby reads.
 
 use crate::datanode::{Node, add, added, complete, of_length};
 use crate::support::{World, config, create, delete, fresh, info, locations, mkdirs, renew, root};
@@ -9,7 +10,7 @@ use hadal_proto::datanode::ChangeKind;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{CallId, ClientId, HaState, InodeId, Tick, TxId};
 
-/// An active NameNode with its journal, and a follower that has applied part of it.
+/// An active NameNode with its journal, and a follower that has applied part of that journal.
 struct Pair {
     active: World,
     follower: World,
@@ -84,7 +85,8 @@ fn redirected(outcome: Result<Reply, Fault>) -> Fault {
     fault
 }
 
-/// Reads at a follower that lags behind the client. Returns the txid of an answer that came too early, if any.
+/// Reads from a follower that lags behind the client. Returns the txid of the reply if it came too
+/// early.
 fn a_read_waits() -> Option<TxId> {
     let mut world = World::new();
     world.mkdirs("/old");
@@ -113,7 +115,7 @@ fn no_read_is_older_than_what_its_client_has_seen() {
     assert_eq!(a_read_waits(), None);
 }
 
-/// Without the rule above, the check fails.
+/// The check above fails if the standby does not wait.
 #[cfg(planted_faults)]
 #[test]
 fn planted_a_standby_that_does_not_wait_is_noticed() {
@@ -135,7 +137,8 @@ fn a_client_that_has_seen_nothing_reads_what_is_there() {
     assert_eq!(fault.expect_err("no file").class, FaultClass::NotFound);
 }
 
-/// An msync at the active NameNode, then a read: it sees everything that was acknowledged to anybody before the msync.
+/// After an msync on the active NameNode, a read sees every change that was acknowledged to any
+/// client before the msync.
 #[test]
 fn an_msync_tells_the_txid_of_everything_acknowledged_before_it() {
     let mut world = World::new();
@@ -153,8 +156,8 @@ fn an_msync_tells_the_txid_of_everything_acknowledged_before_it() {
     pair.tail_all();
 }
 
-/// Clients that did not ask for standby reads are sent to the active NameNode at once, and so are all calls that are
-/// not reads.
+/// Clients that did not opt in to standby reads are redirected to the active NameNode immediately,
+/// as are all calls other than reads.
 #[test]
 fn other_clients_and_other_calls_are_sent_to_the_active_at_once() {
     let mut world = World::new();
@@ -175,7 +178,7 @@ fn other_clients_and_other_calls_are_sent_to_the_active_at_once() {
     assert_eq!(pair.active.ns.applied(), pair.follower.ns.applied());
 }
 
-/// A follower that lags behind does not keep clients waiting for ever.
+/// A lagging follower does not keep clients waiting forever.
 #[test]
 fn a_read_whose_edits_do_not_come_goes_to_the_active() {
     let mut world = World::new();
@@ -200,12 +203,13 @@ fn a_read_whose_edits_do_not_come_goes_to_the_active() {
     pair.follower.pump();
     let fault = redirected(pair.follower.answer(ticket).expect("given up"));
     assert!(fault.message.contains(&format!("txid {seen}")), "{fault}");
-    // The edits come too late for this read, and do no harm.
+    // The edits arrive after the read has timed out, which is harmless.
     pair.tail_all();
     assert_eq!(pair.follower.ns.waiting_reads(), 0);
 }
 
-/// Waiting reads may be as large as frames, so their bytes are limited. Reads that have ended do not count.
+/// A waiting read can be as large as a frame, so their total size is limited. Finished reads no
+/// longer count toward the limit.
 #[test]
 fn waiting_reads_are_bounded_by_bytes_too() {
     let mut world = World::new();
@@ -229,7 +233,7 @@ fn waiting_reads_are_bounded_by_bytes_too() {
     }
 }
 
-/// Waiting reads are answered with "try again" when this NameNode becomes active.
+/// Waiting reads fail with a retriable error when this NameNode becomes active.
 #[test]
 fn a_promotion_ends_the_waiting() {
     let world = World::new();
@@ -243,7 +247,8 @@ fn a_promotion_ends_the_waiting() {
     assert_eq!(pair.follower.ns.waiting_reads(), 0);
 }
 
-/// Only the active NameNode locates blocks whose replicas were not reported here (HDFS-13924).
+/// If a block's replicas have not been reported to the follower, the read is redirected to the
+/// active NameNode (HDFS-13924).
 #[test]
 fn blocks_without_a_known_replica_are_located_by_the_active() {
     let mut world = World::new();
@@ -252,7 +257,7 @@ fn blocks_without_a_known_replica_are_located_by_the_active() {
     let block = added(world.ok(add("/f", inode, None))).block;
     let mut pair = Pair::new(world, config());
     pair.tail_all();
-    // The DataNode of the open block has not registered here.
+    // The DataNode that stores the open block has not registered with the follower.
     redirected(pair.read(TxId(0), locations("/f")).expect("at once"));
     let block = of_length(block, 10);
     node.says(&mut pair.active, ChangeKind::Received, block);
@@ -269,7 +274,7 @@ fn blocks_without_a_known_replica_are_located_by_the_active() {
     assert_eq!(locations.blocks[0].locations.len(), 1);
 }
 
-/// An observer is a follower that answers reads and reports its own state.
+/// An observer is a follower that serves reads and reports its state as observer.
 #[test]
 fn an_observer_reads_and_becomes_standby_again() {
     let mut world = World::new();

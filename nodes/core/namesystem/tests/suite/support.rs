@@ -1,4 +1,4 @@
-//! A namespace with a vector as its journal, and a source of random calls.
+//! Test support: a namespace that uses a vector as its journal, and a generator of random calls.
 
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{
@@ -11,7 +11,7 @@ use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{CallId, ClientId, Epoch, FormatRange, InodeId, Tick, TxId};
 use std::collections::BTreeMap;
 
-/// A small random number generator. The same seed gives the same run.
+/// A small, deterministic random number generator.
 pub(crate) struct Rng(u64);
 
 impl Rng {
@@ -39,7 +39,7 @@ pub(crate) fn config() -> NamesystemConfig {
     NamesystemConfig {
         name: "nn1".into(),
         min_block_size: 1024,
-        // So that small directories take the ways of large ones.
+        // Make small directories exercise the code paths for large ones.
         inodes_at_once: 4,
         ..NamesystemConfig::default()
     }
@@ -51,7 +51,7 @@ pub(crate) fn fresh(config: NamesystemConfig) -> Namesystem {
     namesystem
 }
 
-/// An active NameNode. Its journal commits at once, or when told.
+/// An active NameNode whose journal commits either immediately or on demand.
 pub(crate) struct World {
     pub(crate) ns: Namesystem,
     pub(crate) journal: Vec<(TxId, Edit)>,
@@ -61,7 +61,7 @@ pub(crate) struct World {
     pub(crate) now: Tick,
     pub(crate) wall_ms: u64,
     pub(crate) auto_commit: bool,
-    /// Walks that have not ended; `None` if each ends as soon as it begins.
+    /// Unfinished walks, or `None` to run each walk to completion immediately.
     pub(crate) walks: Option<Vec<Walk>>,
     ticket: u64,
     calls: u64,
@@ -78,9 +78,9 @@ impl World {
         world
     }
 
-    /// With a namesystem that is not active yet.
+    /// Wraps a namesystem that is not active yet.
     pub(crate) fn standby(ns: Namesystem) -> Self {
-        // Higher than the call ids in its edits: the retry cache knows those.
+        // Start above the call IDs in the existing edits, which are already in the retry cache.
         let calls = 1_000 * ns.applied().0;
         Self {
             ns,
@@ -113,7 +113,7 @@ impl World {
         self.answers.remove(&u64::MAX);
     }
 
-    /// Does the work of a driver.
+    /// Processes all pending outputs, as a driver would.
     pub(crate) fn pump(&mut self) {
         loop {
             let mut progress = false;
@@ -158,14 +158,14 @@ impl World {
         }
     }
 
-    /// As [`Self::pump`], but commits nothing.
+    /// Like [`Self::pump`], but does not commit anything.
     pub(crate) fn pump_without_commit(&mut self) {
         let usual = std::mem::replace(&mut self.auto_commit, false);
         self.pump();
         self.auto_commit = usual;
     }
 
-    /// Ends all walks that are under way, and those that waited for them.
+    /// Finishes all running walks, and any that were queued behind them.
     pub(crate) fn end_walks(&mut self) {
         for walk in self.walks.take().into_iter().flatten() {
             self.ns.handle_walked(walked(walk));
@@ -206,7 +206,7 @@ impl World {
         })
     }
 
-    /// One call under the next call id, committed at once.
+    /// Makes one call with the next call ID and expects it to commit immediately.
     pub(crate) fn call_as(
         &mut self,
         caller: &Caller,
@@ -265,7 +265,7 @@ impl World {
         }
     }
 
-    /// The answer to a listing of a path that exists.
+    /// Lists a path that must exist.
     pub(crate) fn listing(&mut self, request: Request) -> Listing {
         match self.ok(request) {
             Response::Listing { listing: Some(it) } => it,
@@ -278,7 +278,7 @@ impl World {
         entries.into_iter().map(|entry| entry.name).collect()
     }
 
-    /// Lets time pass and timers fire.
+    /// Advances the clock and runs any timers that expire.
     pub(crate) fn pass(&mut self, ms: u64) {
         let until = self.now.after_ms(ms);
         while let Some(at) = self.ns.poll_timeout().filter(|at| *at <= until) {
@@ -290,7 +290,7 @@ impl World {
         self.wall_ms += ms;
     }
 
-    /// A fresh namesystem that replayed the journal.
+    /// Returns a fresh namesystem that has replayed the journal.
     pub(crate) fn replayed(&self) -> Namesystem {
         let mut other = fresh(self.ns.config().clone());
         for (txid, edit) in &self.journal {
@@ -300,7 +300,7 @@ impl World {
     }
 }
 
-/// A namesystem loaded from an image of another one.
+/// Saves an image of `ns` and loads it into a new namesystem.
 pub(crate) fn reload(ns: &Namesystem) -> Namesystem {
     let mut loader = ImageLoader::new(ns.config());
     for (section, chunk) in ImageSource::new(ns.view()) {
@@ -313,7 +313,7 @@ pub(crate) fn reload(ns: &Namesystem) -> Namesystem {
     other
 }
 
-/// How an image encodes the id of the inode with this number. The root has number 1.
+/// Returns the image encoding of the ID of the nth inode, counting the root as 1.
 pub(crate) fn inode_varint(number: u8) -> [u8; 3] {
     [0x80 + number, 0x80, 1]
 }
@@ -332,7 +332,7 @@ pub(crate) fn renew(files: &[InodeId]) -> Request {
     }
 }
 
-/// Asks for the locations of the whole file.
+/// Builds a request for the locations of the whole file.
 pub(crate) fn locations(path: &str) -> Request {
     Request::GetBlockLocations {
         path: path.into(),
@@ -366,7 +366,7 @@ pub(crate) fn create(path: &str) -> Request {
     }
 }
 
-/// A create that asks for the first block with the answer.
+/// Builds a create request that asks for the first block in the response.
 pub(crate) fn create_with_block(path: &str) -> Request {
     let mut request = create(path);
     if let Request::Create { first_block, .. } = &mut request {
@@ -414,7 +414,7 @@ pub(crate) fn list(path: &str, start_after: &str, limit: u32) -> Request {
     }
 }
 
-/// A random path out of few, so that calls affect each other.
+/// Picks a random path from a small set, so that calls interact.
 pub(crate) fn some_path(rng: &mut Rng) -> String {
     let depth = 1 + rng.below(4);
     (0..depth)
@@ -422,7 +422,7 @@ pub(crate) fn some_path(rng: &mut Rng) -> String {
         .collect()
 }
 
-/// A random call that changes the namespace.
+/// Generates a random mutating call.
 pub(crate) fn some_call(rng: &mut Rng) -> Request {
     let path = some_path(rng);
     match rng.below(16) {
@@ -461,7 +461,7 @@ pub(crate) fn some_call(rng: &mut Rng) -> Request {
     }
 }
 
-/// What a walk finds when it has ended.
+/// Runs a walk to completion and returns its result.
 fn walked(mut walk: Walk) -> Walked {
     loop {
         if let Some(walked) = walk.step() {

@@ -1,4 +1,5 @@
-//! truncate: at once on a block boundary, else by block recovery.
+//! Tests for `truncate`, which completes immediately on a block boundary and otherwise goes through
+//! block recovery.
 
 use crate::datanode::{
     BLOCK, NO, Node, YES, append, assert_replays, cluster, complete, locate, open_wide, received,
@@ -19,7 +20,7 @@ fn closed(world: &mut World, path: &str) -> bool {
     world.ok(Request::IsFileClosed { path: path.into() }) == YES
 }
 
-/// Lets the one ordered recovery succeed, and the DataNodes report the result.
+/// Completes the single pending recovery and makes the DataNodes report the result.
 fn recover(world: &mut World, nodes: &mut [Node]) -> Block {
     let work = recoveries(world, nodes);
     assert_eq!(work.len(), 1, "one recovery is ordered");
@@ -39,8 +40,8 @@ fn end(world: &mut World, nodes: &mut [Node], by: usize, work: &RecoveryWork) ->
     block
 }
 
-/// Truncates a file of several blocks to many lengths. The answer is `true` exactly if nothing is cut or the new length
-/// is on a block boundary.
+/// Truncates a multi-block file to many different lengths. The call returns `true` if and only if
+/// the length is unchanged or falls on a block boundary.
 #[test]
 fn truncate_leaves_exactly_the_length_asked_for() {
     let lengths = [BLOCK, BLOCK, 5];
@@ -84,7 +85,7 @@ fn truncate_leaves_exactly_the_length_asked_for() {
         };
         assert_eq!((summary.length, summary.space_consumed), (cut, 3 * cut));
         assert_replays(&world);
-        // Blocks that were cut off are deleted.
+        // Blocks past the new length are deleted.
         world.pass(10_000);
         nodes[0].beat(&mut world);
         let gone: Vec<BlockId> = nodes[0].deleted.borrow().iter().copied().collect();
@@ -94,7 +95,8 @@ fn truncate_leaves_exactly_the_length_asked_for() {
     }
 }
 
-/// The same length again, during the recovery and after it, under a new call id and under the same.
+/// Repeats a truncate to the same length during and after recovery, with both the same call ID and
+/// a new one.
 #[test]
 fn a_repeated_truncate_runs_once() {
     let (mut world, mut nodes) = cluster();
@@ -116,7 +118,7 @@ fn a_repeated_truncate_runs_once() {
     assert_eq!(world.ns.applied(), edits);
 }
 
-/// Each case has its own error, and none changes anything.
+/// Each case fails with a distinct error and changes nothing.
 #[test]
 fn what_cannot_be_truncated_is_refused() {
     let (mut world, mut nodes) = cluster();
@@ -153,7 +155,7 @@ fn what_cannot_be_truncated_is_refused() {
     assert_eq!(world.ns.applied(), edits);
 }
 
-/// While the last block is being truncated, nobody truncates to another length or appends.
+/// While the last block is being truncated, appends and truncates to other lengths are rejected.
 #[test]
 fn a_file_being_truncated_refuses_other_changes() {
     let (mut world, mut nodes) = cluster();
@@ -177,7 +179,8 @@ fn a_file_being_truncated_refuses_other_changes() {
     assert_eq!(world.ok(truncate("/f", 0)), YES);
 }
 
-/// Other changes to the file during the truncate are kept, also through a restart from journal or image.
+/// Other changes made to the file during the truncate are preserved, even across a restart from the
+/// journal or an image.
 #[test]
 fn a_truncate_survives_a_rename_and_a_restart() {
     let (mut world, mut nodes) = cluster();
@@ -211,7 +214,8 @@ fn a_truncate_survives_a_rename_and_a_restart() {
     }
 }
 
-/// A DataNode that was down during the truncate has a replica with the old stamp, which is deleted.
+/// A DataNode that was down during the truncate has a replica with the old generation stamp, and
+/// that replica is deleted.
 #[test]
 fn a_replica_that_missed_the_truncate_is_stale() {
     let (mut world, mut nodes) = cluster();
@@ -248,7 +252,8 @@ fn a_replica_that_missed_the_truncate_is_stale() {
     );
 }
 
-/// With all DataNodes away the truncate is recorded and the file stays open. Recovery begins when they are back.
+/// If all DataNodes are down, the truncate is recorded and the file stays open. Recovery starts
+/// when they return.
 #[test]
 fn a_truncate_waits_for_its_datanodes() {
     let (mut world, mut nodes) = cluster();
@@ -272,7 +277,7 @@ fn a_truncate_waits_for_its_datanodes() {
     assert_replays(&world);
 }
 
-/// A result with another length, or of another recovery, is refused.
+/// A result with the wrong length or the wrong recovery ID is rejected.
 #[test]
 fn a_truncate_ends_only_at_its_length() {
     let (mut world, mut nodes) = cluster();
@@ -293,7 +298,7 @@ fn a_truncate_ends_only_at_its_length() {
     assert!(closed(&mut world, "/f"));
 }
 
-/// A file that is deleted during its truncate ends the recovery too.
+/// Deleting a file during its truncate also ends the recovery.
 #[test]
 fn a_deleted_file_is_not_recovered() {
     let (mut world, mut nodes) = cluster();
@@ -307,7 +312,7 @@ fn a_deleted_file_is_not_recovered() {
     assert_replays(&world);
 }
 
-/// A start from the edits shows the length as of each edit.
+/// Replaying the journal yields the correct length after each edit.
 #[test]
 fn replay_shows_the_length_as_of_each_edit() {
     let (mut world, mut nodes) = cluster();
@@ -333,7 +338,8 @@ fn replay_shows_the_length_as_of_each_edit() {
     );
 }
 
-/// Random appends and truncates against a model that knows the length. Active, replay and image agree.
+/// Checks random appends and truncates against a model that tracks the length. The active, replay
+/// and the image must all agree.
 #[test]
 fn random_appends_and_truncates_agree_with_a_model() {
     for seed in 0..8 {
@@ -366,7 +372,7 @@ fn random_appends_and_truncates_agree_with_a_model() {
     }
 }
 
-/// Appends like a writer: fills the partial block first, then adds new ones.
+/// Appends the way a real writer does, by filling the partial block first and then adding new ones.
 fn append_some(world: &mut World, nodes: &mut [Node], bytes: u64) -> u64 {
     let Response::Appended {
         reopened,

@@ -1,4 +1,5 @@
-//! Rolling upgrades: what the next version adds waits for the end of one.
+//! Tests for rolling upgrades. Features of the next format version are unavailable until the
+//! upgrade is finalized.
 
 use crate::support::{World, config, reload};
 use hadal_namesystem::{Answer, NamesystemConfig};
@@ -42,7 +43,7 @@ fn the_next_versions_edits_wait_for_the_end_of_the_upgrade() {
         .take_rollback_view()
         .expect("the state to go back to");
     assert_eq!(view.txid(), world.ns.applied());
-    // A second one changes nothing.
+    // Preparing a second time changes nothing.
     assert_eq!(upgrade(&mut world, UpgradeAction::Prepare).upgrade, open);
     assert!(world.ns.take_rollback_view().is_none());
 
@@ -61,7 +62,7 @@ fn the_next_versions_edits_wait_for_the_end_of_the_upgrade() {
     }
 }
 
-/// As long as one NameNode or JournalNode runs old software, the namespace keeps the old version.
+/// The namespace keeps the old version as long as any NameNode or JournalNode runs old software.
 #[test]
 fn an_upgrade_ends_in_the_newest_version_that_all_speak() {
     let mut world = World::with(NamesystemConfig {
@@ -74,7 +75,7 @@ fn an_upgrade_ends_in_the_newest_version_that_all_speak() {
     assert_eq!(ended.format, FormatVersion::OLDEST);
     let refused = order(&mut world, note("a")).expect_err("the old version remains");
     assert_eq!(refused.class, FaultClass::Unsupported);
-    // The old node is replaced: another upgrade raises the version.
+    // Once the old node is replaced, another upgrade raises the version.
     assert!(refused.message.contains("begin a rolling upgrade"));
     upgrade(&mut world, UpgradeAction::Prepare);
     world.ns.limit_format(FormatVersion::NEXT);

@@ -1,4 +1,5 @@
-//! Calls on large directories: other callers do not wait for them, and nobody sees them half done.
+//! Tests that calls on large directories do not block other callers and are never observed half
+//! done.
 
 use crate::support::{World, create, delete, fresh, mkdirs, reload};
 use hadal_namesystem::Caller;
@@ -7,7 +8,7 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{CallId, ClientId, TxId};
 
-/// Directories below `/big`.
+/// Number of directories under `/big`.
 const DIRECTORIES: u64 = 100;
 
 fn ann() -> Caller {
@@ -18,7 +19,7 @@ fn bob() -> Caller {
     Caller::user("bob", &["staff"])
 }
 
-/// Ann owns `/big` and everything in it.
+/// Builds a namespace in which Ann owns `/big` and everything in it.
 fn world() -> World {
     let mut world = World::new();
     world.mkdirs("/big");
@@ -55,7 +56,7 @@ fn directories(outcome: Option<Result<Reply, Fault>>) -> u64 {
     }
 }
 
-/// Number of inodes, including those that wait for their removal.
+/// Returns the number of inodes, including those that have not been reclaimed yet.
 fn inodes(world: &World) -> u64 {
     world.ns.namenode_stats().inodes
 }
@@ -90,12 +91,13 @@ fn an_owner_deletes_a_large_directory_while_others_write() {
     let reply = world.answer(deleted).unwrap().unwrap();
     assert_eq!(reply.response, Response::Flag { value: true });
     assert!(world.stat("/big").is_none());
-    // The same call again is answered as it was.
+    // A retry gets the original response.
     let again = world.send(&ann(), 2, 1_000, delete("/big", true));
     assert_eq!(world.answer(again).unwrap().unwrap().txid, reply.txid);
 }
 
-/// What the owner may not delete when the edit is made stays, whatever was allowed when the walk began.
+/// A delete fails if the owner lacks permission when the edit is written, even if the owner had
+/// permission when the walk started.
 #[test]
 fn a_delete_respects_rights_that_change_while_they_are_looked_at() {
     let taken_away: [fn(&mut World); 4] = [
@@ -106,7 +108,7 @@ fn a_delete_respects_rights_that_change_while_they_are_looked_at() {
                 permission: 0o500,
             });
         },
-        // Somebody else's full directory is moved there.
+        // Move another user's non-empty directory into the subtree.
         |world| {
             world.mkdirs("/eve/deep/deeper/deepest");
             own(world, "/eve/deep/deeper", "eve");
@@ -114,7 +116,7 @@ fn a_delete_respects_rights_that_change_while_they_are_looked_at() {
             own(world, "/eve", "ann");
             world.ok(crate::support::rename("/eve", "/big/7/eve", false));
         },
-        // An empty directory needs no rights, until something is created in it.
+        // An empty directory is exempt from the check until something is created in it.
         |world| {
             own(world, "/big/7/below", "eve");
             world.mkdirs("/big/7/below/new");
@@ -133,8 +135,9 @@ fn a_delete_respects_rights_that_change_while_they_are_looked_at() {
     }
 }
 
-/// A large directory disappears at once. Its inodes, blocks and leases are removed in pieces. Every NameNode and every
-/// image agrees on how far that is, and the next active NameNode goes on with it.
+/// A large directory disappears immediately, and its inodes, blocks and leases are reclaimed in
+/// batches. Every NameNode and image agrees on the progress, and the next active NameNode continues
+/// the work.
 #[test]
 fn what_was_in_a_deleted_directory_goes_in_pieces_everywhere_alike() {
     let mut world = world();
@@ -148,7 +151,7 @@ fn what_was_in_a_deleted_directory_goes_in_pieces_everywhere_alike() {
     assert_eq!(world.names("/"), [""; 0]);
     let left = inodes(&world);
     assert!(left > 1, "it cannot be removed at once");
-    // The writer of an open file in it is told.
+    // The writer of an open file in the directory gets an error.
     let (class, _) = world.fails(Request::Complete {
         path: "/big/3/below/open".into(),
         inode: open.inode,
@@ -189,7 +192,7 @@ fn a_user_has_one_long_look_at_a_time_and_others_have_theirs() {
     assert_eq!(world.walks.as_ref().map(Vec::len), Some(1));
     let anns = world.send(&ann(), 2, 1_000, count("/big"));
     assert_eq!(world.walks.as_ref().map(Vec::len), Some(2));
-    // A user with too many waiting calls is told to try again later.
+    // A user with too many queued calls is told to retry later.
     let refused = (6..100).find_map(|call| {
         let ticket = world.send(&bob(), 3, call, count("/big"));
         world.answer(ticket)
@@ -216,19 +219,19 @@ fn calls_that_wait_for_a_long_look_are_told_when_the_role_is_lost() {
     world.ns.handle_admin(now, wall_ms, u64::MAX, digest);
     assert!(!world.ns.become_standby(now));
     world.pump();
-    // Bob's second call only waited, so it cannot have been the reason.
+    // Bob's second call was only queued, so it cannot have caused the failover.
     for (ticket, had_begun) in tickets.into_iter().zip([true, false, true]) {
         let fault = world.answer(ticket).unwrap().unwrap_err();
         assert_eq!(fault.class, FaultClass::Retry);
         assert_eq!(fault.is_interrupted(), had_begun);
     }
     assert!(world.answers.remove(&u64::MAX).is_some());
-    // The result of a walk that ends later changes nothing.
+    // The result of a walk that finishes later is ignored.
     world.end_walks();
     assert!(world.answers.is_empty());
 }
 
-/// A standby answers too, and follows the journal meanwhile.
+/// A standby also serves these calls, and keeps following the journal during the walk.
 #[test]
 fn a_standby_counts_while_it_follows() {
     let world = world();
@@ -257,7 +260,7 @@ fn a_standby_counts_while_it_follows() {
     assert_eq!(directories(Some(Ok(reply))), DIRECTORIES);
 }
 
-/// Very deep and very wide directories are removed as well.
+/// Very deep and very wide directories are reclaimed too.
 #[test]
 fn trees_of_every_shape_are_removed() {
     let mut world = World::new();
