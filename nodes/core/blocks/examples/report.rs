@@ -1,7 +1,9 @@
-//! Measures full reports in blocks per second: the first one, a repeated one, and one of a storage with a tenth of all blocks.
+//! Measures full block report throughput in blocks per second for a first report, a repeated
+//! report, and a report from a storage that holds a tenth of all blocks.
 //!
-//! `cargo run --release -p hadal-blocks --example report -- [blocks] [grown]`: with `grown` the map is filled by edits,
-//! block by block, instead of from an image.
+//! Run with `cargo run --release -p hadal-blocks --example report -- [blocks]
+//! [grown]`. With `grown`, the block map is filled one edit at a time instead of being loaded from
+//! an image.
 
 use hadal_blocks::{BlockConfig, BlockManager};
 use hadal_proto::datanode::{
@@ -87,7 +89,7 @@ fn main() {
         print("first report", count, seconds);
     }
     let repeated = |manager: &mut BlockManager, node, packed, what| {
-        // The best of several: other work on the machine can only make a run slower.
+        // Take the best of several runs, since other work on the machine can only slow a run down.
         let best = (10..25).map(|id| report(manager, node, id, packed));
         print(what, entries(packed), best.fold(f64::MAX, f64::min));
     };
@@ -108,7 +110,8 @@ fn main() {
     println!("{NODES} DataNodes die in {steps} steps, the longest takes {longest:.1} ms");
 }
 
-/// Lets all DataNodes die. Returns how many steps it takes to remove their replicas, and the longest step in ms.
+/// Times out all DataNodes. Returns the number of steps needed to remove their replicas, and the
+/// duration of the longest step in milliseconds.
 fn die(manager: &mut BlockManager) -> (usize, f64) {
     let now = Tick::from_ms(BlockConfig::default().dead_interval_ms);
     let (mut steps, mut longest) = (0, 0f64);
@@ -143,7 +146,7 @@ fn entries(packed: &bytes::Bytes) -> u64 {
     (packed.len() / ReportEntries::ENTRY_LEN) as u64
 }
 
-/// Sends a report in as many parts as it needs; seconds it took.
+/// Sends a report in as many parts as needed and returns the elapsed time in seconds.
 fn report(manager: &mut BlockManager, node: u128, id: u64, packed: &bytes::Bytes) -> f64 {
     let part_len = REPORT_PART_MAX * ReportEntries::ENTRY_LEN;
     let parts = packed.len().div_ceil(part_len).max(1);

@@ -4,212 +4,223 @@ use alloc::string::String;
 use core::net::{IpAddr, SocketAddr};
 use hadal_types::{Block, BlockId, BlockState, DatanodeUuid, GenerationStamp, InodeId};
 
-/// A block as the map knows it.
+/// A block as recorded in the block map.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoredBlock {
-    /// Id, stamp and length (bytes; of an open block the length last recorded).
+    /// The block's ID, generation stamp and length in bytes. For an open block, this is the last
+    /// recorded length.
     pub block: Block,
-    /// The file it belongs to.
+    /// The file that the block belongs to.
     pub inode: InodeId,
-    /// Copies wanted.
+    /// The target number of replicas.
     pub replication: u16,
-    /// Its state.
+    /// The block's construction state.
     pub state: BlockState,
-    /// FINALIZED replicas of this stamp and length that are neither corrupt nor excess.
+    /// The number of FINALIZED replicas that match this generation stamp and length and are neither
+    /// corrupt nor excess.
     pub live: u16,
 }
 
-/// What [`crate::BlockManager::choose_targets`] is asked for.
+/// The arguments to [`crate::BlockManager::choose_targets`].
 #[derive(Clone, Debug, Default)]
 pub struct PlacementRequest<'a> {
-    /// DataNodes wanted in addition to `existing`.
+    /// The number of DataNodes to choose in addition to `existing`.
     pub count: usize,
-    /// Bytes the block may grow to; a storage needs room for it.
+    /// The maximum size of the block, in bytes. A storage must have this much free space.
     pub block_size: u64,
-    /// Where the writer runs, if that is known. A DataNode there is taken first.
+    /// The writer's host, if known. A DataNode on that host is chosen first.
     pub writer_host: Option<IpAddr>,
-    /// DataNodes that have the block already; they count for the rack rule and are never chosen again.
+    /// DataNodes that already have the block. They count toward the rack rule and are never chosen
+    /// again.
     pub existing: &'a [DatanodeUuid],
-    /// DataNodes the client does not want.
+    /// DataNodes that the client has excluded.
     pub exclude: &'a [DatanodeUuid],
-    /// DataNodes that the client prefers, even against the rack rule. If no DataNode has such an
-    /// address, any on that host will do. Unknown and unfit ones are skipped.
+    /// DataNodes that the client prefers, even if they violate the rack rule. If no DataNode has
+    /// the exact address, any DataNode on that host is used. Unknown or unsuitable DataNodes are
+    /// skipped.
     pub favored: &'a [SocketAddr],
 }
 
-/// Why a block recovery was not started or its result not taken.
+/// Why a block recovery could not be started, or why its result was rejected.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecoveryError {
-    /// There is no such block.
+    /// The block does not exist.
     #[error("{0} is not known to this NameNode")]
     UnknownBlock(BlockId),
-    /// It is COMPLETE.
+    /// The block is already COMPLETE.
     #[error("{0} is COMPLETE and needs no recovery")]
     Complete(BlockId),
     /// The pipeline is unknown, and no DataNode has reported a replica.
     #[error("no DataNode is known to hold a replica of {0}; try again when one reports it")]
     NoReplica(BlockId),
-    /// Every DataNode that may hold a replica is down, or its storage has failed. Flushed bytes may
-    /// exist only there, so recovery waits until one of them is back.
+    /// Every DataNode that may hold a replica is down or has a failed storage. Flushed data may
+    /// exist only on those nodes, so recovery waits for one of them to return.
     #[error(
         "no live DataNode holds a replica of {block}, but these may: {names}. Start one of them, or add those that are gone for good to the exclude list"
     )]
     Away {
         /// The block to recover.
         block: BlockId,
-        /// The node ids of the first few of them.
+        /// The node IDs of the first few unavailable DataNodes.
         names: String,
     },
-    /// The operator has given up every DataNode that may hold a replica.
+    /// The operator has written off every DataNode that may hold a replica.
     #[error("all DataNodes that may hold a replica of {0} are gone for good")]
     GivenUp(BlockId),
-    /// A member of the pipeline may still register, and the others may have lost flushed bytes:
-    /// they have restarted, or have reported no replica.
+    /// A pipeline member may still register, and the other members may have lost flushed data
+    /// because they have restarted or have not reported a replica.
     #[error(
         "a DataNode that may hold more of {0} than the others has not registered yet; try again later"
     )]
     AwaitsOthers(BlockId),
-    /// Another recovery of it runs and has not timed out.
+    /// Another recovery of the block is in progress and has not timed out.
     #[error("recovery {running} of {block} is under way; try again later")]
     Running {
-        /// Which block.
+        /// The block being recovered.
         block: BlockId,
-        /// Recovery id of the one that runs.
+        /// The ID of the recovery in progress.
         running: GenerationStamp,
     },
-    /// The result belongs to another recovery than the one started last.
+    /// The result is not from the most recently started recovery.
     #[error("recovery id {got} of {block} does not match the current recovery id {expected}")]
     OtherRecovery {
-        /// Which block.
+        /// The block being recovered.
         block: BlockId,
-        /// Recovery started last; zero for none.
+        /// The ID of the most recently started recovery, or zero if there is none.
         expected: GenerationStamp,
-        /// The one that reported.
+        /// The recovery ID in the result.
         got: GenerationStamp,
     },
 }
 
-/// A fact the driver logs or the namesystem acts on, once.
+/// An event for the driver to log or the namesystem to act on. Each event is delivered once.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum BlockEvent {
-    /// A COMMITTED block reached minimal replication.
+    /// A COMMITTED block reached minimum replication.
     Completed {
-        /// Which.
+        /// The block that is now COMPLETE.
         block: BlockId,
-        /// Its file.
+        /// The file that the block belongs to.
         inode: InodeId,
     },
-    /// Bytes of this replica were found to be bad, by a reader or by the DataNode itself.
+    /// A reader or the DataNode itself found corrupt data in a replica.
     Corrupt {
-        /// Node id of the DataNode that has it.
+        /// The node ID of the DataNode that holds the replica.
         name: String,
-        /// Which.
+        /// The block with the corrupt replica.
         block: Block,
     },
     /// A DataNode registered.
     Registered {
-        /// Who.
+        /// The DataNode's UUID.
         datanode: DatanodeUuid,
-        /// Node id.
+        /// The DataNode's node ID.
         name: String,
-        /// It was known before.
+        /// Whether the DataNode had registered before.
         again: bool,
     },
-    /// No heartbeat for the dead interval: its replicas were dropped.
+    /// A DataNode sent no heartbeat within the dead interval, so its replicas were dropped.
     Dead {
-        /// Who.
+        /// The DataNode's UUID.
         datanode: DatanodeUuid,
-        /// Node id.
+        /// The DataNode's node ID.
         name: String,
-        /// Replicas dropped.
+        /// The number of replicas dropped.
         replicas: u64,
     },
-    /// Every block of a DataNode has all its replicas on others, so it may be stopped.
+    /// All of a DataNode's blocks are fully replicated elsewhere, so the node can be stopped.
     Decommissioned {
-        /// Who.
+        /// The DataNode's UUID.
         datanode: DatanodeUuid,
-        /// Node id.
+        /// The DataNode's node ID.
         name: String,
     },
-    /// Every block of a DataNode has enough replicas on others for the time of its maintenance: it may be stopped.
+    /// All of a DataNode's blocks have enough replicas elsewhere for maintenance, so the node can
+    /// be stopped.
     InMaintenance {
-        /// Who.
+        /// The DataNode's UUID.
         datanode: DatanodeUuid,
-        /// Node id.
+        /// The DataNode's node ID.
         name: String,
     },
-    /// A full report of one storage is processed.
+    /// A full block report for one storage has been processed.
     Reported {
-        /// Node id.
+        /// The DataNode's node ID.
         name: String,
-        /// Replicas in it.
+        /// The number of replicas in the report.
         replicas: u64,
-        /// Replicas new to this NameNode.
+        /// The number of replicas that were new to this NameNode.
         added: u64,
-        /// Replicas known before and not in it.
+        /// The number of known replicas that were missing from the report.
         removed: u64,
-        /// Replicas of no block, to be deleted (when active and out of safe mode).
+        /// The number of replicas that belong to no known block. They are deleted if this NameNode
+        /// is active and out of safe mode.
         unknown: u64,
     },
-    /// Safe mode ended.
+    /// The NameNode left safe mode.
     LeftSafeMode {
-        /// Safe blocks then.
+        /// The number of safe blocks at that time.
         safe: u64,
-        /// Complete blocks then.
+        /// The number of complete blocks at that time.
         total: u64,
     },
-    /// DataNodes know newer metadata than these.
+    /// DataNodes have seen newer metadata than this NameNode has.
     SetBack {
-        /// What is seen, and what can be done.
+        /// A description of the problem and the possible remedies.
         message: String,
     },
-    /// A DataNode that asked to register was refused.
+    /// A DataNode's registration was rejected.
     Refused {
-        /// Node id.
+        /// The DataNode's node ID.
         name: String,
-        /// Why.
+        /// Why the registration was rejected.
         reason: String,
     },
-    /// A bound was hit and a DataNode was told to register again and send full reports.
+    /// Reports were dropped because a limit was reached, and the DataNode was told to re-register
+    /// and send full reports.
     ReportsDropped {
-        /// Node id.
+        /// The DataNode's node ID.
         name: String,
     },
 }
 
-/// Counts over all partitions.
+/// Counters summed over all partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct BlockStats {
-    /// Blocks of any state.
+    /// Blocks in any state.
     pub blocks: u64,
-    /// COMPLETE blocks: the total of safe mode.
+    /// COMPLETE blocks. Safe mode uses this as its total.
     pub complete: u64,
-    /// COMPLETE blocks with minimal replication.
+    /// COMPLETE blocks that have reached minimum replication.
     pub safe: u64,
-    /// COMPLETE blocks below their replication; 0 unless active and out of start-up safe mode, because
-    /// before that many replicas are not reported yet.
+    /// COMPLETE blocks with fewer replicas than their replication factor. This is 0 until the
+    /// NameNode is active and has left startup safe mode, because many replicas are still
+    /// unreported before then.
     pub under_replicated: u64,
-    /// COMPLETE blocks without a live replica; 0 unless active and out of start-up safe mode.
+    /// COMPLETE blocks with no live replica. This is 0 until the NameNode is active and has left
+    /// startup safe mode.
     pub missing: u64,
     /// Blocks with a corrupt replica.
     pub corrupt: u64,
-    /// Blocks with copies under way.
+    /// Blocks with transfers in progress.
     pub pending_replication: u64,
-    /// Over-replicated blocks whose deletions wait until their DataNodes have reported to this active NameNode.
+    /// Over-replicated blocks whose deletions are postponed until their DataNodes have reported to
+    /// this active NameNode.
     pub postponed: u64,
-    /// Replicas to delete, sent or not.
+    /// Replicas scheduled for deletion, whether or not the command has been sent.
     pub pending_deletion: u64,
-    /// Reports of replicas whose edits this NameNode has not applied yet.
+    /// Replica reports waiting for edits that this NameNode has not applied yet.
     pub queued_reports: u64,
-    /// Replicas newer than any edit, or of newer metadata that were given up: neither taken nor deleted.
+    /// Replicas that are newer than any edit or belong to newer metadata that was discarded. They
+    /// are neither accepted nor deleted.
     pub future: u64,
-    /// DataNodes alive.
+    /// Live DataNodes.
     pub live_datanodes: u64,
-    /// DataNodes alive without a recent heartbeat.
+    /// Live DataNodes that have not sent a heartbeat recently.
     pub stale_datanodes: u64,
-    /// DataNodes known and dead.
+    /// Known DataNodes that have been declared dead.
     pub dead_datanodes: u64,
-    /// Storages of live DataNodes that have not sent a full report since they registered.
+    /// Storages on live DataNodes that have not sent a full report since registration.
     pub unreported_storages: u64,
     /// Storages that have not reported since this NameNode became active.
     pub content_stale_storages: u64,

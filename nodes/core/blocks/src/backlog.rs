@@ -1,5 +1,6 @@
-//! Edits that concern many blocks, such as the deletion of a large file. A thousand blocks are changed with the edit, the
-//! others in steps, so that no client waits until all are done.
+//! Handles edits that affect many blocks, such as deleting a large file. The first thousand blocks
+//! are updated along with the edit and the rest in later steps, so that no client has to wait for
+//! all of them.
 
 use crate::BlockManager;
 use crate::partition::PartitionCommand;
@@ -7,16 +8,17 @@ use crate::steps::Budget;
 use alloc::collections::VecDeque;
 use hadal_types::TxId;
 
-/// Blocks that one edit changes at once. That takes about a millisecond.
+/// The number of blocks that one edit updates immediately. This takes about a millisecond.
 const AT_ONCE: usize = 1_000;
-/// Most changes that wait. Beyond that each new one waits for an old one, and so does whoever makes it.
+/// Maximum number of queued changes. Beyond this limit, queuing a change first applies the oldest
+/// one, which slows down the caller.
 const WAITING_MAX: usize = 1_000_000;
 
-/// Changes of blocks that wait, in the order of their edits.
+/// Queued block changes, in edit order.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     waiting: VecDeque<(TxId, PartitionCommand)>,
-    /// The newest edit, and how many blocks it changed at once.
+    /// The newest edit, and the number of blocks that it has updated immediately.
     newest: (TxId, usize),
 }
 
@@ -27,13 +29,15 @@ impl Backlog {
 }
 
 impl BlockManager {
-    /// Whether blocks wait for edits that are applied already. Large deletions should make no more of them.
+    /// Returns whether any applied edits still have block changes queued. Large deletions should
+    /// wait rather than add to the backlog.
     #[must_use]
     pub fn has_backlog(&self) -> bool {
         !self.backlog.is_empty()
     }
 
-    /// Carries out a command now or in a later step. Only for commands that nothing else depends on.
+    /// Runs a command now or in a later step. Use this only for commands that nothing else depends
+    /// on.
     pub(crate) fn command_soon(&mut self, txid: TxId, command: PartitionCommand) {
         let backlog = &mut self.backlog;
         if backlog.newest.0 != txid {
@@ -49,7 +53,7 @@ impl BlockManager {
         }
     }
 
-    /// Carries out the oldest command that waits; `false` if there is none.
+    /// Runs the oldest queued command. Returns `false` if the queue is empty.
     fn command_next(&mut self) -> bool {
         let Some((txid, command)) = self.backlog.waiting.pop_front() else {
             return false;

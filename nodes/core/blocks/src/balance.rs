@@ -1,8 +1,9 @@
-//! What the balancer asks of the NameNode: blocks that may be moved (HDFS: `NamenodeProtocol.getBlocks`), and the bandwidth for
-//! moves (`-setBalancerBandwidth`).
+//! The NameNode's support for the balancer: listing movable blocks (HDFS:
+//! `NamenodeProtocol.getBlocks`) and setting the bandwidth for moves (`-setBalancerBandwidth`).
 //!
-//! The balancer never deletes a replica. It has a copy made, which the target reports together with the DataNode whose
-//! replica is to go. Now there is one replica too many, and the NameNode deletes the named one if the rack rule allows.
+//! The balancer never deletes a replica. It requests a copy, and the target reports the new replica
+//! along with a hint that names the DataNode whose replica should be removed. The block is then
+//! over-replicated, and the NameNode deletes the hinted replica if the rack rule allows it.
 
 use crate::BlockManager;
 use crate::partition::Partition;
@@ -14,16 +15,17 @@ use hadal_proto::admin::{BlocksPage, HeldBy};
 use hadal_proto::datanode::Action;
 use hadal_types::DatanodeUuid;
 
-/// Blocks in one page.
+/// Maximum number of blocks per page.
 const PAGE_MAX: usize = 1_000;
-/// Entries of the map that are looked at for one page. That takes about a millisecond.
+/// Maximum number of block map entries examined per page. This takes about a millisecond.
 const LOOKS: usize = 50_000;
-/// Blocks of the DataNode that are looked at for one page. That takes about a millisecond, too.
+/// Maximum number of the DataNode's blocks examined per page. This also takes about a millisecond.
 const CANDIDATES: usize = 5_000;
 
 impl Partition {
-    /// The storages of a block, if one of its replicas may be moved: the block is COMPLETE, has exactly as many replicas as
-    /// wanted, no copy or deletion of it is under way, and no storage is leaving or content stale.
+    /// Returns a block's storages if one of its replicas can be moved. The block must be COMPLETE,
+    /// have exactly its target number of replicas, and have no transfer or deletion in progress.
+    /// None of its storages can be leaving service or have stale content.
     fn movable(&self, key: u64, min_bytes: u64, view: &View<'_>) -> Option<Vec<u32>> {
         let entry = self.table.get(key)?;
         if !entry.is_complete()
@@ -46,9 +48,10 @@ impl Partition {
 }
 
 impl BlockManager {
-    /// A page of blocks of at least `min_bytes` that may be moved away from a DataNode. `after` is where the page before
-    /// ended. There are at most `limit` and at most 1000 blocks; fewer or none, though more follow, if the search takes long.
-    /// `None`: the DataNode is unknown or dead.
+    /// Returns a page of blocks of at least `min_bytes` that can be moved off a DataNode, or `None`
+    /// if the DataNode is unknown or dead. `after` is the end of the previous page. A page holds at
+    /// most `limit` blocks and never more than 1000. If the search takes too long, the page can be
+    /// short or empty even though more blocks follow.
     #[must_use]
     pub fn movable_blocks(
         &self,
@@ -100,8 +103,8 @@ impl BlockManager {
         Some(page)
     }
 
-    /// Sets how much every live DataNode may spend on balancing, in bytes per second. A DataNode that registers later or
-    /// restarts uses its own configuration, as in HDFS.
+    /// Sets the balancing bandwidth of every live DataNode, in bytes per second. As in HDFS, a
+    /// DataNode that registers later or restarts uses its own configured value.
     pub fn set_balancer_bandwidth(&mut self, bytes_per_s: u64) {
         let cause = self.txid;
         for node in self.nodes.alive.clone() {

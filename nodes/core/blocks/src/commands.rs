@@ -1,4 +1,5 @@
-//! Commands to one DataNode: held until the edit that caused them is committed, numbered, and repeated until executed.
+//! Commands for one DataNode. Each command is held until the edit that caused it is committed, then
+//! numbered and resent until it is executed.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -6,27 +7,28 @@ use core::mem::discriminant;
 use hadal_proto::datanode::{Action, Command};
 use hadal_types::{Block, Epoch, Tick, TxId};
 
-/// Copies and recoveries that wait for their edit to be committed. What does not fit is dropped, and ordered again after its
-/// time-out.
+/// Maximum number of transfers and recoveries waiting for their edits to be committed. Any more are
+/// dropped and reissued after they time out.
 const WAITING_MAX: usize = 4_096;
-/// Most copies in one command.
+/// Maximum number of transfers per command.
 const COPIES_MAX: usize = 64;
-/// Most commands sent and not yet executed.
+/// Maximum number of commands sent but not yet executed.
 const SENT_MAX: usize = 16;
 
-/// The command stream to one DataNode. Commands are numbered per epoch, so that the DataNode runs each at most once, and
-/// in order.
+/// The command stream to one DataNode. Commands are numbered within each epoch, so that the
+/// DataNode runs them in order and at most once.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     epoch: Epoch,
     sequence: u64,
-    /// With the txid of the edit that caused each. In that order, since txids only rise.
+    /// Queued actions, each with the txid of the edit that caused it. The queue is sorted because
+    /// txids only increase.
     waiting: VecDeque<(TxId, Action)>,
     sent: VecDeque<Command>,
 }
 
 impl Outbox {
-    /// A new epoch: everything of the old one is void.
+    /// Starts a new epoch and discards all commands from the old one.
     pub(crate) fn restart(&mut self, epoch: Epoch) {
         *self = Self {
             epoch,
@@ -34,19 +36,21 @@ impl Outbox {
         };
     }
 
-    /// Continues numbering above `sequence`. A DataNode that was forgotten and comes back within the epoch remembers the
-    /// highest number it executed, and would ignore lower ones as repetitions.
+    /// Continues numbering above `sequence`. A DataNode that was forgotten and returns in the same
+    /// epoch remembers the highest number it executed, and would ignore lower numbers as
+    /// duplicates.
     pub(crate) fn number_above(&mut self, sequence: u64) {
         self.sequence = self.sequence.max(sequence);
     }
 
-    /// The highest number given.
+    /// The highest sequence number assigned so far.
     pub(crate) fn last_number(&self) -> u64 {
         self.sequence
     }
 
     pub(crate) fn push(&mut self, cause: TxId, mut action: Action) {
-        // Copies of one round share a command, because the number of commands under way is limited.
+        // Transfers from the same round share a command, because the number of outstanding commands
+        // is limited.
         if let Action::Transfer { work } = &mut action
             && let Some((last, Action::Transfer { work: before })) = self.waiting.back_mut()
             && *last == cause
@@ -60,7 +64,8 @@ impl Outbox {
             Action::Transfer { .. } | Action::RecoverBlock { .. }
         );
         if !is_repeated {
-            // Nobody orders it again, so it always fits. Only the newest of its kind counts.
+            // This kind of command is never reissued, so always queue it. Only the newest one of
+            // each kind matters.
             let kind = discriminant(&action);
             self.waiting
                 .retain(|(_, other)| discriminant(other) != kind);
@@ -70,7 +75,7 @@ impl Outbox {
         self.waiting.push_back((cause, action));
     }
 
-    /// The DataNode executed up to `executed` of `epoch`.
+    /// Records that the DataNode has executed all commands up to `executed` in `epoch`.
     pub(crate) fn acknowledge(&mut self, epoch: Epoch, executed: u64) {
         if epoch == self.epoch {
             while self
@@ -87,7 +92,7 @@ impl Outbox {
         self.sent.len() < SENT_MAX
     }
 
-    /// Numbers a command whose edit is committed; it leaves with the next [`Self::take`].
+    /// Numbers a command whose edit is committed. The next [`Self::take`] returns it.
     pub(crate) fn send(&mut self, action: Action) {
         self.sequence += 1;
         self.sent.push_back(Command {
@@ -97,7 +102,8 @@ impl Outbox {
         });
     }
 
-    /// The commands to send now: those sent before and not executed, and those whose edit is at or below `committed`.
+    /// Returns the commands to send now. These include commands already sent but not executed, and
+    /// queued commands whose edit is at or below `committed`.
     pub(crate) fn take(&mut self, committed: TxId) -> Vec<Command> {
         while self.has_room()
             && self
@@ -118,14 +124,15 @@ pub(crate) struct Deletion {
     pub(crate) block: Block,
     pub(crate) storage: u32,
     cause: TxId,
-    /// When it was sent; `None` when it is still to be sent, or to be sent again.
+    /// When the deletion was sent, or `None` if it is waiting to be sent or resent.
     sent: Option<Tick>,
-    /// It was sent at least once, so the DataNode may execute it.
+    /// Whether the deletion has been sent at least once, in which case the DataNode may execute it.
     told: bool,
 }
 
-/// Replicas one DataNode has to delete. They stay listed until it reports them gone, and are sent again after a time-out:
-/// a DataNode that restarts forgets what it was told.
+/// The replicas that one DataNode must delete. Each stays listed until the DataNode reports it
+/// deleted. Deletions are resent after a timeout, because a DataNode forgets its commands when it
+/// restarts.
 #[derive(Debug, Default)]
 pub(crate) struct Deletions {
     listed: BTreeMap<u64, Deletion>,
@@ -142,7 +149,8 @@ impl Deletions {
         *self = Self::default();
     }
 
-    /// Lists a replica, unless it is listed already with the same stamp.
+    /// Schedules a replica for deletion, unless it is already listed with the same generation
+    /// stamp.
     pub(crate) fn add(&mut self, key: u64, block: Block, storage: u32, cause: TxId) {
         if self
             .listed
@@ -166,7 +174,7 @@ impl Deletions {
         self.listed.get(&key)
     }
 
-    /// Takes back a deletion. `false` when it was sent already, or is not listed.
+    /// Cancels a deletion. Returns `false` if it has already been sent or is not listed.
     pub(crate) fn revoke(&mut self, key: u64) -> bool {
         let unsent = self.listed.get(&key).is_some_and(|it| !it.told);
         if unsent {
@@ -175,12 +183,12 @@ impl Deletions {
         unsent
     }
 
-    /// The replica is gone.
+    /// Records that the replica has been deleted.
     pub(crate) fn done(&mut self, key: u64) {
         self.listed.remove(&key);
     }
 
-    /// Keys in a range listed for a storage.
+    /// Returns the keys in the given range that are listed for `storage`.
     pub(crate) fn between(&self, (first, last): (u64, u64), storage: u32) -> Vec<u64> {
         self.listed
             .range(first..=last)
@@ -189,7 +197,7 @@ impl Deletions {
             .collect()
     }
 
-    /// Everything listed for a storage, in order of key.
+    /// Returns all deletions listed for `storage`, in key order.
     pub(crate) fn of(&self, storage: u32) -> impl Iterator<Item = (u64, &Block)> {
         self.listed
             .iter()
@@ -197,7 +205,8 @@ impl Deletions {
             .map(|(key, deletion)| (*key, &deletion.block))
     }
 
-    /// Everything sent is sent again: the DataNode registered again and may have forgotten it.
+    /// Requeues all sent deletions, because a DataNode that has re-registered may have forgotten
+    /// them.
     pub(crate) fn resend_all(&mut self) {
         while let Some((_, key)) = self.sent.pop_front() {
             self.requeue(key);
@@ -212,8 +221,8 @@ impl Deletions {
         }
     }
 
-    /// At most `limit` replicas to delete now, whose edits are committed. Those sent longer than `timeout_ms` ago and still
-    /// listed are sent again.
+    /// Returns up to `limit` replicas whose deletions are committed and ready to send. Deletions
+    /// that are still listed `timeout_ms` after being sent are returned again.
     pub(crate) fn take(
         &mut self,
         now: Tick,
@@ -245,7 +254,8 @@ impl Deletions {
                 continue;
             }
             if deletion.cause > committed {
-                // Txids rise along the queue, apart from the few that are sent again: the rest is not committed either.
+                // Txids increase along the queue, apart from a few resent deletions, so the rest
+                // are not committed either.
                 held.push(key);
                 break;
             }
@@ -300,7 +310,7 @@ mod tests {
         Action::BalancerBandwidth { bytes_per_s }
     }
 
-    /// No quorum for long: nothing is committed, and orders pile up.
+    /// During a long quorum outage, nothing is committed and commands pile up.
     #[test]
     fn orders_that_nobody_repeats_fit_into_a_full_outbox() {
         let recovery = || Action::RecoverBlock { work: Vec::new() };

@@ -1,66 +1,83 @@
-//! Periods and limits of the block manager, with HDFS's defaults.
+//! Intervals and limits for the block manager. The defaults match HDFS.
 
-/// Everything about blocks and DataNodes an operator may set. Times in milliseconds.
+/// Operator settings for blocks and DataNodes. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BlockConfig {
-    /// FINALIZED replicas a block needs before its file may close and before it counts as safe
-    /// (`dfs.namenode.replication.min`).
+    /// The number of FINALIZED replicas that a block needs to count as safe and for its file to be
+    /// closed (`dfs.namenode.replication.min`).
     pub min_replication: u16,
-    /// Replicas a block keeps on DataNodes that stay while others are in maintenance
-    /// (`dfs.namenode.maintenance.replication.min`).
+    /// The minimum number of replicas that a block keeps on in-service DataNodes while others are
+    /// in maintenance (`dfs.namenode.maintenance.replication.min`).
     pub maintenance_min_replication: u16,
-    /// Most replicas a file may ask for (`dfs.replication.max`).
+    /// Maximum replication factor for a file (`dfs.replication.max`).
     pub max_replication: u16,
-    /// How often DataNodes are asked to send a heartbeat (`dfs.heartbeat.interval`).
+    /// How often DataNodes should send a heartbeat (`dfs.heartbeat.interval`).
     pub heartbeat_interval_ms: u64,
-    /// Without a heartbeat for this long a DataNode is stale: used last (`dfs.namenode.stale.datanode.interval`).
+    /// After this long without a heartbeat, a DataNode is marked stale and used only as a last
+    /// resort (`dfs.namenode.stale.datanode.interval`).
     pub stale_interval_ms: u64,
-    /// Without a heartbeat for this long a DataNode is dead: its replicas are dropped (HDFS: 2 x 5 min recheck + 10 x 3 s).
+    /// After this long without a heartbeat, a DataNode is marked dead and its replicas are dropped
+    /// (HDFS: 2 x 5 min recheck + 10 x 3 s).
     pub dead_interval_ms: u64,
-    /// How often replication work is handed out (`dfs.namenode.redundancy.interval.seconds`).
+    /// How often replication work is scheduled (`dfs.namenode.redundancy.interval.seconds`).
     pub replication_interval_ms: u64,
-    /// A copy not reported after this long is tried again (`dfs.namenode.reconstruction.pending.timeout-sec`).
+    /// A transfer is retried if the new replica is not reported within this time
+    /// (`dfs.namenode.reconstruction.pending.timeout-sec`).
     pub pending_timeout_ms: u64,
-    /// A deletion sent but not reported after this long is sent again: the DataNode may have lost it in a restart.
+    /// A deletion is resent if it is not confirmed within this time, since the DataNode may have
+    /// lost the command in a restart.
     pub deletion_timeout_ms: u64,
-    /// A block recovery not concluded after this long may be started again with another primary.
+    /// A block recovery that has not finished within this time can be restarted with a different
+    /// primary.
     pub recovery_timeout_ms: u64,
-    /// Blocks handed out for replication per live DataNode and interval (`...work.multiplier.per.iteration`).
+    /// The number of blocks scheduled for replication in each interval, per live DataNode
+    /// (`...work.multiplier.per.iteration`).
     pub replication_work_multiplier: u32,
-    /// A block of this length or longer counts as one whole transfer; a shorter one counts as its share, at least a
-    /// sixteenth. HDFS counts every block as one: copying a DataNode full of small files then takes hours at two blocks
-    /// per heartbeat, while the disks are idle.
+    /// A block at least this long counts as one full transfer. A shorter block counts
+    /// proportionally, but as no less than one sixteenth. HDFS counts every block as one transfer,
+    /// so at two blocks per heartbeat it takes hours to re-replicate a DataNode full of small files
+    /// while the disks sit idle.
     pub whole_copy_bytes: u64,
-    /// Transfers one DataNode may have under way (`dfs.namenode.replication.max-streams`).
+    /// Maximum number of concurrent transfers per DataNode
+    /// (`dfs.namenode.replication.max-streams`).
     pub max_transfers: u32,
-    /// The same for blocks of the highest priority (`...max-streams-hard-limit`).
+    /// The transfer limit for the highest-priority blocks (`...max-streams-hard-limit`).
     pub max_transfers_hard: u32,
-    /// Deletions per heartbeat (`dfs.block.invalidate.limit`).
+    /// Maximum number of deletions per heartbeat (`dfs.block.invalidate.limit`).
     pub invalidate_limit: usize,
-    /// Blocks looked at per step of the scan that fills the replication queues (HDFS: 10,000).
+    /// The number of blocks examined in each step of the scan that fills the replication queues
+    /// (HDFS: 10,000).
     pub scan_batch: usize,
-    /// Compare digest reports. When off, every one is answered by asking for a full report.
+    /// Whether to compare digest reports. If false, the NameNode responds to every digest report by
+    /// requesting a full report.
     pub digest_reports: bool,
-    /// Reports admitted at a time (`dfs.namenode.max.full.block.report.leases`).
+    /// Maximum number of concurrent block reports (`dfs.namenode.max.full.block.report.leases`).
     pub report_slots: usize,
-    /// A report slot not used for this long is given to another (`dfs.namenode.full.block.report.lease.length.ms`).
+    /// A report slot that goes unused for this long is reassigned
+    /// (`dfs.namenode.full.block.report.lease.length.ms`).
     pub report_slot_ms: u64,
-    /// Reports a standby queues for blocks whose edits it has not applied; past it the DataNode must register again.
+    /// Maximum number of replica reports that a standby queues for blocks whose edits it has not
+    /// applied. Beyond this limit, the DataNode must re-register.
     pub queued_reports_max: usize,
-    /// Deletions kept per DataNode; past it the rest is found again by a full report.
+    /// Maximum number of pending deletions per DataNode. Any more are rediscovered by a later full
+    /// report.
     pub deletions_max: usize,
-    /// After an operator gave up newer metadata (`-safemode forceExit`), their replicas are kept for this long.
+    /// How long to keep the replicas that belong to newer metadata after an operator discards that
+    /// metadata (`-safemode forceExit`).
     pub given_up_kept_ms: u64,
-    /// Share of complete blocks that must be reported before safe mode ends (`dfs.namenode.safemode.threshold-pct`).
+    /// The fraction of complete blocks that must be reported before leaving safe mode
+    /// (`dfs.namenode.safemode.threshold-pct`).
     pub safe_mode_threshold: f64,
-    /// Live DataNodes needed before safe mode ends (`dfs.namenode.safemode.min.datanodes`).
+    /// The number of live DataNodes required before leaving safe mode
+    /// (`dfs.namenode.safemode.min.datanodes`).
     pub safe_mode_min_datanodes: u64,
-    /// Wait after the threshold was reached (`dfs.namenode.safemode.extension`).
+    /// How long to stay in safe mode after the threshold is reached
+    /// (`dfs.namenode.safemode.extension`).
     pub safe_mode_extension_ms: u64,
-    /// A DataNode with more streams than this factor times the average takes no new blocks
-    /// (`dfs.namenode.redundancy.considerLoad.factor`).
+    /// A DataNode is not chosen for new blocks if its stream count exceeds the average by more than
+    /// this factor (`dfs.namenode.redundancy.considerLoad.factor`).
     pub load_factor: f64,
-    /// Free space a storage needs to take a new block, in units of the block size.
+    /// The free space that a storage needs to accept a new block, as a multiple of the block size.
     pub min_free_blocks: u64,
 }
 

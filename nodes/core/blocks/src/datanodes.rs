@@ -1,4 +1,5 @@
-//! The life of a DataNode as its NameNode sees it: heartbeats, storages, staleness, death. It begins in `registration.rs`.
+//! The NameNode's view of a DataNode's lifecycle: heartbeats, storages, staleness and death. The
+//! first step, registration, is in `registration.rs`.
 
 use crate::decommission::AdminState;
 use crate::departures::Gone;
@@ -14,19 +15,21 @@ use hadal_proto::datanode::{Action, Command, Heartbeat, Request, Response, Stora
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, DatanodeUuid, Planted, Tick, TxId, mix, partition_of};
 
-/// Storages one DataNode may have.
+/// Maximum number of storages per DataNode.
 pub(crate) const NODE_STORAGES_MAX: usize = 1_024;
-/// Replicas that one DataNode is told to check at a time.
+/// Maximum number of suspect replicas that a DataNode is told to verify at a time.
 const SUSPECTS_MAX: usize = 1_024;
 
 impl BlockManager {
-    /// Answers all calls of DatanodeProtocol but those that make edits: the namesystem
-    /// answers them (here they are `Unsupported`). `from` is the name in the caller's certificate, `origin` the address from which it
-    /// calls. A command leaves only when the edit that caused it is at or below `committed`.
+    /// Handles a DatanodeProtocol call. Calls that create edits belong to the namesystem and return
+    /// `Unsupported` here. `from` is the name in the caller's certificate, and `origin` is the
+    /// caller's address. A command is sent only if the edit that caused it is at or below
+    /// `committed`.
     ///
-    /// Faults: `UnregisteredNode` (register first), `IdentityMismatch`, `Forbidden` (another
-    /// DataNode's name), `Busy` with milliseconds (no report slot), `Retry` (make the report again), `BadRequest`,
-    /// `Standby` (corrupt replicas are reported to the active NameNode only).
+    /// The possible faults are `UnregisteredNode` (register first), `IdentityMismatch`, `Forbidden`
+    /// (the caller used another DataNode's name), `Busy` with a delay in milliseconds (no report
+    /// slot), `Retry` (redo the report), `BadRequest` and `Standby` (only the active NameNode
+    /// accepts corrupt replica reports).
     pub fn handle_request(
         &mut self,
         now: Tick,
@@ -86,8 +89,8 @@ impl BlockManager {
                 target,
             } => {
                 let source = self.caller(from, uuid)?;
-                // A target that is unknown by now cannot be chosen again. The source stands in for it: it has the
-                // block, so it is never a target.
+                // A target that is no longer known cannot be chosen again anyway. Record the source
+                // instead, which is harmless because it has the block and is never a target.
                 let blamed = self.nodes.find(target).unwrap_or(source);
                 let target = (target != DatanodeUuid::default()).then_some(blamed);
                 self.with(block.id, |partition, view, out| {
@@ -104,9 +107,10 @@ impl BlockManager {
         }
     }
 
-    /// Somebody else than their DataNodes calls these replicas corrupt. That may be wrong, or a lie to have good replicas deleted.
-    /// So each DataNode gets the order to check its own, and reports those that are corrupt. Unknown blocks, DataNodes and
-    /// replicas are ignored.
+    /// Handles corruption reports that come from anyone other than the DataNode holding the
+    /// replica. Such a report may be mistaken, or forged to get good replicas deleted, so each
+    /// DataNode is told to verify its own replica and report it if it is corrupt. Unknown blocks,
+    /// DataNodes and replicas are ignored.
     pub fn suspect_blocks(&mut self, now: Tick, blocks: &[BadReplica]) {
         self.advance(now);
         for bad in blocks {
@@ -128,8 +132,9 @@ impl BlockManager {
         }
     }
 
-    /// Takes replicas that their DataNodes found corrupt out of the good ones. Readers do not get them any more, and they are
-    /// deleted once enough good ones exist. Unknown blocks, DataNodes and replicas are ignored.
+    /// Marks replicas as corrupt after their own DataNodes have reported them. They are no longer
+    /// returned to readers, and they are deleted once there are enough good replicas. Unknown
+    /// blocks, DataNodes and replicas are ignored.
     pub fn report_bad_blocks(&mut self, now: Tick, blocks: &[BadReplica]) {
         self.advance(now);
         for bad in blocks {
@@ -164,7 +169,8 @@ impl BlockManager {
         reports.try_for_each(|report| self.note_storage(node, report))
     }
 
-    /// Takes the numbers of one storage from a heartbeat or registration. The replicas of a failed storage are removed.
+    /// Updates a storage's statistics from a heartbeat or registration. If the storage has failed,
+    /// its replicas are removed.
     fn note_storage(&mut self, node: u32, report: &StorageReport) -> Result<(), Fault> {
         if self.nodes.find_storage(node, report.storage).is_none() {
             let name = &self.nodes.node(node).name;
@@ -190,7 +196,8 @@ impl BlockManager {
         Ok(())
     }
 
-    /// The index of a storage an incremental or full report names, added when new.
+    /// Returns the index of a storage named in an incremental or full report, adding the storage if
+    /// it is new.
     pub(crate) fn storage_for(
         &mut self,
         node: u32,
@@ -220,7 +227,8 @@ impl BlockManager {
         entry.content_stale = true;
     }
 
-    /// Marks a DataNode in maintenance as dead. Its replicas stay in the map, since it is expected back with them.
+    /// Marks a DataNode in maintenance as dead. Its replicas stay in the map because the node is
+    /// expected to return with them.
     fn keep_dead_node(&mut self, node: u32) {
         for storage in self.mark_dead(node) {
             self.admission.release(storage);
@@ -237,7 +245,7 @@ impl BlockManager {
         }
     }
 
-    /// Takes a DataNode off the list of live ones, and returns its storages.
+    /// Removes a DataNode from the live list and returns its storages.
     pub(crate) fn mark_dead(&mut self, node: u32) -> Vec<u32> {
         let entry = self.nodes.node_mut(node);
         entry.alive = false;
@@ -251,7 +259,8 @@ impl BlockManager {
         storages
     }
 
-    /// Index of the calling DataNode, if it is registered, alive, and the one its certificate names.
+    /// Returns the index of the calling DataNode, after checking that it is registered, is alive
+    /// and matches the name in its certificate.
     pub(crate) fn caller(&self, from: &str, uuid: DatanodeUuid) -> Result<u32, Fault> {
         let node = self
             .nodes
@@ -296,7 +305,8 @@ impl BlockManager {
                 node
             }
             Err(fault) if fault.class == FaultClass::Forbidden => return Err(fault),
-            // Never registered here, declared dead, its reports were dropped, or it must bring back replicas.
+            // The DataNode never registered here, was declared dead, had its reports dropped, or
+            // must restore replicas.
             _ => {
                 return Ok(Response::Heartbeat {
                     claim,
@@ -335,7 +345,8 @@ impl BlockManager {
         })
     }
 
-    /// The commands for a DataNode; none unless this NameNode is active and out of safe mode.
+    /// Returns the commands for a DataNode. There are none unless this NameNode is active and out
+    /// of safe mode.
     fn commands(
         &mut self,
         node: u32,
@@ -358,8 +369,9 @@ impl BlockManager {
         let upgrade = self.upgrades.upgrade_at(committed);
         let (config, partitions) = (&self.config, &self.partitions);
         let entry = &mut self.nodes.nodes[node as usize];
-        // A report made before the DataNode acknowledged this epoch would not end content-stale: until then it may
-        // execute deletions of the former active.
+        // A report generated before the DataNode acknowledges this epoch would not clear
+        // `content_stale`, because until then the DataNode may still execute deletions from the
+        // previous active.
         if wants_report && !entry.report_asked && entry.acknowledged == epoch {
             entry.report_asked = true;
             entry.outbox.push(cause, Action::ReportNow);
@@ -371,7 +383,8 @@ impl BlockManager {
                 config.deletion_timeout_ms,
                 config.invalidate_limit,
             );
-            // The block still exists, and other replicas of the same version stay.
+            // A replica is spare if its block still exists and other replicas with the same
+            // generation stamp remain.
             let is_spare = |block: &Block| {
                 let entry = partitions[partition_of(block.id)].table.get(mix(block.id));
                 entry.is_some_and(|entry| entry.stamp() == block.generation_stamp.0)
@@ -397,7 +410,8 @@ impl BlockManager {
                 continue;
             };
             let (slots, length) = (self.config.report_slots, self.config.report_slot_ms);
-            // A DataNode that asks for a slot is not sending: a report it had begun was broken off.
+            // A DataNode that requests a slot is not sending a report, so any report it had started
+            // was aborted.
             let entry = self.nodes.storage_mut(storage);
             entry.session = None;
             entry.digest = None;
@@ -410,7 +424,7 @@ impl BlockManager {
         None
     }
 
-    /// Marks silent DataNodes stale, then dead.
+    /// Marks DataNodes that have stopped sending heartbeats as stale, and later as dead.
     pub(crate) fn check_heartbeats(&mut self) {
         for node in self.nodes.alive.clone() {
             let silent_ms = self.now.ms_since(self.nodes.node(node).last_heartbeat);
@@ -422,7 +436,7 @@ impl BlockManager {
                     self.begin_departure(node, Gone::Datanode);
                     continue;
                 }
-                // In maintenance: it is expected back with its replicas.
+                // The node is in maintenance, so it is expected to return with its replicas.
                 self.keep_dead_node(node);
                 let entry = self.nodes.node(node);
                 let event = BlockEvent::Dead {

@@ -1,12 +1,14 @@
 //! Include and exclude lists, decommissioning and maintenance (HDFS's `DatanodeAdminManager`).
 //!
-//! A DataNode that is being *decommissioned* takes no new replicas. Its replicas can be read and copied, but do not count
-//! towards a block's replication any more. It is decommissioned when one complete pass over its blocks finds that each has
-//! all its replicas on other DataNodes (an open block: minimal replication).
+//! A DataNode that is being *decommissioned* receives no new replicas. Its replicas can still be
+//! read and copied, but they no longer count toward a block's replication. Decommissioning finishes
+//! when a complete pass over the node's blocks finds that each one is fully replicated on other
+//! DataNodes. Open blocks need only minimum replication.
 //!
-//! A DataNode that *enters maintenance* takes no new replicas either. It is in maintenance when each of its blocks has
-//! `maintenance_min_replication` replicas on DataNodes that stay. Then it may be stopped until its maintenance ends: its
-//! replicas count as present, dead or alive, so nothing else is copied.
+//! A DataNode that is *entering maintenance* does not receive new replicas either. It is in
+//! maintenance once each of its blocks has `maintenance_min_replication` replicas on in-service
+//! DataNodes. The node can then be stopped until its maintenance ends. Its replicas count as
+//! present whether the node is dead or alive, so no further copies are made.
 
 use crate::departures::Gone;
 use crate::entry::Entry;
@@ -21,33 +23,35 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use hadal_types::{BlockId, BlockState, DatanodeUuid, Tick, mix, partition_of};
 
-/// The operator's lists of DataNodes (`dfs.hosts`, `dfs.hosts.exclude`): node ids, addresses, or `address:port`.
+/// The operator's DataNode lists (`dfs.hosts`, `dfs.hosts.exclude`). Each entry is a node ID, an
+/// address, or `address:port`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct HostLists {
-    /// Who may register; everybody when empty.
+    /// DataNodes that are allowed to register. If empty, all are allowed.
     pub include: BTreeSet<String>,
-    /// Who is being decommissioned.
+    /// DataNodes to decommission.
     pub exclude: BTreeSet<String>,
-    /// Who is in maintenance, and for how many milliseconds from [`BlockManager::set_hosts`] on; `None`: until taken off the
-    /// list. `exclude` has precedence.
+    /// DataNodes in maintenance, each with a duration in milliseconds measured from the call to
+    /// [`BlockManager::set_hosts`]. `None` means until the node is removed from the list. `exclude`
+    /// takes precedence.
     pub maintenance: BTreeMap<String, Option<u64>>,
 }
 
-/// Most examples kept of the blocks that keep a DataNode from leaving.
+/// Maximum number of example blocks recorded for a DataNode that cannot leave service yet.
 const HELD_MAX: usize = 5;
 
-/// A block that keeps a DataNode from being decommissioned or in maintenance.
+/// A block that prevents a DataNode from finishing decommissioning or entering maintenance.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HeldBlock {
-    /// The block, as the map knows it.
+    /// The block as recorded in the block map.
     pub stored: StoredBlock,
-    /// Replicas on DataNodes that stay.
+    /// The number of replicas on in-service DataNodes.
     pub staying: usize,
-    /// How many are needed there.
+    /// The number of replicas required on in-service DataNodes.
     pub needed: usize,
 }
 
-/// What the operator's lists ask of a DataNode.
+/// The state that the operator's lists request for a DataNode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum WantedState {
     InService,
@@ -56,12 +60,13 @@ pub(crate) enum WantedState {
 }
 
 impl HostLists {
-    /// What the lists may call a DataNode: its name, its host, its address.
+    /// Returns the entries that can refer to a DataNode in the lists: its name, its IP address, and
+    /// its address with the port.
     fn ways(name: &str, address: SocketAddr) -> [String; 3] {
         [name.into(), address.ip().to_string(), address.to_string()]
     }
 
-    /// Whether a DataNode may be part of the cluster.
+    /// Returns whether a DataNode is allowed to be part of the cluster.
     pub(crate) fn admits(&self, name: &str, address: SocketAddr) -> bool {
         let mut ways = Self::ways(name, address).into_iter();
         self.include.is_empty() || ways.any(|way| self.include.contains(&way))
@@ -86,13 +91,14 @@ impl HostLists {
 pub(crate) enum AdminState {
     #[default]
     Normal,
-    /// A pass over its blocks has come to the key `next`. `clean`: it found no block that still needs copies.
+    /// The pass over the node's blocks has reached key `next`. `clean` is true if it has not found
+    /// any block that needs more replicas.
     Decommissioning {
         next: u64,
         clean: bool,
     },
     Decommissioned,
-    /// As above. At `until` it is back in service.
+    /// Like `Decommissioning`, except that the node returns to service at `until`.
     EnteringMaintenance {
         next: u64,
         clean: bool,
@@ -103,26 +109,26 @@ pub(crate) enum AdminState {
     },
 }
 
-/// How the replicas of a DataNode count.
+/// How a DataNode's replicas count toward replication.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Standing {
-    /// Towards the replication of their blocks.
+    /// The replicas count normally.
     Staying,
-    /// Not at all: the DataNode leaves for good.
+    /// The replicas do not count, because the DataNode is leaving permanently.
     Leaving,
-    /// As replicas that come back: the DataNode is in maintenance.
+    /// The replicas are expected to return, because the DataNode is in maintenance.
     Maintained,
 }
 
-/// The replicas of a DataNode are counted anew, in the order of their keys.
+/// The progress of recounting a DataNode's replicas, in key order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Recount {
-    /// From this key on they still count as before.
+    /// Replicas at or above this key are still counted the old way.
     pub(crate) next: u64,
     pub(crate) before: Standing,
 }
 
-/// What is left to check in this round of the blocks of a DataNode that is leaving.
+/// The blocks left to check in this round for a DataNode that is leaving service.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Check {
     node: u32,
@@ -138,22 +144,22 @@ impl AdminState {
         }
     }
 
-    /// In maintenance, or about to be.
+    /// Returns whether the node is in or entering maintenance.
     pub(crate) fn is_maintained(self) -> bool {
         self.standing() == Standing::Maintained
     }
 
-    /// The next state on the way to what the lists ask; `None`: nothing changes.
+    /// Returns the next state on the way to `wanted`, or `None` if nothing changes.
     fn towards(self, wanted: WantedState, alive: bool) -> Option<Self> {
         match (wanted, self) {
             (WantedState::InService, Self::Normal)
             | (WantedState::Decommission, Self::Decommissioning { .. } | Self::Decommissioned) => {
                 None
             }
-            // It was stopped for good. Should it come back, it registers.
+            // The node was shut down permanently. If it does come back, it will register again.
             (WantedState::InService, Self::Decommissioned) if !alive => None,
             (WantedState::InService, _) => Some(Self::Normal),
-            // As in HDFS. By this the operator gives it up.
+            // As in HDFS, excluding a dead node is how the operator writes it off.
             (WantedState::Decommission, _) if !alive => Some(Self::Decommissioned),
             (WantedState::Decommission, _) => Some(Self::TO_DECOMMISSION),
             // A dead DataNode has no replicas to wait for.
@@ -174,13 +180,13 @@ impl AdminState {
         }
     }
 
-    /// The first step of a decommission.
+    /// The initial decommissioning state.
     pub(crate) const TO_DECOMMISSION: Self = Self::Decommissioning {
         next: 0,
         clean: true,
     };
 
-    /// When maintenance is over.
+    /// Returns when maintenance ends.
     fn until(self) -> Option<Tick> {
         match self {
             Self::EnteringMaintenance { until, .. } | Self::InMaintenance { until } => Some(until),
@@ -190,7 +196,8 @@ impl AdminState {
 }
 
 impl Partition {
-    /// Number of replicas that count towards a block's replication: good ones on DataNodes that are not leaving.
+    /// Returns the number of replicas that count toward a block's replication, which are the good
+    /// replicas on in-service DataNodes.
     pub(crate) fn staying(&self, entry: &Entry, view: &View<'_>) -> usize {
         if view.nodes.leaving == 0 {
             self.live(entry)
@@ -199,7 +206,7 @@ impl Partition {
         }
     }
 
-    /// The storages of the replicas that [`Self::staying`] counts.
+    /// Returns the storages of the replicas that [`Self::staying`] counts.
     pub(crate) fn staying_replicas(&self, key: u64, view: &View<'_>) -> Vec<u32> {
         let mut replicas = self.live_replicas(key);
         if view.nodes.leaving > 0 {
@@ -209,8 +216,9 @@ impl Partition {
         replicas
     }
 
-    /// How many replicas a block needs on DataNodes that stay: its replication less the replicas in maintenance, since those
-    /// come back, but at least `maintenance_min_replication` (HDFS: `getExpectedLiveRedundancyNum`).
+    /// Returns how many replicas a block needs on in-service DataNodes. This is its replication
+    /// factor minus the replicas in maintenance, which will return, but no less than
+    /// `maintenance_min_replication` (HDFS: `getExpectedLiveRedundancyNum`).
     pub(crate) fn wanted(&self, entry: &Entry, view: &View<'_>) -> usize {
         let wanted = usize::from(entry.replication);
         if view.nodes.maintained == 0 {
@@ -226,7 +234,8 @@ impl Partition {
         wanted.saturating_sub(maintained).max(least)
     }
 
-    /// The replicas that count for the rack rule: good ones, except those on DataNodes that leave for good.
+    /// Returns the replicas that count for the rack rule, which are all good replicas except those
+    /// on decommissioning or decommissioned DataNodes.
     pub(crate) fn spread(&self, key: u64, view: &View<'_>) -> Vec<u32> {
         let mut replicas = self.live_replicas(key);
         if view.nodes.leaving > 0 {
@@ -236,7 +245,8 @@ impl Partition {
         replicas
     }
 
-    /// If a block has too few replicas on DataNodes that stay: how many it has there, and how many it needs.
+    /// If a block has too few replicas on in-service DataNodes, returns how many it has and how
+    /// many it needs.
     fn lacks(&self, key: u64, maintenance: bool, view: &View<'_>) -> Option<(usize, usize)> {
         let entry = self.table.get(key)?;
         let min = usize::from(view.config.min_replication);
@@ -265,7 +275,7 @@ impl Partition {
         (staying < needed).then_some((staying, needed))
     }
 
-    /// What these blocks add to the counters together.
+    /// Returns the combined contribution of these blocks to the counters.
     fn counters_of_all(&self, keys: &[u64], view: &View<'_>) -> Counters {
         let mut sum = Counters::default();
         for key in keys {
@@ -276,8 +286,9 @@ impl Partition {
 }
 
 impl BlockManager {
-    /// Takes the operator's lists. DataNodes that are not included any more are dropped and may not register, listed ones are
-    /// decommissioned or put into maintenance, and those taken off the lists are back in service.
+    /// Applies the operator's host lists. DataNodes that are no longer included are dropped and
+    /// cannot register. DataNodes on the exclude or maintenance list start the corresponding
+    /// transition, and those removed from either list return to service.
     pub fn set_hosts(&mut self, now: Tick, hosts: HostLists) {
         self.advance(now);
         self.hosts = hosts;
@@ -309,11 +320,11 @@ impl BlockManager {
         self.set_admin_state(node, if over { WantedState::InService } else { wanted });
     }
 
-    /// Moves a DataNode towards what was asked. Its blocks are counted anew in steps.
+    /// Moves a DataNode toward the requested state. Its blocks are then recounted incrementally.
     fn set_admin_state(&mut self, node: u32, wanted: WantedState) {
         let entry = self.nodes.node_mut(node);
         if entry.recount.is_some() {
-            // `end_recount` looks at the lists again.
+            // The lists are applied again when the recount finishes.
             return;
         }
         let (before, alive) = (entry.admin_state, entry.alive);
@@ -335,13 +346,13 @@ impl BlockManager {
         if admin_state == AdminState::Decommissioned {
             self.event(BlockEvent::Decommissioned { datanode, name });
         }
-        // Its replicas were kept because it was expected back.
+        // The node's replicas were kept only because it was expected to return.
         if !alive && matches!(before, AdminState::InMaintenance { .. }) {
             self.begin_departure(node, Gone::Datanode);
         }
     }
 
-    /// Counts the next blocks anew of DataNodes whose state changed.
+    /// Recounts the next batch of blocks on DataNodes whose state has changed.
     pub(crate) fn continue_recounts(&mut self, budget: &mut Budget) {
         while !budget.is_spent()
             && let Some(node) = self.recounts.front().copied()
@@ -351,7 +362,7 @@ impl BlockManager {
                 self.recounts.pop_front();
                 self.nodes.index();
                 if self.nodes.is_known(node) {
-                    // The lists may have changed meanwhile.
+                    // The lists may have changed during the recount.
                     self.apply_exclusion(node);
                 }
             }
@@ -383,7 +394,7 @@ impl BlockManager {
         });
     }
 
-    /// Returns DataNodes to service whose maintenance has ended.
+    /// Puts DataNodes back in service when their maintenance ends.
     pub(crate) fn end_maintenance(&mut self) {
         if self.nodes.maintained == 0 {
             return;
@@ -396,7 +407,8 @@ impl BlockManager {
         }
     }
 
-    /// Examples of blocks that keep a DataNode from leaving, as of the last check.
+    /// Returns examples of blocks that prevent a DataNode from leaving service, as of the last
+    /// check.
     #[must_use]
     pub fn held_up(&self, datanode: DatanodeUuid) -> Vec<HeldBlock> {
         let node = self.nodes.find(datanode).map(|node| self.nodes.node(node));
@@ -411,7 +423,8 @@ impl BlockManager {
         .collect()
     }
 
-    /// Whether a block keeps a DataNode from being decommissioned: it has a replica there, and too few on others.
+    /// Returns whether a block is holding up a decommission, meaning that it has a replica on a
+    /// decommissioning DataNode and too few replicas elsewhere.
     #[must_use]
     pub fn holds_decommission_up(&self, block: BlockId) -> bool {
         if self.nodes.leaving == 0 {
@@ -432,7 +445,8 @@ impl BlockManager {
         }) && partition.lacks(key, false, &view).is_some()
     }
 
-    /// Begins a round of checks: up to `scan_batch` blocks of each DataNode that is leaving.
+    /// Starts a round of checks that covers up to `scan_batch` blocks on each DataNode that is
+    /// leaving service.
     pub(crate) fn begin_checks(&mut self) {
         if self.nodes.leaving == 0 || !self.checks.is_empty() {
             return;
@@ -455,7 +469,8 @@ impl BlockManager {
         }
     }
 
-    /// Checks some blocks of a DataNode that is leaving, and returns what is left to do in this round.
+    /// Checks a batch of blocks on a DataNode that is leaving service, and returns the work left in
+    /// this round.
     fn check_some(&mut self, check: Check, budget: &mut Budget) -> Option<Check> {
         let entry = self.nodes.node(check.node);
         let (AdminState::Decommissioning { next: from, clean }
@@ -467,7 +482,7 @@ impl BlockManager {
         };
         let until = entry.admin_state.until();
         let storages = entry.storages.clone();
-        // Before it has reported, its blocks are not known, and it would seem to have none.
+        // Until the node has reported, its blocks are unknown and it would appear to have none.
         let has_reported = storages.iter().all(|storage| {
             let storage = self.nodes.storage(*storage);
             storage.reported || storage.gone
@@ -488,7 +503,8 @@ impl BlockManager {
         let entry = self.nodes.node_mut(check.node);
         entry.held = held;
         let ready = clean && !is_held && next.is_none();
-        // A block that lacks replicas is looked at again in the next round. After the last one another pass begins.
+        // An under-replicated block is checked again in the next round. After the last block, a new
+        // pass starts.
         let (next, clean) = match next {
             _ if is_held => (from, false),
             Some(next) => (next, clean),

@@ -1,4 +1,4 @@
-//! Removes the replicas of DataNodes and storages that are gone, in steps ([`crate::steps`]).
+//! Incrementally removes the replicas of lost DataNodes and storages (see [`crate::steps`]).
 
 use crate::partition::Partition;
 use crate::steps::{Budget, partition_at};
@@ -6,14 +6,14 @@ use crate::view::{Effect, View};
 use crate::{BlockEvent, BlockManager};
 use alloc::vec::Vec;
 
-/// What is gone.
+/// What was lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Gone {
-    /// A DataNode: it died, or may not be part of the cluster any more.
+    /// A DataNode that died or is no longer allowed in the cluster.
     Datanode,
-    /// A DataNode, because its name or identity is another one's now.
+    /// A DataNode whose name or identity was taken over by another node.
     Replaced,
-    /// Storages of a DataNode.
+    /// Some of a DataNode's storages.
     Storages,
 }
 
@@ -23,14 +23,14 @@ pub(crate) struct Departure {
     node: u32,
     gone: Gone,
     storages: Vec<u32>,
-    /// Blocks below this key are done.
+    /// Blocks below this key have been processed.
     next: u64,
-    /// Replicas removed so far.
+    /// The number of replicas removed so far.
     replicas: u64,
 }
 
 impl Partition {
-    /// Removes the good replicas of a block in these storages.
+    /// Removes a block's good replicas from the given storages.
     fn lose(&mut self, key: u64, storages: &[u32], view: &View<'_>, out: &mut Vec<Effect>) {
         for storage in self.table.replicas(key) {
             if storages.contains(&storage) {
@@ -41,8 +41,8 @@ impl Partition {
 }
 
 impl BlockManager {
-    /// Marks a DataNode as dead. Each of its replicas still counts until [`Self::continue_departures`] has removed it, but
-    /// no reader is sent there.
+    /// Marks a DataNode as dead. Each of its replicas still counts until
+    /// [`Self::continue_departures`] removes it, but readers are no longer sent to the node.
     pub(crate) fn begin_departure(&mut self, node: u32, gone: Gone) {
         let storages = self.mark_dead(node);
         let departs = |it: &Departure| it.node == node && it.gone != Gone::Storages;
@@ -61,7 +61,7 @@ impl BlockManager {
         });
     }
 
-    /// A storage failed or is not in use any more: the same for its replicas.
+    /// Starts removing the replicas of a storage that has failed or is no longer in use.
     pub(crate) fn remove_storage(&mut self, storage: u32) {
         self.mark_storage_gone(storage);
         let node = self.nodes.node_of(storage);
@@ -81,13 +81,14 @@ impl BlockManager {
         });
     }
 
-    /// Whether replicas of a storage are still being removed. Until that is over, nothing new is taken from it.
+    /// Returns whether a storage's replicas are still being removed. No new replicas are accepted
+    /// from the storage until removal finishes.
     pub(crate) fn is_departing(&self, storage: u32) -> bool {
         let mut departures = self.departures.iter();
         departures.any(|it| it.storages.contains(&storage))
     }
 
-    /// Removes the next replicas.
+    /// Removes the next batch of replicas.
     pub(crate) fn continue_departures(&mut self, budget: &mut Budget) {
         while !budget.is_spent()
             && let Some(mut departure) = self.departures.pop_front()
@@ -102,7 +103,7 @@ impl BlockManager {
         }
     }
 
-    /// Removes replicas in one partition, and returns the key at which to go on.
+    /// Removes replicas from one partition and returns the key at which to resume.
     fn remove_some(&mut self, departure: &mut Departure, budget: &mut Budget) -> Option<u64> {
         let at = partition_at(departure.next);
         let storages = &departure.storages;
@@ -133,7 +134,7 @@ impl BlockManager {
             return;
         }
         let entry = self.nodes.node_mut(departure.node);
-        // It may be back already, with other storages.
+        // The node may already have returned with different storages.
         entry.has_replicas = entry.alive;
         let event = BlockEvent::Dead {
             datanode: entry.uuid,

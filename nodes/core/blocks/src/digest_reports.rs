@@ -1,6 +1,7 @@
-//! Digest reports: a cheap substitute for full reports. A DataNode sends the root of its digest tree over a storage. If that
-//! differs from the digest kept here, the NameNode asks for the inner nodes, for their leaves, and at last for the replicas
-//! in the leaves that differ. Those are merged like a full report, so the outcome is the same.
+//! Digest reports, a cheap substitute for full reports. A DataNode sends the root of its digest
+//! tree for a storage. If the root differs from the NameNode's own digest, the NameNode requests
+//! the inner nodes, then their leaves, and finally the replicas in the leaves that differ. Those
+//! replicas are merged just like a full report, so the outcome is the same.
 
 use crate::BlockManager;
 use crate::merge::{Reported, entries_below};
@@ -20,12 +21,13 @@ use hadal_types::{
     StorageUuid, TxId, digest_leaf, digest_leaf_keys, mix, partition_of, unmix,
 };
 
-/// Most leaves that are asked for; beyond that a full report is cheaper.
+/// Maximum number of leaves to request. Beyond this, a full report is cheaper.
 const LEAVES_MAX: usize = DIGEST_LEAVES / 2;
 
 impl BlockManager {
-    /// Takes one round. Digests are compared only if exactly the incremental reports they include are applied here. Else, and
-    /// when a round is missing, the DataNode gets an error and starts over.
+    /// Handles one round of a digest report. Digests are compared only if this NameNode has applied
+    /// exactly the incremental reports that they include. If it has not, or if a round is missing,
+    /// the DataNode gets an error and starts over.
     pub(crate) fn digest_report(
         &mut self,
         from: &str,
@@ -103,7 +105,7 @@ impl BlockManager {
         Ok(ask)
     }
 
-    /// The report that a round belongs to. The first round begins a new one.
+    /// Returns the session that a round belongs to. The first round starts a new session.
     fn digest_session(
         &mut self,
         storage: u32,
@@ -130,8 +132,8 @@ impl BlockManager {
         }
     }
 
-    /// Compares a round with the block map, and merges the replicas that it lists. Returns what to ask for next; `None` if
-    /// everything agrees now.
+    /// Compares a round with the block map and merges any replicas that it lists. Returns what to
+    /// request next, or `None` if everything now matches.
     fn compare_round(
         &mut self,
         node: u32,
@@ -198,8 +200,8 @@ impl BlockManager {
         })
     }
 
-    /// Forgets corrupt replicas and pending deletions that a full report would have shown to be gone. `merge` has done this
-    /// in the leaves that differed, so this looks at the others.
+    /// Drops the corrupt replicas and pending deletions that a full report would have shown to be
+    /// gone. `merge` has already done this for the leaves that differed, so this handles the rest.
     fn forget_unlisted(&mut self, storage: u32, session: &DigestSession, newer: &[u64]) {
         let agreed = |key: u64| {
             !session.merged.contains(&(digest_leaf(key) as u16))
@@ -243,7 +245,7 @@ impl BlockManager {
         }
     }
 
-    /// Merges the replicas of whole leaves.
+    /// Merges the replicas listed for the given leaves.
     fn take_leaves(
         &mut self,
         storage: u32,
@@ -254,7 +256,7 @@ impl BlockManager {
     ) -> Result<(), Fault> {
         let node = self.nodes.node_of(storage);
         for leaf in leaves {
-            // Not asked for, or received before.
+            // Skip leaves that were not requested or have already been received.
             if !session.awaited.remove(leaf) {
                 continue;
             }
@@ -278,7 +280,7 @@ impl BlockManager {
                 });
             match merged {
                 Ok(tally) => {
-                    // The number of replicas came with the root.
+                    // The replica count was already sent with the root.
                     session.tally.add(MergeTally {
                         replicas: 0,
                         ..tally
@@ -302,8 +304,9 @@ impl BlockManager {
         Ok(())
     }
 
-    /// The digests of what this NameNode believes a storage to hold, leaf by leaf: those of the partitions, and of replicas
-    /// without a block whose deletion is not reported yet.
+    /// Returns the per-leaf digests of what this NameNode believes a storage holds. They combine
+    /// the partitions' digests with any orphaned replicas whose deletion has not been confirmed
+    /// yet.
     pub(crate) fn leaves_of(&self, storage: u32) -> Box<[Digest]> {
         let mut leaves: Vec<Digest> = Vec::with_capacity(DIGEST_LEAVES);
         for partition in &self.partitions {
@@ -318,14 +321,16 @@ impl BlockManager {
         leaves.into()
     }
 
-    /// The digest of what a storage is believed to hold; `None` for an unknown storage. For diagnosis and tests.
+    /// Returns the digest of what a storage is believed to hold, or `None` if the storage is
+    /// unknown. Intended for diagnostics and tests.
     #[must_use]
     pub fn storage_digest(&self, datanode: DatanodeUuid, storage: StorageUuid) -> Option<Digest> {
         let storage = self.nodes.storage_of(datanode, storage)?;
         Some(self.leaves_of(storage).iter().copied().sum())
     }
 
-    /// Everything known of one block's replicas, one line each. For diagnosis and tests.
+    /// Describes everything known about a block's replicas, one per line. Intended for diagnostics
+    /// and tests.
     #[must_use]
     pub fn replica_lines(&self, block: BlockId) -> Vec<String> {
         let (partition, key) = (&self.partitions[partition_of(block)], mix(block));
@@ -352,7 +357,8 @@ impl BlockManager {
         lines
     }
 
-    /// Whether the digests agree with the map. A pass over everything, for tests.
+    /// Returns whether the digests match the block map. This scans the whole map and is intended
+    /// for tests.
     #[must_use]
     pub fn digests_hold(&self) -> bool {
         self.partitions.len() == PARTITION_COUNT
@@ -363,7 +369,7 @@ impl BlockManager {
     }
 }
 
-/// Refuses a malformed round before anything is done with it.
+/// Rejects a malformed round before it is processed.
 fn check(round: &DigestRound) -> Result<(), Fault> {
     let is_ascending = |list: &[u16], below: usize| {
         list.windows(2).all(|pair| pair[0] < pair[1])

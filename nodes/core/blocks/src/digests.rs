@@ -1,11 +1,14 @@
-//! Digests of what storages are believed to hold, updated with every change of the block map.
+//! Digests of what each storage is believed to hold, updated on every change to the block map.
 //!
-//! A storage is *believed* to hold those FINALIZED replicas that a full report of it would list: good ones, corrupt ones,
-//! those of open blocks, and those in reports that wait for edits (the last report of a block counts). If these contradict
-//! each other, the good replica counts. So equal digests mean that a full report would change nothing.
+//! A storage is *believed* to hold the FINALIZED replicas that its full report would list. These
+//! are good replicas, corrupt replicas, replicas of open blocks, and replicas in reports that are
+//! waiting for edits (where the latest report for each block wins). If these sources conflict, the
+//! good replica takes precedence. Equal digests therefore mean that a full report would change
+//! nothing.
 //!
-//! Replicas without a block are not part of it: a report of one must show up as a difference, or it would never be deleted.
-//! Those whose deletion was ordered are added when digests are compared.
+//! Orphaned replicas, which belong to no block, are not included. They must show up as a
+//! difference, or they would never be deleted. Orphans that are already scheduled for deletion are
+//! added when the digests are compared.
 
 use crate::partition::Partition;
 use alloc::boxed::Box;
@@ -15,20 +18,21 @@ use hadal_types::{
 };
 use smallvec::SmallVec;
 
-/// Leaves of a storage's tree in one partition.
+/// The number of leaves of a storage's digest tree that fall in each partition.
 pub(crate) const PARTITION_LEAVES: usize = DIGEST_LEAVES / PARTITION_COUNT;
 
-/// Digests of the leaves of one partition, in order.
+/// The leaf digests for one partition, in order.
 pub(crate) type Leaves = [Digest; PARTITION_LEAVES];
 
-/// Where FINALIZED replicas of one block are believed to be; a storage is listed once.
+/// The storages believed to hold a FINALIZED replica of one block. Each storage appears at most
+/// once.
 type Believed = SmallVec<[(u32, Block); 4]>;
 
-/// The leaves of one partition, per storage.
+/// One partition's leaf digests for each storage.
 #[derive(Debug)]
 pub(crate) struct PartitionDigests {
     key: DigestKey,
-    /// By storage index; 256 bytes for a storage with replicas here.
+    /// Indexed by storage. Each storage with replicas in this partition takes 256 bytes.
     leaves: Vec<Option<Box<Leaves>>>,
 }
 
@@ -40,7 +44,7 @@ impl PartitionDigests {
         }
     }
 
-    /// The leaves of a storage, in order.
+    /// Returns a storage's leaves, in order.
     pub(crate) fn of(&self, storage: u32) -> Leaves {
         let leaves = self.leaves.get(storage as usize).and_then(Option::as_ref);
         leaves.map_or([Digest::default(); PARTITION_LEAVES], |leaves| **leaves)
@@ -75,14 +79,14 @@ impl PartitionDigests {
         self.leaf_mut(storage, key).subtract(digest);
     }
 
-    /// Bytes it takes.
+    /// Returns the allocated size in bytes.
     pub(crate) fn allocated(&self) -> usize {
         let slot = size_of::<Option<Box<Leaves>>>();
         let used = self.leaves.iter().flatten().count();
         self.leaves.capacity() * slot + used * size_of::<Leaves>()
     }
 
-    /// A storage is believed to hold nothing.
+    /// Resets a storage's digests to empty.
     pub(crate) fn forget(&mut self, storage: u32) {
         if let Some(leaves) = self.leaves.get_mut(storage as usize) {
             *leaves = None;
@@ -95,8 +99,8 @@ impl PartitionDigests {
 }
 
 impl Partition {
-    /// Changes one block by `f`, and updates the digests of the storages that are believed to hold it. Every change of a
-    /// block's stamp, length, state or replicas must go through here.
+    /// Modifies a block with `f` and updates the digests of the storages believed to hold it. Every
+    /// change to a block's generation stamp, length, state or replicas must go through this method.
     pub(crate) fn change_block<R>(&mut self, key: u64, f: impl FnOnce(&mut Self) -> R) -> R {
         self.note_change(key);
         let before = self.believed(key);
@@ -113,7 +117,7 @@ impl Partition {
         result
     }
 
-    /// Which FINALIZED replica of a block a storage is believed to hold.
+    /// Returns the FINALIZED replica of a block that `storage` is believed to hold, if any.
     pub(crate) fn believes(&self, key: u64, storage: u32) -> Option<Block> {
         let believed = self.believed(key);
         let mut here = believed.into_iter().filter(|(of, _)| *of == storage);
@@ -129,8 +133,8 @@ impl Partition {
         if let Some(entry) = self.table.get(key) {
             if entry.has_corrupt() {
                 for replica in self.corrupt.get(&key).into_iter().flatten() {
-                    // While the block is open, the replica may turn out to be good. Only a report of it can show
-                    // that, so the digests must differ.
+                    // While the block is open, the replica may still turn out to be good. Only a
+                    // report can show that, so the digests must differ.
                     let settled =
                         entry.is_final() || replica.block.generation_stamp.0 < entry.stamp();
                     let is_believed = replica.finalized && settled;
@@ -140,7 +144,8 @@ impl Partition {
             if !entry.is_complete() {
                 let open = self.open.get(&key).into_iter();
                 for replica in open.flat_map(|open| &open.reported) {
-                    // One with an older stamp must be reported again, to be found stale.
+                    // A replica with an older generation stamp must be reported again so that it is
+                    // detected as stale.
                     let is_finalized = replica.state == ReplicaState::Finalized
                         && replica.block.generation_stamp.0 >= entry.stamp();
                     note(replica.storage, is_finalized.then_some(replica.block));
@@ -153,7 +158,8 @@ impl Partition {
                 note(report.storage, is_finalized.then_some(report.block));
             }
         }
-        // A good replica comes last and so replaces the others: a report without it would change the map.
+        // Add good replicas last so that they override the others. A report that omitted a good
+        // replica would change the map.
         if let Some(entry) = self.table.get(key).filter(|entry| entry.count > 0) {
             for storage in self.table.replicas(key) {
                 note(storage, Some(entry.block()));
@@ -162,7 +168,8 @@ impl Partition {
         believed
     }
 
-    /// Whether the digests agree with the map, and the sums with the remembered locations. A pass over everything, for tests.
+    /// Returns whether the digests match the block map and the sums match the remembered locations.
+    /// This scans the whole partition and is intended for tests.
     pub(crate) fn digests_hold(&self) -> bool {
         if !self.sums_hold() {
             return false;

@@ -1,17 +1,18 @@
-//! One block in the map. It takes 40 bytes with up to three replicas, because there are hundreds of millions of them.
+//! A block map entry. There can be hundreds of millions of them, so an entry with up to three
+//! replicas takes only 40 bytes.
 
 use core::ops::Deref;
 use hadal_types::{Block, BlockState, GenerationStamp, InodeId, U48, unmix};
 
-/// Replicas an entry holds itself; further ones are in a side table.
+/// The number of replicas stored inline in an entry. Any others are stored in a side table.
 pub(crate) const INLINE: usize = 3;
-/// Most replicas recorded of one block.
+/// Maximum number of replicas recorded for one block.
 pub const REPLICAS_MAX: u8 = 250;
 
-/// Storages there may be: an entry names one in three bytes.
+/// Maximum number of storages. An entry stores each storage index in three bytes.
 pub(crate) const STORAGES_MAX: usize = NO_PLACE as usize;
 
-/// Marks an unused slot among the places of [`Entry::set_places`].
+/// Marks an unused slot in the list stored by [`Entry::set_places`].
 const NO_PLACE: u32 = 0xff_ffff;
 
 const STATE: u8 = 0b0000_0011;
@@ -21,19 +22,21 @@ const EXCESS: u8 = 0b0010_0000;
 const CORRUPT: u8 = 0b0100_0000;
 const PENDING: u8 = 0b1000_0000;
 
-/// A block. What only few blocks have (excess, corrupt, pending and open replicas) is kept in side tables of the partition.
-/// A bit here says so, so that a report can pass over all the others without looking anything up.
+/// A block in the map. Data that few blocks need (excess, corrupt, pending and open replicas) lives
+/// in the partition's side tables. A flag in the entry marks those blocks, so that a report can
+/// handle all other blocks without any extra lookups.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
-    /// `mix(id)`: the order of the table and of reports.
+    /// `mix(id)`, which is the sort key for both the table and block reports.
     pub(crate) key: u64,
     stamp: U48,
     length: U48,
     inode: U48,
-    /// Storage indices of FINALIZED replicas of this stamp and length, in order of arrival; little-endian.
+    /// The little-endian storage indices of FINALIZED replicas that match this generation stamp and
+    /// length, in order of arrival.
     replicas: [[u8; 3]; INLINE],
     pub(crate) replication: u16,
-    /// How many replicas, spilled ones included.
+    /// The number of replicas, including those spilled to the side table.
     pub(crate) count: u8,
     bits: u8,
 }
@@ -70,22 +73,22 @@ impl Entry {
         }
     }
 
-    /// Its generation stamp.
+    /// The block's generation stamp.
     pub(crate) fn stamp(&self) -> u64 {
         self.stamp.get()
     }
 
-    /// The file it belongs to.
+    /// The file that the block belongs to.
     pub(crate) fn inode(&self) -> InodeId {
         InodeId(self.inode.get())
     }
 
-    /// It belongs to another file now (Concat).
+    /// Moves the block to another file (for Concat).
     pub(crate) fn set_inode(&mut self, inode: InodeId) {
         self.inode = U48::new(inode.0);
     }
 
-    /// Takes stamp and length of `block`.
+    /// Copies the generation stamp and length from `block`.
     pub(crate) fn set_block(&mut self, block: &Block) {
         self.stamp = U48::new(block.generation_stamp.0);
         self.length = U48::new(block.length);
@@ -114,12 +117,13 @@ impl Entry {
         self.bits & STATE == 0
     }
 
-    /// Committed or complete: stamp and length are final.
+    /// Returns whether the block is committed or complete, meaning that its generation stamp and
+    /// length are final.
     pub(crate) fn is_final(&self) -> bool {
         self.bits & STATE <= 1
     }
 
-    /// The replication queue it stands in, if any.
+    /// The replication queue that the block is in, if any.
     pub(crate) fn level(&self) -> Option<usize> {
         let level = (self.bits & LEVEL) >> LEVEL_SHIFT;
         (level > 0).then(|| usize::from(level) - 1)
@@ -154,13 +158,15 @@ impl Entry {
         self.set(PENDING, on);
     }
 
-    /// COMPLETE, and nothing is kept of it in side tables: a report may add a replica without looking further.
+    /// Returns whether the block is COMPLETE and has no side table data, in which case a report can
+    /// add a replica without further checks.
     pub(crate) fn is_plain(&self) -> bool {
         self.bits == 0
     }
 
-    /// Stores the remembered locations of a block, as places (indices into the image's storage list), in the room for its
-    /// replicas. An entry that is not sorted into the table yet has no replicas, so the room is free.
+    /// Stores a block's remembered locations, as indices into the image's storage list, in the
+    /// inline replica slots. The slots are free because an entry has no replicas until it is sorted
+    /// into the table.
     pub(crate) fn set_places(&mut self, places: &[u32]) {
         assert!(self.count == 0, "places are of entries without replicas");
         for at in 0..INLINE {
@@ -168,13 +174,13 @@ impl Entry {
         }
     }
 
-    /// The places set before.
+    /// Returns the remembered locations stored in this entry.
     pub(crate) fn places(&self) -> impl Iterator<Item = u32> + Clone {
         let places = self.replicas.iter().map(|place| unpack(*place));
         places.take_while(|place| *place != NO_PLACE)
     }
 
-    /// Removes the places, so that replicas can be stored.
+    /// Clears the remembered locations so that the slots can hold replicas.
     pub(crate) fn clear_places(&mut self) {
         self.replicas = [[0; 3]; INLINE];
     }
@@ -199,7 +205,7 @@ impl Entry {
         }
     }
 
-    /// Puts a storage at a place of the inline replicas.
+    /// Stores a storage index in inline slot `at`.
     pub(crate) fn set_replica(&mut self, at: usize, storage: u32) {
         let [a, b, c, d] = storage.to_le_bytes();
         assert!(
@@ -218,7 +224,7 @@ fn unpack([a, b, c]: [u8; 3]) -> u32 {
     u32::from_le_bytes([a, b, c, 0])
 }
 
-/// The storages of an entry's inline replicas.
+/// The storages that hold an entry's inline replicas.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Inline {
     storages: [u32; INLINE],

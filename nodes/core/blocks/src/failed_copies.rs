@@ -1,20 +1,22 @@
-//! Remembers which DataNodes failed to copy a block, so that the next attempt uses others.
+//! Tracks the DataNodes involved in a block's failed transfers, so that the next attempt uses
+//! different ones.
 
 use crate::partition::Partition;
 use crate::view::{Effect, View};
 use alloc::vec::Vec;
 use smallvec::SmallVec;
 
-/// Most sources, and most targets, remembered per block. Beyond that the oldest is forgotten.
+/// Maximum number of sources, and separately of targets, remembered per block. Beyond this limit,
+/// the oldest is dropped.
 const REMEMBERED_MAX: usize = 16;
 
-/// Failed copies of one block, kept until it needs no more copies.
+/// The failed transfers of one block, kept until the block needs no more replicas.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FailedCopies {
-    /// DataNodes whose copies failed or did not arrive in time, the oldest failure first. A corrupt replica that nobody has
-    /// read yet looks as good as the others until it is the source of a copy.
+    /// Sources whose transfers failed or timed out, oldest failure first. A corrupt replica that
+    /// has never been read looks healthy until it is used as a source.
     sources: SmallVec<[u32; 2]>,
-    /// DataNodes that refused the copy or could not be reached.
+    /// Targets that rejected the transfer or were unreachable.
     targets: SmallVec<[u32; 2]>,
 }
 
@@ -35,7 +37,8 @@ impl FailedCopies {
         note(&mut self.targets, node);
     }
 
-    /// The sources that have not failed; if all have, the one whose failure is oldest.
+    /// Returns the sources that have not failed. If all have failed, returns the one that failed
+    /// longest ago.
     pub(crate) fn best(&self, sources: &[u32]) -> Vec<u32> {
         let age = |node: &u32| self.sources.iter().position(|other| other == node);
         let fresh: Vec<u32> = sources
@@ -55,15 +58,16 @@ impl FailedCopies {
         }
     }
 
-    /// DataNodes that should get no copy while there are others.
+    /// DataNodes to avoid as targets if there are alternatives.
     pub(crate) fn targets(&self) -> &[u32] {
         &self.targets
     }
 }
 
 impl Partition {
-    /// DataNode `source` could not make the copies it was told to make, because of `target` or, without one, because of its own
-    /// replica. The block is queued again. Reports of anybody but the current source are ignored.
+    /// Handles a failed transfer from DataNode `source` and requeues the block. The failure is
+    /// blamed on `target` if there is one, and otherwise on the source's own replica. Reports from
+    /// any node other than the current source are ignored.
     pub(crate) fn copy_failed(
         &mut self,
         key: u64,

@@ -1,5 +1,5 @@
-//! Large reports are compared with the block map on several threads. The thread of the block map waits for them, so nobody
-//! sees half of a report.
+//! Compares large reports with the block map on several threads. The block map's own thread waits
+//! for them, so a partially applied report is never visible.
 
 use crate::BlockManager;
 use crate::merge::{Reported, Unsorted, partition_keys};
@@ -13,22 +13,23 @@ use bytes::Bytes;
 use core::fmt::Debug;
 use hadal_types::BlockId;
 
-/// Fewest replicas for which other threads are woken. That costs as much as comparing a few thousand.
+/// The minimum number of replicas that justifies waking other threads, which costs about as much as
+/// comparing a few thousand replicas.
 const REPLICAS_MIN: u64 = 10_000;
 
-/// Work for any thread.
+/// A unit of work that can run on any thread.
 pub type Piece<'a> = Box<dyn FnOnce() + Send + 'a>;
 
-/// Threads that help the one of the block map.
+/// A pool of threads that assist the block map's thread.
 pub trait Helpers: Debug + Send + Sync {
-    /// How many pieces can be done at a time.
+    /// Returns how many work items can run in parallel.
     fn count(&self) -> usize;
 
-    /// Does these pieces, and returns when all are done.
+    /// Runs the given work items and returns when all have finished.
     fn run(&self, pieces: Vec<Piece<'_>>);
 }
 
-/// The comparison of one partition with its part of a report.
+/// A job that compares one partition with its part of a report.
 struct Merge<'p, 'r> {
     partition: &'p mut Partition,
     report: Reported<'r>,
@@ -45,15 +46,17 @@ impl Merge<'_, '_> {
 }
 
 impl BlockManager {
-    /// From now on these threads help with large reports.
+    /// Sets the threads that help process large reports.
     pub fn set_helpers(&mut self, helpers: Arc<dyn Helpers>) {
         self.helpers = Some(helpers);
     }
 
-    /// Merges the reported entries of successive partitions, the first of which is `first`. `newer` is as in [`Reported`].
+    /// Merges reported entries into consecutive partitions, starting at `first`. See [`Reported`]
+    /// for the meaning of `newer`.
     ///
     /// # Errors
-    /// The first block that is out of order. The partitions in which all is in order are merged all the same.
+    /// Returns the first block that is out of order. Partitions whose entries are correctly sorted
+    /// are still merged.
     pub(crate) fn merge_partitions(
         &mut self,
         (node, storage): (u32, u32),

@@ -1,23 +1,29 @@
-//! The NameNode's block map: which blocks exist, where their replicas are, what must be copied or deleted, which
-//! DataNodes are alive and which commands they get. It is pure: time, the random seed and the committed txid are
-//! arguments. `README.md` in this directory explains how it works.
+//! The NameNode's block map. It tracks which blocks exist, where their replicas are, what must be
+//! replicated or deleted, which DataNodes are alive, and which commands to send them. This is a
+//! pure crate: the time, the random seed and the committed txid are all passed in as arguments. See
+//! `README.md` in this directory for how it works.
 //!
 //! # How a namesystem drives it
 //!
-//! 1. Start-up: [`BlockManager::new`], then [`BlockManager::load`] for each block of the image, or
-//!    [`BlockManager::load_remembered`] if the image also has its locations. [`Staged`] and [`Sorting`] do that on several
-//!    threads. Then the methods of step 2 for each replayed edit, and [`BlockManager::start`]: safe mode begins to count.
-//! 2. For every applied edit: the method of what it does to blocks ([`BlockManager::allocated`],
-//!    [`BlockManager::committed`], [`BlockManager::completed`], [`BlockManager::updated`], [`BlockManager::reopened`],
-//!    [`BlockManager::removed`], [`BlockManager::replication_changed`], [`BlockManager::moved`]), then
-//!    [`BlockManager::applied`] with the counters after it. Every effect these cause carries the edit's txid.
-//! 3. DataNodes: [`BlockManager::handle_request`], with the txid known to be committed. A command leaves only when the
-//!    edit that caused it is committed: if that edit were lost in a failover, a deletion would have destroyed a replica
-//!    of a file that still exists.
-//! 4. [`BlockManager::handle_timeout`] at [`BlockManager::poll_timeout`]; [`BlockManager::poll_event`] for what to log.
-//! 5. [`BlockManager::datanodes_know_newer`] after each message of a DataNode: if it is true, the metadata were set back, and
-//!    the namesystem journals that.
-//! 6. Role changes: [`BlockManager::become_active`], [`BlockManager::become_standby`].
+//! 1. At startup, call [`BlockManager::new`], then [`BlockManager::load`] for each block in the
+//!    image, or [`BlockManager::load_remembered`] if the image also stores locations. [`Staged`]
+//!    and [`Sorting`] do the same work on several threads. Next, follow step 2 for each replayed
+//!    edit, and call [`BlockManager::start`] to begin safe mode accounting.
+//! 2. For every applied edit, call the method that matches its effect on blocks
+//!    ([`BlockManager::allocated`], [`BlockManager::committed`], [`BlockManager::completed`],
+//!    [`BlockManager::updated`], [`BlockManager::reopened`], [`BlockManager::removed`],
+//!    [`BlockManager::replication_changed`], [`BlockManager::moved`]). Then call
+//!    [`BlockManager::applied`] with the updated counters. Every resulting effect is tagged with
+//!    the edit's txid.
+//! 3. Pass DataNode requests to [`BlockManager::handle_request`], along with the last txid known to
+//!    be committed. A command is sent only after the edit that caused it is committed. Otherwise,
+//!    the edit could be lost in a failover, and a deletion would have destroyed a replica of a file
+//!    that still exists.
+//! 4. Call [`BlockManager::handle_timeout`] at the time returned by [`BlockManager::poll_timeout`],
+//!    and [`BlockManager::poll_event`] for events to log.
+//! 5. After each DataNode message, check [`BlockManager::datanodes_know_newer`]. If it returns
+//!    true, the metadata is stale, and the namesystem must record that in the journal.
+//! 6. On role changes, call [`BlockManager::become_active`] or [`BlockManager::become_standby`].
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

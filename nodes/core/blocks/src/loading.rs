@@ -1,6 +1,6 @@
-//! Loading the blocks of an image, on several threads if wanted: [`Staged`] collects the blocks of some files, and
-//! [`Sorting`] sorts the blocks of one partition. Neither shares anything with the map. Partitions that nobody sorted are
-//! sorted at their first use.
+//! Loads the blocks from an image, optionally on several threads. [`Staged`] collects the blocks
+//! for a subset of the files, and [`Sorting`] sorts the blocks in one partition. Neither shares
+//! state with the map. Any partition that is not sorted up front is sorted on first use.
 
 use crate::entry::{Entry, INLINE};
 use crate::manager::BlockManager;
@@ -11,22 +11,24 @@ use hadal_types::{
     Block, BlockId, BlockState, DatanodeUuid, DigestKey, InodeId, PARTITION_COUNT, StorageUuid, mix,
 };
 
-/// Unsorted entries of one partition.
+/// Unsorted entries for one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Piece {
     pub(crate) entries: Vec<Entry>,
-    /// Key and place of remembered locations that did not fit an entry.
+    /// Remembered locations that did not fit inline, as pairs of block key and index into the
+    /// image's storage list.
     pub(crate) more: Vec<(u64, u32)>,
 }
 
-/// What a block of an image adds beside its entry.
+/// The bookkeeping for a loaded block, apart from its entry.
 pub(crate) struct Added {
     pub(crate) counters: Counters,
     pub(crate) is_open: bool,
 }
 
 impl Piece {
-    /// Adds a block: `open` for the last block of an open file, else it is COMPLETE.
+    /// Adds a block. `open` is true for the last block of an open file. All other blocks are
+    /// COMPLETE.
     pub(crate) fn push(
         &mut self,
         key: u64,
@@ -54,17 +56,17 @@ impl Piece {
         added
     }
 
-    /// How many remembered locations it holds.
+    /// Returns the number of remembered locations.
     pub(crate) fn places(&self) -> usize {
         let places = self.entries.iter().map(|entry| entry.places().count());
         places.sum::<usize>() + self.more.len()
     }
 }
 
-/// Blocks of an image, split by partition.
+/// Blocks from an image, grouped by partition.
 #[derive(Debug)]
 pub struct Staged {
-    /// By partition.
+    /// Indexed by partition.
     parts: Vec<StagedPart>,
 }
 
@@ -72,16 +74,16 @@ pub struct Staged {
 struct StagedPart {
     piece: Piece,
     counters: Counters,
-    /// Keys of those that are open.
+    /// The keys of the open blocks.
     open: Vec<u64>,
     newest: u64,
 }
 
 impl Staged {
-    /// With room for about `blocks` blocks.
+    /// Creates an empty set with capacity for about `blocks` blocks.
     #[must_use]
     pub fn with_room(blocks: usize) -> Self {
-        // Keys are spread evenly: few partitions get more than an eighth above their share.
+        // Keys are evenly distributed, so few partitions exceed their share by more than an eighth.
         let share = blocks / PARTITION_COUNT;
         let room = if blocks == 0 {
             0
@@ -100,7 +102,7 @@ impl Staged {
         }
     }
 
-    /// As [`BlockManager::load_remembered`].
+    /// Adds a block. The arguments are the same as for [`BlockManager::load_remembered`].
     pub fn push(
         &mut self,
         block: Block,
@@ -122,13 +124,13 @@ impl Staged {
     }
 }
 
-/// A partition taken out of the map, whose blocks are to be sorted.
+/// A partition that has been taken out of the map to be sorted.
 #[derive(Debug)]
 pub struct Sorting {
     partition: Box<Partition>,
 }
 
-/// A sorted partition, to be put back.
+/// A sorted partition that is ready to be returned to the map.
 #[derive(Debug)]
 pub struct Sorted {
     partition: Box<Partition>,
@@ -145,17 +147,18 @@ impl Sorting {
     }
 }
 
-/// Loading.
+/// Image loading.
 impl BlockManager {
-    /// Sets the storages that [`Self::load_remembered`] and [`Staged::push`] name by their index in this list. To be called
-    /// before any block is loaded.
+    /// Sets the storage list that the indices passed to [`Self::load_remembered`] and
+    /// [`Staged::push`] refer to. Call this before loading any blocks.
     pub fn remember_storages(&mut self, storages: Vec<(DatanodeUuid, StorageUuid)>) {
         self.nodes.remember(storages);
     }
 
-    /// Makes room for `blocks` blocks that will come by [`Self::load`].
+    /// Reserves capacity for `blocks` blocks to be added with [`Self::load`].
     pub fn reserve(&mut self, blocks: u64) {
-        // Keys spread evenly: few partitions get more than a few hundredths above their share.
+        // Keys are evenly distributed, so few partitions exceed their share by more than a few
+        // percent.
         let share = blocks as usize / PARTITION_COUNT;
         for partition in &mut self.partitions {
             let piece = partition.table.open_piece();
@@ -163,8 +166,9 @@ impl BlockManager {
         }
     }
 
-    /// As [`Self::load`], with the storages that had a replica when the image was written, as indices into the list of
-    /// [`Self::remember_storages`]. These locations are not used before a digest of the storage confirms them.
+    /// Like [`Self::load`], but also takes the storages that held a replica when the image was
+    /// written, as indices into the list passed to [`Self::remember_storages`]. These locations are
+    /// not used until a digest from the storage confirms them.
     pub fn load_remembered(
         &mut self,
         block: Block,
@@ -184,7 +188,7 @@ impl BlockManager {
         self.totals.add(added.counters);
     }
 
-    /// Loads many blocks at once, as [`Self::load_remembered`] does.
+    /// Loads a batch of blocks, with the same effect as calling [`Self::load_remembered`] for each.
     pub fn stage(&mut self, staged: Staged) {
         for (partition, part) in self.partitions.iter_mut().zip(staged.parts) {
             if part.piece.entries.is_empty() {
@@ -196,8 +200,8 @@ impl BlockManager {
         }
     }
 
-    /// Takes out the partitions whose blocks are not sorted yet. Each must come back by [`Self::handle_sorted`] before the map is
-    /// used again.
+    /// Takes the unsorted partitions out of the map. Each must be returned with
+    /// [`Self::handle_sorted`] before the map is used again.
     pub fn take_sorting(&mut self) -> Vec<Sorting> {
         let key = DigestKey::new(&self.info);
         let staged = self.partitions.iter_mut().enumerate();
@@ -214,10 +218,10 @@ impl BlockManager {
         sorting
     }
 
-    /// Puts a sorted partition back.
+    /// Returns a sorted partition to the map.
     ///
     /// # Panics
-    /// When none was taken out.
+    /// Panics if no partition was taken out.
     pub fn handle_sorted(&mut self, sorted: Sorted) {
         let partition = *sorted.partition;
         self.away = self.away.checked_sub(1).expect("it was taken");

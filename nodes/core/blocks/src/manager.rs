@@ -1,4 +1,5 @@
-//! The block manager: one type in front of partitions, DataNodes, safe mode and replication work.
+//! The block manager, a single facade over the partitions, DataNodes, safe mode and replication
+//! work.
 
 use crate::backlog::Backlog;
 use crate::decommission::{Check, HostLists};
@@ -24,7 +25,7 @@ use hadal_types::{
     NamespaceInfo, PARTITION_COUNT, Random, Tick, TxId, mix, partition_of, unmix,
 };
 
-/// Events kept for the driver; older ones are dropped first.
+/// Maximum number of events queued for the driver. The oldest are dropped first.
 const EVENTS_MAX: usize = 8_192;
 
 /// Everything the NameNode knows about blocks and DataNodes.
@@ -33,63 +34,67 @@ pub struct BlockManager {
     pub(crate) config: BlockConfig,
     pub(crate) info: NamespaceInfo,
     pub(crate) partitions: Vec<Partition>,
-    /// How many partitions are being sorted outside, see [`Self::take_sorting`].
+    /// The number of partitions currently taken out for sorting; see [`Self::take_sorting`].
     pub(crate) away: usize,
     /// Threads that help with large reports.
     pub(crate) helpers: Option<Arc<dyn Helpers>>,
-    /// Sums over the partitions.
+    /// Counters summed over all partitions.
     pub(crate) totals: Counters,
     pub(crate) nodes: Registry,
-    /// Who may register, and who is being decommissioned.
+    /// The include, exclude and maintenance lists.
     pub(crate) hosts: HostLists,
-    /// When those were given.
+    /// When `hosts` was last set.
     pub(crate) hosts_read: Tick,
     pub(crate) refusals: Refusals,
     pub(crate) safe_mode: SafeMode,
     pub(crate) admission: Admission,
     /// Dead DataNodes and storages whose replicas are being removed.
     pub(crate) departures: VecDeque<Departure>,
-    /// DataNodes whose replicas are being counted anew.
+    /// DataNodes whose replicas are being recounted.
     pub(crate) recounts: VecDeque<u32>,
-    /// DataNodes that are leaving, and are still to be checked in this round.
+    /// DataNodes that are leaving service and still need to be checked in this round.
     pub(crate) checks: VecDeque<Check>,
     pub(crate) backlog: Backlog,
     pub(crate) replication: ReplicationCursor,
-    /// In a `RefCell` because placement and [`Self::locate`] draw random numbers behind `&self`.
+    /// This is a `RefCell` because placement and [`Self::locate`] draw random numbers through
+    /// `&self`.
     pub(crate) random: RefCell<Random>,
-    /// Open block streams per live DataNode, as of the last round.
+    /// The average number of open block streams per live DataNode, as of the last round.
     pub(crate) average_streams: f64,
     pub(crate) role: HaState,
     pub(crate) epoch: Epoch,
-    /// Last edit applied: the cause of what is decided now.
+    /// The last applied edit, which is recorded as the cause of any decision made now.
     pub(crate) txid: TxId,
     pub(crate) next_block: BlockId,
     pub(crate) stamp: GenerationStamp,
-    /// When storages of the image that have not come are given up.
+    /// When to stop waiting for storages that are listed in the image but have not registered.
     pub(crate) absent_at: Tick,
-    /// When it last became active.
+    /// When this NameNode last became active.
     pub(crate) active_since: Tick,
-    /// Time of the last thing handled.
+    /// The time of the most recent input.
     pub(crate) now: Tick,
-    /// Next round of checks and replication work.
+    /// When the next round of checks and replication work starts.
     pub(crate) round: Tick,
-    /// Where the scan that fills the replication queues is: partition and key. `None`: it is done.
+    /// The partition and key reached by the scan that fills the replication queues, or `None` if
+    /// the scan is finished.
     pub(crate) scan: Option<(usize, u64)>,
-    /// A storage reported to this active NameNode: look at the postponed blocks again.
+    /// Set when a storage reports to this active NameNode, which means that postponed blocks must
+    /// be rechecked.
     pub(crate) recheck: bool,
-    /// Reports that wait for edits, in all partitions.
+    /// The number of reports waiting for edits, across all partitions.
     pub(crate) queued: u64,
     pub(crate) newer: Newer,
     pub(crate) upgrades: Upgrades,
-    /// DataNodes whose last report overfilled that queue.
+    /// DataNodes whose latest report overflowed the queue of reports waiting for edits.
     overflow: Vec<u32>,
     events: VecDeque<BlockEvent>,
     effects: Vec<Effect>,
 }
 
-/// Start-up, progress and role.
+/// Startup, progress and role changes.
 impl BlockManager {
-    /// An empty map in start-up safe mode, not active. `seed` drives placement.
+    /// Creates an empty block map that is in startup safe mode and not active. `seed` randomizes
+    /// placement.
     #[must_use]
     pub fn new(mut config: BlockConfig, info: NamespaceInfo, seed: u64) -> Self {
         config.min_replication = config.min_replication.max(1);
@@ -136,28 +141,31 @@ impl BlockManager {
         }
     }
 
-    /// Loads a block of the image: `open` for the last block of an open file, else it is COMPLETE. Cheapest when all are
-    /// loaded before the first edit or DataNode message, since a partition sorts its blocks at its first use.
+    /// Loads a block from the image. `open` is true for the last block of an open file, and all
+    /// other blocks are COMPLETE. Loading is cheapest if it finishes before the first edit or
+    /// DataNode message, because a partition sorts its blocks on first use.
     pub fn load(&mut self, block: Block, inode: InodeId, replication: u16, open: bool) {
         self.load_remembered(block, inode, replication, open, &[]);
     }
 
-    /// Image and edits are loaded: [`Self::begin`] and [`Self::start_counting`].
+    /// Calls [`Self::begin`] and [`Self::start_counting`]. Use this once both the image and the
+    /// edits are loaded.
     pub fn start(&mut self, now: Tick) {
         self.begin(now);
         self.start_counting(now);
     }
 
-    /// Every edit known to be committed is applied. From now on safe mode counts blocks; without any block it ends at
-    /// once.
+    /// Starts counting blocks for safe mode. Call this once all edits known to be committed have
+    /// been applied. If there are no blocks, safe mode ends immediately.
     pub fn start_counting(&mut self, now: Tick) {
         self.advance(now);
         self.safe_mode.start();
         self.check_safe_mode();
     }
 
-    /// The image is loaded. DataNodes may report, but safe mode counts nothing before [`Self::start_counting`]: most blocks may be
-    /// in edits that are still to come.
+    /// Marks the image as loaded, so that DataNodes can report. Safe mode does not count blocks
+    /// until [`Self::start_counting`] is called, because most blocks may be in edits that have not
+    /// been applied yet.
     pub fn begin(&mut self, now: Tick) {
         self.advance(now);
         for at in 0..self.partitions.len() {
@@ -167,16 +175,17 @@ impl BlockManager {
         self.round = now.after_ms(self.config.replication_interval_ms);
     }
 
-    /// All edits up to `txid` are applied: block ids below `next_block` and generation stamps up to `stamp` were
-    /// handed out by them. A standby queues reports of anything newer until the edits arrive. Call it after each edit or
-    /// batch, before DataNode messages are handled.
+    /// Records that all edits up to `txid` have been applied, and that they allocated block IDs
+    /// below `next_block` and generation stamps up to `stamp`. A standby queues reports of anything
+    /// newer until the edits arrive. Call this after each edit or batch, before handling DataNode
+    /// messages.
     pub fn applied(&mut self, txid: TxId, next_block: BlockId, stamp: GenerationStamp) {
         self.txid = self.txid.max(txid);
         self.next_block = next_block;
         self.stamp = stamp;
     }
 
-    /// The newest version that all live DataNodes speak.
+    /// The newest format version that all live DataNodes support.
     #[must_use]
     pub fn newest_format(&self) -> FormatVersion {
         let alive = self.nodes.alive.iter();
@@ -184,9 +193,10 @@ impl BlockManager {
         newest.min().unwrap_or(FormatVersion::NEWEST)
     }
 
-    /// Becomes active in `epoch`. Queued reports are applied, commands are numbered from 1 again, and a background scan
-    /// fills the replication queues. Every storage becomes *content stale*: its DataNode may have executed deletions of
-    /// the former active that this NameNode does not know of. Waits for nothing.
+    /// Becomes active in `epoch`, without blocking. This applies queued reports, restarts command
+    /// numbering at 1, and starts a background scan to fill the replication queues. Every storage
+    /// becomes *content stale*, because its DataNode may have executed deletions from the previous
+    /// active that this NameNode does not know about.
     pub fn become_active(&mut self, now: Tick, epoch: Epoch) {
         self.change_role(now, HaState::Active, epoch);
         self.active_since = now;
@@ -202,8 +212,8 @@ impl BlockManager {
         self.check_safe_mode();
     }
 
-    /// Becomes `state`, which is anything but active. Replication queues, commands and queued deletions are dropped: the
-    /// next active decides for itself.
+    /// Switches to `state`, which can be any role except active. Replication queues, commands and
+    /// pending deletions are dropped, because the next active makes its own decisions.
     pub fn become_standby(&mut self, now: Tick, state: HaState) {
         let state = if state == HaState::Active {
             HaState::Standby
@@ -235,18 +245,21 @@ impl BlockManager {
         }
     }
 
-    /// Whether every live DataNode has fully reported every storage: promotion would miss no block.
+    /// Returns whether every live DataNode has fully reported all of its storages, so that no block
+    /// would be missing after a promotion.
     #[must_use]
     pub fn ready_to_become_active(&self) -> bool {
         self.unreported() == 0
     }
 
-    /// What DataNodes are told: role, epoch, and the last txid known committed.
+    /// Returns the claim to send to DataNodes: the role, the epoch and the last txid known to be
+    /// committed.
     #[must_use]
     pub fn claim(&self, committed: TxId) -> Claim {
         if self.newer.is_set_back {
-            // This NameNode commands nothing now. If DataNodes acknowledged its epoch, they would refuse the newer
-            // metadata, whose epoch may be lower, once an operator brings those back.
+            // This NameNode issues no commands while its metadata is stale. If DataNodes
+            // acknowledged its epoch, they would later reject the newer metadata when an operator
+            // restores it, because that metadata may have a lower epoch.
             return Claim {
                 state: HaState::Standby,
                 epoch: Epoch(0),
@@ -260,16 +273,17 @@ impl BlockManager {
         }
     }
 
-    /// The next fact to log or act on.
+    /// Returns the next event to log or act on.
     pub fn poll_event(&mut self) -> Option<BlockEvent> {
         self.events.pop_front()
     }
 }
 
-/// Applied edits. `txid` is the edit's; its effects on DataNodes wait until it is committed. Unknown blocks are ignored:
-/// the namespace tree decides which blocks exist.
+/// Handlers for applied edits. `txid` identifies the edit, whose effects on DataNodes are held back
+/// until it is committed. Unknown blocks are ignored, because the namespace tree decides which
+/// blocks exist.
 impl BlockManager {
-    /// A block was allocated to an open file (AddBlock): UNDER_CONSTRUCTION.
+    /// Adds an UNDER_CONSTRUCTION block that was allocated to an open file (AddBlock).
     pub fn allocated(&mut self, txid: TxId, block: Block, inode: InodeId, replication: u16) {
         self.command(
             txid,
@@ -281,38 +295,41 @@ impl BlockManager {
         );
     }
 
-    /// A block has its final length and stamp (AddBlock's `previous`, or complete() before its Close edit): COMMITTED, and
-    /// COMPLETE as soon as minimal replication is reported. On a standby it is COMPLETE at once: only the
+    /// Records a block's final length and generation stamp (from AddBlock's `previous`, or from
+    /// complete() before its Close edit). The block becomes COMMITTED, then COMPLETE once it
+    /// reaches minimum replication. On a standby it becomes COMPLETE immediately, because only the
     /// active waits for replicas.
     pub fn committed(&mut self, txid: TxId, block: Block) {
         self.command(txid, PartitionCommand::Commit { block });
     }
 
-    /// Forced COMPLETE with this stamp and length (Close; replay).
+    /// Forces a block to COMPLETE with the given generation stamp and length (Close, or replay).
     pub fn completed(&mut self, txid: TxId, block: Block) {
         self.command(txid, PartitionCommand::Complete { block });
     }
 
-    /// New stamp or length of an open block (UpdatePipeline, UpdateLength).
+    /// Updates an open block's generation stamp or length (UpdatePipeline, UpdateLength).
     pub fn updated(&mut self, txid: TxId, block: Block) {
         self.command(txid, PartitionCommand::Update { block });
     }
 
-    /// The last block of a closed file is open again (Append, Truncate) with this stamp and length. Pass the old stamp, and
-    /// raise it by [`Self::updated`] once a pipeline or a recovery has the new one: replicas with a stamp below the block's
-    /// count as stale.
+    /// Reopens the last block of a closed file (Append, Truncate) with the given generation stamp
+    /// and length. Pass the old generation stamp, and bump it with [`Self::updated`] once a
+    /// pipeline or recovery is using the new one. Replicas with a lower generation stamp than the
+    /// block's are treated as stale.
     pub fn reopened(&mut self, txid: TxId, block: Block) {
         self.command(txid, PartitionCommand::Reopen { block });
     }
 
-    /// Blocks dropped (Delete, overwrite, AbandonBlock, Truncate): an active deletes all known replicas.
+    /// Removes blocks (Delete, overwrite, AbandonBlock, Truncate). An active NameNode also deletes
+    /// all of their known replicas.
     pub fn removed(&mut self, txid: TxId, blocks: &[BlockId]) {
         for block in blocks {
             self.command_soon(txid, PartitionCommand::Remove { block: *block });
         }
     }
 
-    /// Copies wanted changed.
+    /// Changes the replication factor of the given blocks.
     pub fn replication_changed(&mut self, txid: TxId, blocks: &[BlockId], replication: u16) {
         for block in blocks {
             self.command_soon(
@@ -325,7 +342,7 @@ impl BlockManager {
         }
     }
 
-    /// Blocks now belong to another file (Concat).
+    /// Moves blocks to another file (Concat).
     pub fn moved(&mut self, txid: TxId, blocks: &[BlockId], inode: InodeId) {
         for block in blocks {
             self.command(
@@ -342,7 +359,8 @@ impl BlockManager {
         self.txid = self.txid.max(txid);
         let id = command.id();
         if let PartitionCommand::Allocate { block, .. } = &command {
-            // The edit hands these out, even if `applied` is called later.
+            // The edit has already allocated this ID and generation stamp, even if `applied` is not
+            // called until later.
             self.next_block = self.next_block.max(BlockId(id.0.saturating_add(1)));
             self.stamp = self.stamp.max(block.generation_stamp);
         }
@@ -353,13 +371,13 @@ impl BlockManager {
     }
 }
 
-/// Access to partitions, and what they ask for.
+/// Partition access and effect handling.
 impl BlockManager {
     pub(crate) fn is_active(&self) -> bool {
         self.role == HaState::Active
     }
 
-    /// Replicas may be copied and deleted.
+    /// Returns whether replication and deletion are allowed.
     pub(crate) fn is_populated(&self) -> bool {
         self.is_active() && !self.in_safe_mode()
     }
@@ -368,7 +386,7 @@ impl BlockManager {
         self.now = self.now.max(now);
     }
 
-    /// Changes one block in its partition.
+    /// Modifies one block in its partition.
     pub(crate) fn with<R>(
         &mut self,
         block: BlockId,
@@ -379,7 +397,7 @@ impl BlockManager {
         })
     }
 
-    /// The rest of the NameNode as a partition sees it.
+    /// Returns the read-only view of the rest of the NameNode that partitions use.
     pub(crate) fn view(&self) -> View<'_> {
         View {
             active: self.is_active(),
@@ -393,9 +411,9 @@ impl BlockManager {
         }
     }
 
-    /// Runs `f` on a partition, updates the totals, and carries out the effects it asks for. Whatever changes a block's
-    /// stamp, length, state or replicas must go through [`Partition::change_block`], which keeps the digests right.
-    /// [`Self::with`] does so.
+    /// Runs `f` on a partition, updates the totals, and applies the resulting effects. Any change
+    /// to a block's generation stamp, length, state or replicas must go through
+    /// [`Partition::change_block`] to keep the digests correct. [`Self::with`] takes care of that.
     pub(crate) fn with_partition<R>(
         &mut self,
         at: usize,
@@ -403,7 +421,7 @@ impl BlockManager {
     ) -> R {
         assert!(self.away == 0, "partitions are still being sorted");
         let mut out = core::mem::take(&mut self.effects);
-        // The view borrows everything else.
+        // Move the partitions out, because the view borrows the rest of `self`.
         let mut partitions = core::mem::take(&mut self.partitions);
         let partition = &mut partitions[at];
         let before = partition.counters;
@@ -416,7 +434,7 @@ impl BlockManager {
         result
     }
 
-    /// A partition was changed: updates the totals, and carries out the effects that it asked for.
+    /// Updates the totals and applies the resulting effects after a partition has changed.
     pub(crate) fn settle(&mut self, before: Counters, after: Counters, effects: &mut Vec<Effect>) {
         self.totals.replace(before, after);
         for effect in effects.drain(..) {
@@ -481,7 +499,8 @@ impl BlockManager {
         }
     }
 
-    /// The queue is full: drops a DataNode's reports, and has it register again and send full ones.
+    /// Handles a full report queue by dropping a DataNode's reports and making it re-register and
+    /// send full reports.
     fn drop_queued(&mut self, node: u32) {
         if self.nodes.node(node).register_again {
             return;
@@ -529,8 +548,9 @@ impl BlockManager {
         }
     }
 
-    /// Copies and deletions are allowed from now on. A scan fills the replication queues in steps, because one pass over
-    /// all blocks would hold up every other call. Storages that held unknown replicas are asked for a report.
+    /// Enables replication and deletion. The replication queues are filled incrementally, because a
+    /// single pass over all blocks would stall every other call. Storages that had unknown replicas
+    /// are asked to report again.
     pub(crate) fn populate(&mut self) {
         if self.is_populated() {
             self.scan = Some((0, 0));
@@ -540,7 +560,8 @@ impl BlockManager {
         }
     }
 
-    /// Live storages that have not sent a full report since their DataNode registered.
+    /// Returns the number of live storages that have not sent a full report since their DataNode
+    /// registered.
     pub(crate) fn unreported(&self) -> u64 {
         self.nodes
             .storages

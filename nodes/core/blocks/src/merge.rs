@@ -1,4 +1,5 @@
-//! Merges a full report into a partition, in one pass over both. That works because both are sorted by the same key.
+//! Merges a full report into a partition. Both are sorted by the same key, so a single pass is
+//! enough.
 
 use crate::digests::Leaves;
 use crate::entry::{Entry, INLINE};
@@ -11,13 +12,13 @@ use bytes::Bytes;
 use hadal_proto::datanode::ReportEntries;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, mix};
 
-/// The report is not sorted by key, or names a block twice.
+/// The report is not sorted by key, or lists a block twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Unsorted {
     pub(crate) block: BlockId,
 }
 
-/// One packed entry.
+/// Decodes one packed entry.
 pub(crate) fn entry_at(raw: &[u8]) -> Block {
     let word =
         |at: usize| u64::from_le_bytes(raw[at..at + 8].try_into().expect("a slice of eight bytes"));
@@ -28,12 +29,12 @@ pub(crate) fn entry_at(raw: &[u8]) -> Block {
     }
 }
 
-/// Key of the packed entry at an index.
+/// Returns the key of the packed entry at `index`.
 pub(crate) fn key_at(bytes: &[u8], index: usize) -> u64 {
     mix(entry_at(&bytes[index * ReportEntries::ENTRY_LEN..]).id)
 }
 
-/// How many packed entries have a key below `key`; they are sorted.
+/// Returns how many of the sorted, packed entries have a key below `key`.
 pub(crate) fn entries_below(bytes: &[u8], key: u64) -> usize {
     let (mut low, mut high) = (0, bytes.len() / ReportEntries::ENTRY_LEN);
     while low < high {
@@ -47,25 +48,26 @@ pub(crate) fn entries_below(bytes: &[u8], key: u64) -> usize {
     low
 }
 
-/// The first and the last key of a partition.
+/// Returns the first and last keys of a partition.
 pub(crate) fn partition_keys(index: usize) -> (u64, u64) {
     let first = (index as u64) << 56;
     (first, first | (u64::MAX >> 8))
 }
 
-/// The entries of one report in one partition, in sorted chunks that follow one another.
+/// The entries from one report that fall in one partition, as consecutive sorted chunks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reported<'a> {
     pub(crate) storage: u32,
     pub(crate) chunks: &'a [Bytes],
-    /// The range of keys they cover: a whole partition, or a leaf of it.
+    /// The key range that the chunks cover, which is either a whole partition or one of its leaves.
     pub(crate) keys: (u64, u64),
-    /// Sorted keys of replicas that changed after the report was made: it says nothing about them.
+    /// The sorted keys of replicas that changed after the report was generated. The report is
+    /// ignored for these keys.
     pub(crate) newer: &'a [u64],
 }
 
 impl Reported<'_> {
-    /// How many replicas it lists.
+    /// Returns the number of replicas listed.
     pub(crate) fn replicas(&self) -> u64 {
         let bytes: usize = self.chunks.iter().map(Bytes::len).sum();
         (bytes / ReportEntries::ENTRY_LEN) as u64
@@ -79,7 +81,7 @@ impl Reported<'_> {
         self.find(key).is_some()
     }
 
-    /// The replica listed under a key.
+    /// Returns the replica listed under `key`, if any.
     pub(crate) fn find(&self, key: u64) -> Option<Block> {
         self.chunks.iter().find_map(|chunk| {
             let at = entries_below(chunk, key) * ReportEntries::ENTRY_LEN;
@@ -89,7 +91,7 @@ impl Reported<'_> {
     }
 }
 
-/// Whether the table has a replica of this block in a storage.
+/// Returns whether the table records a replica of this block on `storage`.
 pub(crate) fn has(entry: &Entry, storage: u32, spill: &BTreeMap<u64, Vec<u32>>) -> bool {
     entry.inline().contains(&storage)
         || (usize::from(entry.count) > INLINE
@@ -98,12 +100,12 @@ pub(crate) fn has(entry: &Entry, storage: u32, spill: &BTreeMap<u64, Vec<u32>>) 
                 .is_some_and(|more| more.contains(&storage)))
 }
 
-/// Adds replicas of one storage without the general path, [`Partition::reported`]. That is possible for COMPLETE blocks of
-/// which nothing is kept beside the table, and these are nearly all.
+/// Adds replicas for one storage without going through the general path, [`Partition::reported`].
+/// This works for COMPLETE blocks with no side table data, which covers nearly all blocks.
 struct FastPath {
     storage: u32,
     node: u32,
-    /// Replicas with which a block counts as safe.
+    /// The number of replicas that a block needs to count as safe.
     min: usize,
     /// Whether the fast path may be used at all.
     allowed: bool,
@@ -123,8 +125,8 @@ impl FastPath {
         }
     }
 
-    /// Adds a replica of the right stamp and length that the entry lacks. `false`: nothing was done, and the general path
-    /// must be taken.
+    /// Adds a replica that has the right generation stamp and length and is not yet in the entry.
+    /// Returns `false` without changing anything if the general path is required.
     fn add(&mut self, entry: &mut Entry, view: &View<'_>) -> bool {
         let count = usize::from(entry.count);
         let wanted = usize::from(entry.replication);
@@ -148,7 +150,7 @@ impl FastPath {
         simple
     }
 
-    /// Stores the counts of the pass.
+    /// Writes the updated counts back to the partition.
     fn finish(self, partition: &mut Partition) {
         partition.counters = self.counters;
         partition.table.counts[self.storage as usize] += self.added;
@@ -156,11 +158,12 @@ impl FastPath {
 }
 
 impl Partition {
-    /// Takes all FINALIZED replicas a storage has in a range of this partition. Known replicas that it does not list are
-    /// gone.
+    /// Merges the complete list of a storage's FINALIZED replicas for a key range in this
+    /// partition. Known replicas that are not listed are removed.
     ///
-    /// A known replica costs a comparison, and a new one a push. Whether any is missing follows from the count alone, so a
-    /// storage with few replicas does not cost a search of a large map.
+    /// A known replica costs one comparison, and a new replica costs one push. The count alone
+    /// shows whether any replica is missing, so a storage with few replicas does not require a
+    /// search of a large map.
     pub(crate) fn merge(
         &mut self,
         report: Reported<'_>,
@@ -211,8 +214,8 @@ impl Partition {
         Ok(tally)
     }
 
-    /// Passes over the report and the table. Returns how many of the listed replicas the table has now, and puts those that
-    /// need the general path into `odd`.
+    /// Walks the report and the table together. Returns how many of the listed replicas are now in
+    /// the table, and adds those that need the general path to `odd`.
     fn pass(
         &mut self,
         report: Reported<'_>,
@@ -222,7 +225,8 @@ impl Partition {
     ) -> Result<u64, Unsorted> {
         let storage = report.storage;
         self.table.ensure_storages(storage as usize + 1);
-        // On a standby earlier reports of a block may wait for edits. They come first, so nothing may overtake them.
+        // On a standby, earlier reports for a block may be waiting for edits. They must be applied
+        // first, so the fast path cannot be allowed to overtake them.
         let mut fast = FastPath::new(storage, view, self.counters);
         fast.allowed = view.active || self.queued.is_empty();
         let mut known = 0u64;
@@ -236,7 +240,8 @@ impl Partition {
                     fast.finish(self);
                     return Err(Unsorted { block: block.id });
                 }
-                // The next key must be greater. The greatest key of all has no successor.
+                // The next key must be greater. Saturate, because the largest possible key has no
+                // successor.
                 floor = key.saturating_add(1);
                 tally.replicas += 1;
                 if report.is_newer(key) {
@@ -275,9 +280,10 @@ impl Partition {
         Ok(known)
     }
 
-    /// Does what [`Self::merge`] would do if the storage had listed these blocks, with the stamps and lengths they have now.
-    /// `keys` are sorted; `sums` are the digests of all of them, if known. Returns how many replicas were added, and the
-    /// keys of those that need the general path.
+    /// Has the same effect as [`Self::merge`] on a report that lists these blocks with their
+    /// current generation stamps and lengths. `keys` must be sorted, and `sums` holds their
+    /// combined digests, if known. Returns the number of replicas added and the keys that need the
+    /// general path.
     pub(crate) fn pass_keys(
         &mut self,
         storage: u32,
@@ -316,7 +322,7 @@ impl Partition {
         match sums {
             Some(sums) if added == keys.len() as u64 => self.digests.add_leaves(storage, sums),
             Some(_) => {
-                // The general path adds the digests of the others.
+                // Skip the remaining keys here, because the general path adds their digests.
                 let mut others = odd.iter().peekable();
                 for entry in self.table.walk(keys) {
                     if others.next_if(|other| **other == entry.key).is_none() {
@@ -329,7 +335,7 @@ impl Partition {
         (added, odd)
     }
 
-    /// Keys of replicas that are known in a storage and missing from its report.
+    /// Returns the keys of replicas that are recorded for a storage but missing from its report.
     fn missing_from(&self, report: Reported<'_>) -> Vec<u64> {
         let mut listed = report
             .chunks

@@ -1,7 +1,9 @@
-//! The text of `dfsadmin -metasave`: which blocks wait for what, in HDFS's layout.
+//! Generates the `dfsadmin -metasave` output, which lists pending work per block in the HDFS
+//! format.
 //!
-//! It can be very long, so it is made in parts, between which the NameNode serves others. So it is no snapshot: a block may be in
-//! two sections, or in none.
+//! The output can be very long, so it is generated in parts, and the NameNode serves other requests
+//! in between. It is therefore not a consistent snapshot: a block can appear in two sections or in
+//! none.
 
 use crate::decommission::AdminState;
 use crate::merge::partition_keys;
@@ -15,10 +17,10 @@ use core::fmt::Write;
 use hadal_proto::admin::DatanodeState;
 use hadal_types::{Block, InodeId, PARTITION_COUNT};
 
-/// A title, and the blocks of each partition.
+/// The number of parts per section: one for the title and one for each partition.
 const PARTS: usize = 1 + PARTITION_COUNT;
 
-/// The sections, in their order.
+/// The output sections, in order.
 #[derive(Clone, Copy)]
 enum Section {
     Waiting,
@@ -40,13 +42,14 @@ const SECTIONS: [Section; 7] = [
     Section::Datanodes,
 ];
 
-/// A block as HDFS prints it, without its length.
+/// Formats a block the way HDFS does, without its length.
 fn name(block: &Block) -> String {
     format!("{}_{}", block.id, block.generation_stamp)
 }
 
 impl BlockManager {
-    /// Part `part` of the text, from 0 on; it may be empty. `None` behind the last one. `path_of` returns the path of a file.
+    /// Returns the part with the zero-based index `part`, or `None` past the last part. A part can
+    /// be empty. `path_of` returns a file's path.
     pub fn metasave_part(
         &self,
         part: usize,
@@ -180,7 +183,7 @@ impl BlockManager {
         }
     }
 
-    /// Blocks with what is known of their replicas.
+    /// Lists the given blocks along with the state of their replicas.
     fn list<'a>(
         &self,
         partition: &Partition,
@@ -234,8 +237,9 @@ impl BlockManager {
         Ok(())
     }
 
-    /// The number of DataNodes, and a line for each: address, rack, state, then capacity, use and free space in bytes, and the age of
-    /// the last heartbeat.
+    /// Writes the number of DataNodes, followed by one line for each. A line shows the address,
+    /// rack and state, the capacity, used space and free space in bytes, and the time since the
+    /// last heartbeat.
     fn datanodes(&self, out: &mut String) -> core::fmt::Result {
         let nodes = self.datanode_report(self.now);
         let nodes: Vec<_> = nodes

@@ -1,7 +1,9 @@
-//! One of the 256 partitions of the block map: its table, and side tables for what only few blocks have.
+//! One of the block map's 256 partitions. It consists of a main table, plus side tables for data
+//! that few blocks need.
 //!
-//! Edits reach a partition as [`PartitionCommand`]s with their txid. It sees the rest of the block manager through a [`View`],
-//! and asks it to act through [`Effect`]s. So partitions share nothing, and could live on shards of their own.
+//! Edits reach a partition as [`PartitionCommand`]s tagged with a txid. The partition reads the
+//! rest of the block manager through a [`View`] and requests actions through [`Effect`]s.
+//! Partitions therefore share no state and could run on separate shards.
 
 use crate::digests::PartitionDigests;
 use crate::entry::Entry;
@@ -18,7 +20,7 @@ use alloc::vec::Vec;
 use hadal_types::{Block, BlockId, BlockState, DigestKey, InodeId, ReplicaState, TxId, mix};
 use smallvec::SmallVec;
 
-/// What an edit does to one block.
+/// An edit's effect on one block.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PartitionCommand {
     Allocate {
@@ -66,7 +68,7 @@ impl PartitionCommand {
     }
 }
 
-/// Sums over a partition's COMPLETE blocks.
+/// Totals for a partition's COMPLETE blocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) complete: u64,
@@ -77,8 +79,8 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// What one block adds: `live` good replicas, of which `staying` are on DataNodes that are not leaving, where
-    /// `needed` must be.
+    /// Returns one block's contribution to the counters. The block has `live` good replicas. Of
+    /// those, `staying` are on in-service DataNodes, where `needed` are required.
     pub(crate) fn of(
         entry: &Entry,
         live: usize,
@@ -106,7 +108,7 @@ impl Counters {
         self.over += other.over;
     }
 
-    /// One block changed what it adds.
+    /// Replaces one block's old contribution with its new one.
     pub(crate) fn replace(&mut self, before: Self, after: Self) {
         self.subtract(before);
         self.add(after);
@@ -124,9 +126,9 @@ impl Counters {
 /// Why a replica is corrupt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CorruptReason {
-    /// Its stamp, length or state is not the block's.
+    /// The replica's generation stamp, length or state does not match the block.
     Stale,
-    /// Its bytes do not match their checksums.
+    /// The replica's data does not match its checksums.
     Checksum,
 }
 
@@ -136,22 +138,22 @@ pub(crate) struct CorruptReplica {
     pub(crate) storage: u32,
     pub(crate) block: Block,
     pub(crate) reason: CorruptReason,
-    /// Its DataNode calls it FINALIZED.
+    /// Whether the DataNode reports the replica as FINALIZED.
     pub(crate) finalized: bool,
-    /// Its deletion was asked for.
+    /// Whether the replica's deletion has been requested.
     pub(crate) deleting: bool,
 }
 
-/// A report that waits for edits.
+/// A replica report that is waiting for edits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct QueuedReport {
     pub(crate) storage: u32,
     pub(crate) block: Block,
-    /// `None`: deleted.
+    /// The reported state, or `None` if the replica was deleted.
     pub(crate) state: Option<ReplicaState>,
 }
 
-/// Most reports queued per block. Beyond that the oldest is dropped.
+/// Maximum number of reports queued per block. Beyond this limit, the oldest is dropped.
 const QUEUED_PER_BLOCK_MAX: usize = 64;
 
 #[derive(Debug)]
@@ -162,22 +164,23 @@ pub(crate) struct Partition {
     /// Blocks that are not COMPLETE.
     pub(crate) open: BTreeMap<u64, Open>,
     pub(crate) corrupt: BTreeMap<u64, SmallVec<[CorruptReplica; 1]>>,
-    /// Replicas in the table that are to be deleted.
+    /// Replicas that are still in the table but scheduled for deletion.
     pub(crate) excess: BTreeMap<u64, SmallVec<[u32; 2]>>,
     pub(crate) queued: BTreeMap<u64, Vec<QueuedReport>>,
     /// Locations from the image that no digest has confirmed yet.
     pub(crate) remembered: Remembered,
     /// Digests of what each storage is believed to hold.
     pub(crate) digests: PartitionDigests,
-    /// Blocks with replicas to delete, of which some are in content-stale storages. They wait for reports.
+    /// Blocks whose deletions are postponed until their content-stale storages report.
     pub(crate) postponed: BTreeSet<u64>,
     pub(crate) levels: Levels,
     pub(crate) pending: BTreeMap<u64, Pending>,
-    /// Failed copies of blocks that still need one.
+    /// Failed transfers for blocks that still need more replicas.
     pub(crate) failed: BTreeMap<u64, FailedCopies>,
-    /// While a report is handled: the DataNode whose replica is to be deleted first, as the balancer wants it.
+    /// The balancer's hint about which DataNode's replica to delete first. Set only while a report
+    /// is being handled.
     pub(crate) hint: Option<u32>,
-    /// Txid of the last command.
+    /// The txid of the last command.
     pub(crate) watermark: TxId,
 }
 
@@ -202,8 +205,8 @@ impl Partition {
         }
     }
 
-    /// Takes note of blocks of the image that were loaded but not sorted: what they add to the counters, the keys of the open
-    /// ones, and the highest id.
+    /// Accounts for blocks that were loaded from the image but are not sorted yet, given their
+    /// counters, the keys of the open blocks, and the highest block ID.
     pub(crate) fn note_staged(
         &mut self,
         added: Counters,
@@ -217,7 +220,7 @@ impl Partition {
         self.remembered.note_loaded(newest);
     }
 
-    /// Sorts in the blocks of the image, if that is still to be done.
+    /// Sorts any blocks staged from the image into the table.
     pub(crate) fn unstage(&mut self) {
         if !self.table.is_staged() {
             return;
@@ -229,7 +232,7 @@ impl Partition {
         }
     }
 
-    /// A new block.
+    /// Adds a newly allocated block.
     fn allocate(&mut self, block: Block, inode: InodeId, replication: u16) {
         let key = mix(block.id);
         let state = BlockState::UnderConstruction;
@@ -241,7 +244,7 @@ impl Partition {
         }
     }
 
-    /// Applies one command of an edit, then the queued reports that waited for it.
+    /// Applies one command from an edit, then replays the reports that were waiting for it.
     pub(crate) fn apply(
         &mut self,
         txid: TxId,
@@ -278,7 +281,8 @@ impl Partition {
         self.replay_queued(key, view, out);
     }
 
-    /// Replicas that count: FINALIZED, of the right stamp and length, not excess.
+    /// Returns the number of live replicas, which are FINALIZED, have the right generation stamp
+    /// and length, and are not excess.
     pub(crate) fn live(&self, entry: &Entry) -> usize {
         let excess = if entry.has_excess() {
             self.excess.get(&entry.key).map_or(0, SmallVec::len)
@@ -288,7 +292,7 @@ impl Partition {
         usize::from(entry.count) - excess
     }
 
-    /// The replicas that count.
+    /// Returns the storages of a block's live replicas.
     pub(crate) fn live_replicas(&self, key: u64) -> Vec<u32> {
         let mut replicas = self.table.replicas(key);
         if let Some(excess) = self.excess.get(&key) {
@@ -297,7 +301,8 @@ impl Partition {
         replicas
     }
 
-    /// What a block adds to the counters now. To be taken before a change, and given to [`Self::block_changed`] after it.
+    /// Returns a block's current contribution to the counters. Call this before a change, and pass
+    /// the result to [`Self::block_changed`] afterward.
     pub(crate) fn counters_of(&self, key: u64, view: &View<'_>) -> Counters {
         self.table.get(key).map_or_else(Counters::default, |entry| {
             let staying = (self.staying(entry, view), self.wanted(entry, view));
@@ -310,8 +315,8 @@ impl Partition {
         })
     }
 
-    /// To be called after every change of a block. Updates the counters, makes a COMMITTED block COMPLETE if it has enough
-    /// replicas, and decides what must be copied or deleted.
+    /// Updates the counters, completes a COMMITTED block that has enough replicas, and decides what
+    /// to replicate or delete. Call this after every change to a block.
     pub(crate) fn block_changed(
         &mut self,
         key: u64,
@@ -348,7 +353,8 @@ impl Partition {
     ) {
         let before = self.counters_of(key, view);
         let node = view.nodes.node_of(storage);
-        // A DataNode has only one replica of a block. If another of its storages had it, the replica was moved.
+        // A DataNode has at most one replica of a block. If another of its storages had the block,
+        // the replica has moved.
         for other in self.table.replicas(key) {
             if view.nodes.node_of(other) == node && other != storage {
                 self.table.remove_replica(key, other);
@@ -393,7 +399,7 @@ impl Partition {
         }
     }
 
-    /// Keeps only those corrupt replicas for which `keep` is true.
+    /// Keeps only the corrupt replicas for which `keep` returns true.
     pub(crate) fn drop_corrupt(&mut self, key: u64, mut keep: impl FnMut(&CorruptReplica) -> bool) {
         if let Some(corrupt) = self.corrupt.get_mut(&key) {
             corrupt.retain(|replica| keep(replica));
@@ -406,7 +412,7 @@ impl Partition {
         }
     }
 
-    /// Removes a block. An active has every known replica deleted.
+    /// Removes a block. An active NameNode also schedules every known replica for deletion.
     fn remove(&mut self, key: u64, view: &View<'_>, out: &mut Vec<Effect>) {
         let before = self.counters_of(key, view);
         self.leave_level(key);
@@ -446,7 +452,8 @@ impl Partition {
         }
     }
 
-    /// Forgets everything but good replicas of a storage that is gone: corrupt and open ones, reports that wait, digests.
+    /// Drops a lost storage's corrupt replicas, open replicas, queued reports and digests. Its good
+    /// replicas are removed separately.
     pub(crate) fn forget_storage(&mut self, storage: u32, view: &View<'_>, out: &mut Vec<Effect>) {
         let corrupt: Vec<u64> = self
             .corrupt
@@ -474,7 +481,8 @@ impl Partition {
         self.forget_remembered(storage, partition_keys(self.index), view);
     }
 
-    /// Drops the queued reports of those storages for which `of` is true, and returns how many there were.
+    /// Drops the queued reports from storages for which `of` returns true, and returns the number
+    /// dropped.
     pub(crate) fn forget_queued(&mut self, of: impl Fn(u32) -> bool) -> usize {
         let keys: Vec<u64> = self
             .queued
@@ -499,12 +507,13 @@ impl Partition {
         dropped
     }
 
-    /// Queues a report until an edit changes its block. Reports of one storage stay in order.
+    /// Queues a report until an edit changes its block. Reports from the same storage stay in
+    /// order.
     pub(crate) fn queue(&mut self, report: QueuedReport, view: &View<'_>, out: &mut Vec<Effect>) {
         let queue = self.queued.entry(mix(report.block.id)).or_default();
         let mut earlier = queue.iter().rev();
         if earlier.find(|it| it.storage == report.storage) == Some(&report) {
-            // A full report repeated what waits already.
+            // A full report repeated an entry that is already queued.
             return;
         }
         if queue.len() >= QUEUED_PER_BLOCK_MAX {
@@ -517,7 +526,8 @@ impl Partition {
         });
     }
 
-    /// Whether a report of this block by this storage waits. Later ones must wait behind it.
+    /// Returns whether a report for this block from this storage is queued. If so, later reports
+    /// must be queued after it.
     pub(crate) fn is_queued(&self, key: u64, storage: u32) -> bool {
         !self.queued.is_empty()
             && self
@@ -526,7 +536,7 @@ impl Partition {
                 .is_some_and(|queue| queue.iter().any(|report| report.storage == storage))
     }
 
-    /// Handles the queued reports of a block again. Those that still lack an edit are queued again.
+    /// Replays a block's queued reports. Reports that are still waiting for an edit are requeued.
     pub(crate) fn replay_queued(&mut self, key: u64, view: &View<'_>, out: &mut Vec<Effect>) {
         if self.queued.is_empty() {
             return;
@@ -547,7 +557,7 @@ impl Partition {
         }
     }
 
-    /// Examples of COMPLETE blocks with less than minimal replication, for the message of safe mode.
+    /// Returns examples of COMPLETE blocks below minimum replication, for the safe mode message.
     pub(crate) fn unsafe_blocks(&self, limit: usize, min: u16) -> Vec<(BlockId, InodeId)> {
         if self.counters.safe == self.counters.complete {
             return Vec::new();

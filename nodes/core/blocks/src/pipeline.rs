@@ -1,8 +1,8 @@
-//! The pipeline of an open block: the DataNodes that its writer sends it to.
+//! An open block's pipeline, which is the list of DataNodes that the writer sends the block to.
 //!
-//! Edits name the pipeline before the writer can use it, so every acknowledged byte is on its
-//! members. A NameNode that has just started therefore knows which DataNodes to ask and which to
-//! wait for, even though none of them has registered yet.
+//! The pipeline is recorded in an edit before the writer can use it, so every acknowledged byte is
+//! on the recorded members. A NameNode that has just started therefore knows which DataNodes to
+//! query and wait for, even before any of them has registered.
 
 use crate::BlockManager;
 use crate::decommission::AdminState;
@@ -14,19 +14,19 @@ use hadal_proto::client::{NAME_LEN_MAX, ReplicaTarget};
 use hadal_proto::edit::PipelineMember;
 use hadal_types::{BlockId, BlockState, mix, partition_of};
 
-/// Most members of a pipeline (`dfs.replication.max`).
+/// Maximum number of members in a pipeline (`dfs.replication.max`).
 pub const PIPELINE_MAX: usize = 512;
 
-/// The members of a pipeline, in order. Empty if it is unknown.
+/// The members of a pipeline, in order. Empty if the pipeline is unknown.
 pub type Pipeline = Arc<[PipelineMember]>;
 
 impl Registry {
-    /// The storage of a member, if it has registered.
+    /// Returns a member's storage index, if the member has registered.
     pub(crate) fn storage_of_member(&self, member: &PipelineMember) -> Option<u32> {
         self.storage_of(member.datanode, member.storage)
     }
 
-    /// Whether the DataNode of a member is registered and not dead.
+    /// Returns whether a member's DataNode is registered and alive.
     pub(crate) fn is_member_alive(&self, member: &PipelineMember) -> bool {
         let node = self.find(member.datanode);
         node.is_some_and(|node| self.node(node).alive)
@@ -43,8 +43,9 @@ impl Registry {
 }
 
 impl BlockManager {
-    /// Converts targets to the members that an edit names. The targets may come from a client, so
-    /// this drops duplicates and limits their number and the length of their names.
+    /// Converts targets to the pipeline members to record in an edit. The targets may come from a
+    /// client, so this drops duplicates and limits both the number of members and the length of
+    /// their names.
     #[must_use]
     pub fn pipeline_members(&self, targets: &[ReplicaTarget]) -> Vec<PipelineMember> {
         let mut members: Vec<PipelineMember> = Vec::new();
@@ -74,7 +75,7 @@ impl BlockManager {
         });
     }
 
-    /// The members of an open block's pipeline that a writer can use now, in order.
+    /// Returns the members of an open block's pipeline that a writer can currently use, in order.
     #[must_use]
     pub fn usable_pipeline(&self, block: BlockId) -> Vec<ReplicaTarget> {
         let open = self.partitions[partition_of(block)].open.get(&mix(block));
@@ -85,7 +86,8 @@ impl BlockManager {
             .collect()
     }
 
-    /// Whether a block is under construction, with no recorded length and no reported replica.
+    /// Returns whether a block is under construction and has no recorded length or reported
+    /// replica.
     #[must_use]
     pub fn looks_unwritten(&self, block: BlockId) -> bool {
         let open = self.partitions[partition_of(block)].open.get(&mix(block));
@@ -94,13 +96,13 @@ impl BlockManager {
             && open.is_none_or(|open| open.replicas(0).next().is_none())
     }
 
-    /// The members of a complete block's last pipeline whose reports are still on their way.
+    /// Returns the members of a complete block's last pipeline whose reports are still expected.
     #[must_use]
     pub fn unreported_replicas(&self, block: BlockId) -> Vec<ReplicaTarget> {
         let pending = self.partitions[partition_of(block)]
             .pending
             .get(&mix(block));
-        // A DataNode reports a finalized replica at once. One that takes longer may be down.
+        // A DataNode reports a finalized replica immediately, so one that takes longer may be down.
         let pending = pending.filter(|pending| {
             pending.source.is_none()
                 && self.now.ms_since(pending.since) < self.config.heartbeat_interval_ms
@@ -108,7 +110,7 @@ impl BlockManager {
         let nodes = pending.into_iter().flat_map(|pending| &pending.targets);
         nodes
             .filter_map(|node| {
-                // Any storage will do: the DataNode finds its replica itself.
+                // Any storage will do, because the DataNode locates the replica itself.
                 let mut storages = self.nodes.node(*node).storages.iter();
                 storages.find(|storage| self.nodes.is_usable(**storage))
             })
@@ -116,8 +118,8 @@ impl BlockManager {
             .collect()
     }
 
-    /// Whether a member will never come back: the operator has removed it from the cluster, or
-    /// another DataNode has taken its name.
+    /// Returns whether a member is permanently lost, either because the operator removed it from
+    /// the cluster or because another DataNode has taken its name.
     pub(crate) fn is_given_up(&self, member: &PipelineMember) -> bool {
         let Some(node) = self.nodes.find(member.datanode) else {
             return self.hosts.exclude.contains(&member.name)

@@ -1,4 +1,5 @@
-//! Where new replicas go, and in which order readers try existing ones. The rack rules are those of HDFS's default policy.
+//! Chooses where new replicas go and the order in which readers try existing ones. The rack rules
+//! follow the default HDFS placement policy.
 
 use crate::{BlockManager, NotEnoughTargets, PlacementRequest};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -7,7 +8,7 @@ use core::net::IpAddr;
 use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget};
 use hadal_types::{BlockId, DatanodeUuid, StorageUuid, mix};
 
-/// Random tries before all nodes of a scope are checked in turn.
+/// The number of random picks to try before checking every node in a scope.
 const TRIES: usize = 8;
 
 /// Where to look for the next node.
@@ -19,19 +20,19 @@ enum Scope<'a> {
     Any,
 }
 
-/// What is demanded of a node. It is relaxed step by step until one is found.
+/// The requirements for a node. They are relaxed step by step until a node qualifies.
 #[derive(Clone, Copy, Debug)]
 struct Strictness {
-    /// Neither stale nor busier than most.
+    /// Whether the node must be neither stale nor overloaded.
     healthy: bool,
-    /// Most replicas per rack.
+    /// Maximum number of replicas per rack.
     rack_max: usize,
 }
 
-/// What has been chosen so far.
+/// The nodes and storages chosen so far.
 #[derive(Debug)]
 struct Choice<'a> {
-    /// Nodes with a replica, old ones first.
+    /// Nodes that have or will have a replica, with existing replicas first.
     nodes: Vec<u32>,
     storages: Vec<u32>,
     excluded: &'a [u32],
@@ -39,20 +40,21 @@ struct Choice<'a> {
 }
 
 impl BlockManager {
-    /// Chooses DataNodes for a new block, a replacement in a pipeline, or a copy. They come in pipeline order: each is as near
-    /// as possible to the one before.
+    /// Chooses DataNodes for a new block, a pipeline replacement or a transfer. They are returned
+    /// in pipeline order, each as close as possible to the previous one.
     ///
-    /// The first is on the writer's host if a DataNode runs there, the second on another rack, the third on the second's
-    /// rack, the others anywhere; at most two per rack where possible. Stale and busy DataNodes are taken only when no others
-    /// are left. There may be fewer than `count`.
+    /// The first replica goes on the writer's host if a DataNode runs there, the second on a
+    /// different rack, and the third on the same rack as the second. The rest go anywhere, with at
+    /// most two per rack where possible. Stale and busy DataNodes are used only as a last resort.
+    /// The result may have fewer than `count` targets.
     ///
     /// # Errors
-    /// When there is none, or fewer than minimal replication needs.
+    /// Fails if no target is found, or if there are too few for minimum replication.
     pub fn choose_targets(
         &mut self,
         request: &PlacementRequest<'_>,
     ) -> Result<Vec<ReplicaTarget>, NotEnoughTargets> {
-        // Each once: clients name these nodes, and could name one very often.
+        // Deduplicate, because these lists come from clients and could repeat a node many times.
         let find = |nodes: &[DatanodeUuid]| -> Vec<u32> {
             let mut seen = BTreeSet::new();
             let found = nodes.iter().filter_map(|uuid| self.nodes.find(*uuid));
@@ -77,7 +79,7 @@ impl BlockManager {
         Ok(self.nodes.targets(&storages))
     }
 
-    /// The favored DataNodes that can take the block, in the client's order.
+    /// Chooses the favored DataNodes that can accept the block, in the client's order.
     fn favored<'a>(
         &self,
         request: &PlacementRequest<'_>,
@@ -111,7 +113,7 @@ impl BlockManager {
         choice
     }
 
-    /// The placement itself: storage indices.
+    /// Runs the placement algorithm and returns the chosen storage indices.
     pub(crate) fn place(
         &mut self,
         count: usize,
@@ -159,8 +161,8 @@ impl BlockManager {
                 },
                 1 => [Scope::NotRack(rack(0)), Scope::Any],
                 2 if rack(0) == rack(1) => [Scope::NotRack(rack(0)), Scope::Any],
-                // The third replica of a new block goes to the rack of the second. If a replica of an old block is replaced,
-                // the copy goes to the rack of the first.
+                // A new block's third replica goes on the same rack as the second. When an existing
+                // block is re-replicated, the new replica goes on the same rack as the first.
                 2 if existing.is_empty() => [Scope::Rack(rack(1)), Scope::Any],
                 2 => [Scope::Rack(rack(0)), Scope::Any],
                 _ => [Scope::Any, Scope::Any],
@@ -179,7 +181,7 @@ impl BlockManager {
         self.in_pipeline_order(writers, choice.storages)
     }
 
-    /// A random acceptable node of a scope, and the storage to use there.
+    /// Picks a random acceptable node in `scope`, and the storage to use on it.
     fn pick(
         &self,
         scope: Scope<'_>,
@@ -209,7 +211,7 @@ impl BlockManager {
         })
     }
 
-    /// A storage of this node that can take the block, if the node is acceptable.
+    /// If the node is acceptable, returns one of its storages that has room for the block.
     fn acceptable(
         &self,
         node: u32,
@@ -251,7 +253,8 @@ impl BlockManager {
             })
     }
 
-    /// Each next node as near as possible to the one before, starting at the writer.
+    /// Orders the storages so that each is as close as possible to the previous one, starting from
+    /// the writer.
     fn in_pipeline_order(&self, writers: &[u32], mut storages: Vec<u32>) -> Vec<u32> {
         let mut ordered = Vec::with_capacity(storages.len());
         let mut from = writers.first().copied();
@@ -276,9 +279,11 @@ impl BlockManager {
         ordered
     }
 
-    /// A block with its readable replicas: those on `reader_host` first, then those on its rack, then the others at random.
-    /// Stale DataNodes come after all of these, and leaving ones last. For an open block these are the nodes of its pipeline.
-    /// If all replicas are corrupt, they are returned with `corrupt` set. The caller fills in `offset` and the token.
+    /// Returns a block and its readable replicas. Replicas on `reader_host` come first, then those
+    /// on the same rack, then the rest in random order. Stale DataNodes follow, and nodes that are
+    /// leaving service come last. For an open block, the locations are the nodes in its pipeline.
+    /// If all replicas are corrupt, they are returned with `corrupt` set. The caller fills in
+    /// `offset` and the token.
     #[must_use]
     pub fn locate(&self, block: BlockId, reader_host: Option<IpAddr>) -> Option<LocatedBlock> {
         let key = mix(block);
@@ -300,7 +305,7 @@ impl BlockManager {
         let mut storages = if entry.is_final() {
             let live = usable(partition.live_replicas(key));
             if live.is_empty() {
-                // An excess replica is whole until it is deleted.
+                // An excess replica is still intact until it is deleted.
                 usable(partition.table.replicas(key))
             } else {
                 live
@@ -348,8 +353,8 @@ impl BlockManager {
         })
     }
 
-    /// A block that was removed by an edit that is not committed yet, with its replicas that wait to be deleted, in no order.
-    /// `None` when none is left.
+    /// Locates a block that was removed by an uncommitted edit. Returns the replicas awaiting
+    /// deletion in no particular order, or `None` if there are none left.
     #[must_use]
     pub fn locate_removed(&self, block: BlockId) -> Option<LocatedBlock> {
         let doomed: Vec<_> = self
@@ -372,7 +377,7 @@ impl BlockManager {
         })
     }
 
-    /// Storages as targets with their current addresses; unknown ones are left out.
+    /// Converts storages to targets with their current addresses, skipping unknown storages.
     #[must_use]
     pub fn targets_of(&self, nodes: &[(DatanodeUuid, StorageUuid)]) -> Vec<ReplicaTarget> {
         nodes
@@ -382,7 +387,7 @@ impl BlockManager {
             .collect()
     }
 
-    /// Number of good replicas of a block per rack, for `fsck`.
+    /// Returns the number of a block's good replicas on each rack, for `fsck`.
     #[must_use]
     pub fn racks_of(&self, block: BlockId) -> BTreeMap<alloc::string::String, usize> {
         let mut racks = BTreeMap::new();

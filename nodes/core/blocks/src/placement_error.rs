@@ -1,4 +1,4 @@
-//! Why no DataNode takes a block: the error of a placement, with a reason for every DataNode that was left out.
+//! The error returned when placement fails. It explains why each DataNode was not chosen.
 
 use crate::decommission::AdminState;
 use crate::{BlockManager, PlacementRequest};
@@ -6,24 +6,24 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::{Display, Formatter, Result};
 
-/// DataNodes named per reason; the rest is counted.
+/// Maximum number of DataNodes listed by name for each reason. The rest are only counted.
 const NAMED_MAX: usize = 8;
 
-/// Why a DataNode is left out of a placement, in the order in which a message lists the reasons. A stale or a busy DataNode is not
-/// left out: it is used when there is no other.
+/// Why a DataNode was not chosen. The variants are in the order that error messages list them.
+/// Being stale or busy is not a reason, because such nodes are still used as a last resort.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Reason {
-    /// No volume has room for a whole block.
+    /// No volume has room for a full block.
     NoRoom,
-    /// Every volume failed, or none is known.
+    /// Every volume has failed, or none has been reported.
     NoVolume,
-    /// The caller does not want it.
+    /// The caller excluded the node.
     Excluded,
-    /// It is being decommissioned, or is.
+    /// The node is decommissioning or decommissioned.
     Decommission,
-    /// It is in maintenance, or about to be.
+    /// The node is in or entering maintenance.
     Maintenance,
-    /// No heartbeat for the dead interval.
+    /// The node has not sent a heartbeat within the dead interval.
     Dead,
 }
 
@@ -40,14 +40,15 @@ impl Reason {
     }
 }
 
-/// The DataNodes that were left out for one reason.
+/// A group of DataNodes that were not chosen for the same reason.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LeftOut {
-    /// Why.
+    /// The reason that applies to all nodes in this group.
     pub reason: Reason,
-    /// The first of them; with the free space, if that is the reason.
+    /// The names of the first few nodes, along with their free space if lack of space is the
+    /// reason.
     pub named: Vec<String>,
-    /// How many there are besides.
+    /// The number of additional nodes that are not named.
     pub more: usize,
 }
 
@@ -61,20 +62,20 @@ impl Display for LeftOut {
     }
 }
 
-/// No DataNode can take the block.
+/// Not enough DataNodes can accept the block.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub struct NotEnoughTargets {
-    /// DataNodes found, existing ones included.
+    /// The number of DataNodes found, including those that already have the block.
     pub found: usize,
-    /// Minimal replication.
+    /// The minimum replication.
     pub needed: usize,
-    /// Live DataNodes.
+    /// The number of live DataNodes.
     pub live: usize,
-    /// How many the caller excluded.
+    /// The number of DataNodes that the caller excluded.
     pub excluded: usize,
     /// The block's size in bytes.
     pub block_size: u64,
-    /// All other DataNodes.
+    /// The DataNodes that were not chosen, grouped by reason.
     pub left_out: Vec<LeftOut>,
 }
 
@@ -108,7 +109,7 @@ impl Display for NotEnoughTargets {
     }
 }
 
-/// Bytes for people.
+/// A byte count that displays in human-readable units.
 struct Size(u64);
 
 impl Display for Size {
@@ -122,7 +123,7 @@ impl Display for Size {
 }
 
 impl BlockManager {
-    /// The error of a placement that found only `chosen`. Looks at every DataNode.
+    /// Builds the error for a placement that found only `chosen`. This examines every DataNode.
     pub(crate) fn refusal(
         &self,
         request: &PlacementRequest<'_>,

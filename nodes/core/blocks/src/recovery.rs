@@ -1,4 +1,5 @@
-//! Block recovery as the NameNode sees it: it picks a primary DataNode, and accepts the result of the newest attempt only.
+//! The NameNode's side of block recovery. It picks a primary DataNode and accepts only the result
+//! of the latest attempt.
 
 use crate::under_construction::{OpenReported, Recovery};
 use crate::{BlockManager, RecoveryError};
@@ -12,28 +13,29 @@ use hadal_types::{
 };
 use smallvec::SmallVec;
 
-/// Most DataNodes that an error message names.
+/// Maximum number of DataNodes named in an error message.
 const NAMED_MAX: usize = 8;
 
-/// What a recovery begins with.
+/// The information needed to start a recovery.
 struct Plan {
     known: Block,
     /// Storages that may have a replica.
     candidates: Vec<u32>,
     /// See [`RecoveryWork::awaits_others`].
     awaits_others: bool,
-    /// DataNodes that were primary before.
+    /// DataNodes that have already been tried as the primary.
     tried: SmallVec<[u32; 3]>,
 }
 
 impl BlockManager {
-    /// Whether [`Self::start_recovery`] would succeed now. To be asked before a generation stamp is handed out for it.
+    /// Checks whether [`Self::start_recovery`] would succeed now. Call this before allocating a
+    /// generation stamp for the recovery.
     pub fn check_start(&mut self, now: Tick, block: BlockId) -> Result<(), RecoveryError> {
         self.advance(now);
         self.plan_recovery(block).map(|_| ())
     }
 
-    /// Plans a recovery, or says why there can be none now.
+    /// Plans a recovery, or returns the reason that one cannot start now.
     fn plan_recovery(&self, block: BlockId) -> Result<Plan, RecoveryError> {
         let key = mix(block);
         let partition = &self.partitions[partition_of(block)];
@@ -65,7 +67,8 @@ impl BlockManager {
         let finalized = partition.live_replicas(key);
         let mut candidates: Vec<u32> = reported().map(|replica| replica.storage).collect();
         candidates.extend(&finalized);
-        // A DataNode picks the volume itself. Asking it twice would preempt the recovery.
+        // Add each DataNode only once. It picks the volume itself, and a second request would
+        // preempt the recovery.
         for storage in open.into_iter().flat_map(|open| open.expected(&self.nodes)) {
             let is_same_node = |it: &u32| self.nodes.node_of(*it) == self.nodes.node_of(storage);
             let mut usable = candidates.iter().filter(|it| self.nodes.is_usable(**it));
@@ -87,8 +90,8 @@ impl BlockManager {
             let mut members = pipeline.iter();
             members.any(|it| !self.nodes.is_member_alive(it) && !self.is_given_up(it))
         };
-        // A replica whose DataNode has kept running has every flushed byte, and so does one with
-        // the committed length. Without either, recovery could lose acknowledged bytes that a
+        // A replica has every flushed byte if its DataNode has not restarted or if it has the
+        // committed length. Without such a replica, recovery could lose acknowledged data that a
         // missing member still has. HDFS does not wait for that member.
         let has_all = |replica: &OpenReported| entry.is_final() && replica.block == known;
         let usable = || reported().filter(|replica| self.nodes.is_usable(replica.storage));
@@ -107,15 +110,16 @@ impl BlockManager {
         })
     }
 
-    /// Whether a DataNode that is missing may only be late. After a promotion it gets the dead
-    /// interval to register. It gets that again when another one returns, because what kept that
-    /// one away, such as a partition, may have kept others too.
+    /// Returns whether a missing DataNode might just be late. After a promotion, DataNodes have the
+    /// dead interval to register. The interval restarts whenever a DataNode returns, because
+    /// whatever delayed that node, such as a network partition, may be delaying others too.
     fn expects_datanodes(&self) -> bool {
         let since = self.active_since.max(self.nodes.entered_at);
         self.now.ms_since(since) < self.config.dead_interval_ms
     }
 
-    /// Explains why no DataNode can be asked for a block. `away` are the storages that may hold it.
+    /// Explains why no DataNode is available to recover a block. `away` lists the unavailable
+    /// storages that may hold it.
     fn why_no_candidate(
         &self,
         block: BlockId,
@@ -132,8 +136,8 @@ impl BlockManager {
             .map(|member| member.name)
             .collect();
         if awaited.is_empty() {
-            // A DataNode that started without its disks looks like a replacement, and may be
-            // restarted with them in a moment.
+            // A DataNode that started without its disks looks like a replacement, but it may soon
+            // be restarted with them.
             return if self.expects_datanodes() {
                 RecoveryError::AwaitsOthers(block)
             } else {
@@ -145,12 +149,14 @@ impl BlockManager {
         RecoveryError::Away { block, names }
     }
 
-    /// Starts block recovery. `recovery_id` is the generation stamp that edit `txid` handed out for it. Once `txid` is
-    /// committed, a live DataNode gets the command to lead the recovery as primary; one that was not tried before is
-    /// preferred. `truncate_to` is the new length, if this is for a truncate.
+    /// Starts block recovery. `recovery_id` is the generation stamp that edit `txid` allocated for
+    /// it. Once `txid` is committed, a live DataNode is told to lead the recovery as the primary,
+    /// preferably one that has not been tried yet. For a truncation, `truncate_to` is the new
+    /// length.
     ///
     /// # Errors
-    /// See [`RecoveryError`]. Among others, when another recovery runs and has not timed out.
+    /// See [`RecoveryError`]. In particular, this fails if another recovery is in progress and has
+    /// not timed out.
     pub fn start_recovery(
         &mut self,
         now: Tick,
@@ -182,7 +188,7 @@ impl BlockManager {
             })
             .ok_or(RecoveryError::NoReplica(block))?;
         if tried.contains(&primary) {
-            // All were tried: start over.
+            // Every candidate has been tried, so start over.
             tried.clear();
         }
         tried.push(primary);
@@ -220,8 +226,9 @@ impl BlockManager {
         Ok(())
     }
 
-    /// Checks that a result (CommitBlockSynchronization) belongs to the recovery started last. After a failover the new active
-    /// has started none and refuses every result; it starts a recovery of its own.
+    /// Checks that a result (CommitBlockSynchronization) belongs to the most recently started
+    /// recovery. After a failover, the new active has not started any recovery, so it rejects every
+    /// result and starts its own.
     pub fn check_recovery(
         &self,
         block: BlockId,

@@ -1,4 +1,5 @@
-//! Blocks with too few or too many replicas: the replication queues, copies under way, and excess replicas.
+//! Handles under-replicated and over-replicated blocks: the replication queues, pending transfers
+//! and excess replicas.
 
 use crate::entry::Entry;
 use crate::partition::Partition;
@@ -8,37 +9,38 @@ use alloc::vec::Vec;
 use hadal_types::Tick;
 use smallvec::SmallVec;
 
-/// Number of priorities.
+/// The number of priority levels.
 pub(crate) const LEVELS: usize = 5;
-/// One live replica left.
+/// Only one live replica remains.
 pub(crate) const HIGHEST: usize = 0;
-/// Fewer than a third of the replicas wanted.
+/// The block has fewer than a third of its target number of replicas.
 const VERY_LOW: usize = 1;
-/// Fewer than wanted.
+/// The block has fewer than its target number of replicas.
 const LOW: usize = 2;
-/// Enough, but all on one rack.
+/// The block has enough replicas, but they are all on one rack.
 pub(crate) const BADLY_DISTRIBUTED: usize = 3;
-/// No live replica: nothing to copy from, kept for the statistics.
+/// The block has no live replica to copy from. It is queued only for statistics.
 const NO_LIVE: usize = 4;
 
-/// Blocks that need copies, by priority as in HDFS's `LowRedundancyBlocks`.
+/// Blocks that need more replicas, grouped by priority as in HDFS's `LowRedundancyBlocks`.
 #[derive(Debug, Default)]
 pub(crate) struct Levels(pub(crate) [BTreeSet<u64>; LEVELS]);
 
-/// Copies of one block under way.
+/// The pending transfers for one block.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
-    /// DataNodes that are to get one.
+    /// The DataNodes that are expected to receive a replica.
     pub(crate) targets: SmallVec<[u32; 3]>,
-    /// The DataNode that copies; `None` for replicas that the writer's pipeline still has to report.
+    /// The DataNode that sends the data, or `None` for replicas that the writer's pipeline has not
+    /// reported yet.
     pub(crate) source: Option<u32>,
-    /// How much of its source's transfers it takes, in sixteenths.
+    /// The share of the source's transfer capacity that this uses, in sixteenths of a transfer.
     pub(crate) parts: u32,
     pub(crate) since: Tick,
 }
 
 impl Pending {
-    /// Frees its source.
+    /// Returns the effect that releases the source's transfer capacity.
     pub(crate) fn unassign(&self) -> Option<Effect> {
         let parts = self.parts;
         self.source.map(|node| Effect::Unassign { node, parts })
@@ -55,13 +57,15 @@ fn level_of(live: usize, wanted: usize) -> usize {
 }
 
 impl Partition {
-    /// Decides anew what a block needs: its place in the queues, excess replicas, corrupt ones.
+    /// Reevaluates a block, updating its replication queue and handling any excess or corrupt
+    /// replicas.
     pub(crate) fn evaluate(&mut self, key: u64, view: &View<'_>, out: &mut Vec<Effect>) {
         let Some(entry) = self.table.get(key) else {
             return;
         };
         let (old, has_corrupt) = (entry.level(), entry.has_corrupt());
-        // Replicas on leaving DataNodes can still be copied from, but do not count.
+        // Replicas on DataNodes that are leaving service can still be sources, but they do not
+        // count toward replication.
         let there = self.live(entry);
         let (live, wanted) = (self.staying(entry, view), self.wanted(entry, view));
         let full = usize::from(entry.replication);
@@ -146,8 +150,9 @@ impl Partition {
         }
     }
 
-    /// Picks the replicas to delete from a block with too many. If one of them is in a content-stale storage, the block is
-    /// postponed: the former active may have ordered *other* replicas deleted, and together the two could delete all.
+    /// Picks the replicas to delete from an over-replicated block. If any replica is on a
+    /// content-stale storage, the block is postponed. The previous active may have scheduled
+    /// *other* replicas for deletion, and the two sets of deletions together could remove them all.
     fn choose_excess(&mut self, key: u64, surplus: usize, view: &View<'_>, out: &mut Vec<Effect>) {
         let mut candidates = self.staying_replicas(key, view);
         candidates.retain(|storage| view.nodes.is_usable(*storage));
@@ -177,7 +182,7 @@ impl Partition {
         }
     }
 
-    /// A replica arrived: it is no longer under way.
+    /// Records that a pending replica has arrived on `node`.
     pub(crate) fn copy_arrived(&mut self, key: u64, node: u32, out: &mut Vec<Effect>) {
         if let Some(pending) = self.pending.get_mut(&key) {
             pending.targets.retain(|target| *target != node);
@@ -196,7 +201,7 @@ impl Partition {
         }
     }
 
-    /// Notes that copies were ordered.
+    /// Records that transfers have been scheduled.
     pub(crate) fn add_pending(&mut self, key: u64, pending: Pending) {
         if let Some(entry) = self.table.get_mut(key) {
             entry.set_pending(true);
@@ -205,8 +210,8 @@ impl Partition {
         self.leave_level(key);
     }
 
-    /// Gives up copies that did not arrive in time or, with `dead`, those that involve that DataNode. Their blocks are queued
-    /// again.
+    /// Abandons pending transfers and requeues their blocks. If `dead` is set, this affects the
+    /// transfers that involve that DataNode. Otherwise, it affects those that have timed out.
     pub(crate) fn expire_pending(
         &mut self,
         dead: Option<u32>,
@@ -235,7 +240,8 @@ impl Partition {
         }
     }
 
-    /// On a change of role: forgets all decisions about copies and deletions, since another active decides for itself.
+    /// Drops all replication and deletion decisions on a role change, since the next active makes
+    /// its own.
     pub(crate) fn forget_decisions(&mut self, view: &View<'_>, out: &mut Vec<Effect>) {
         for key in self.excess.keys().copied().collect::<Vec<_>>() {
             let before = self.counters_of(key, view);
@@ -266,7 +272,8 @@ impl Partition {
         }
     }
 
-    /// Whether the scan that fills the queues has to look at every block here.
+    /// Returns whether the scan that fills the replication queues must examine every block in this
+    /// partition.
     pub(crate) fn needs_scan(&self, view: &View<'_>) -> bool {
         self.counters.under + self.counters.over > 0
             || !self.corrupt.is_empty()
@@ -274,8 +281,9 @@ impl Partition {
     }
 }
 
-/// Picks the replica to delete: the hinted one, unless several replicas would be left on a single rack. Else one on a rack
-/// with several replicas; among those first one on a stale DataNode, then the one where space is scarcest.
+/// Picks a replica to delete. The hinted replica is chosen unless deleting it would leave several
+/// replicas all on one rack. Otherwise, the choice is among replicas that share a rack, preferring
+/// a stale DataNode and then the storage with the least free space.
 fn choose_one(candidates: &[u32], hint: Option<u32>, view: &View<'_>) -> Option<u32> {
     let mut racks: BTreeMap<u32, usize> = BTreeMap::new();
     for storage in candidates {

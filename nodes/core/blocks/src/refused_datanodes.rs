@@ -1,4 +1,4 @@
-//! DataNodes that asked to register and were refused, for the operator.
+//! Tracks DataNodes whose registration was rejected, so that operators can see them.
 
 use crate::BlockEvent;
 use alloc::collections::BTreeMap;
@@ -9,9 +9,11 @@ use hadal_proto::admin::{DatanodeState, DatanodeStatus};
 use hadal_proto::datanode::Registration;
 use hadal_types::Tick;
 
-/// Most refusals remembered. Each is under the name of a certificate, so only real DataNodes can fill this up.
+/// Maximum number of rejections remembered. Each is keyed by certificate name, so only real
+/// DataNodes can fill the table.
 const REFUSALS_MAX: usize = 4_096;
-/// How long a refusal is shown. A refused DataNode tries again about once a minute, so one that is silent for longer is gone.
+/// How long a rejection is shown. A rejected DataNode retries about once a minute, so one that has
+/// been silent for this long is presumed gone.
 const SHOWN_MS: u64 = 300_000;
 
 #[derive(Debug)]
@@ -20,7 +22,7 @@ struct Refusal {
     at: Tick,
 }
 
-/// Refused DataNodes by node id.
+/// Rejected DataNodes, keyed by node ID.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals(BTreeMap<String, Refusal>);
 
@@ -30,7 +32,8 @@ impl Refusals {
         self.0.values().filter(is_shown)
     }
 
-    /// Records the outcome of a registration. Returns an event to log if the reason for the refusal is new.
+    /// Records the outcome of a registration. Returns an event to log if the reason for the refusal
+    /// is new.
     pub(crate) fn note(
         &mut self,
         now: Tick,
@@ -72,7 +75,7 @@ impl Refusals {
         })
     }
 
-    /// DataNodes that were refused lately.
+    /// Returns the DataNodes that were rejected recently.
     pub(crate) fn statuses(&self, now: Tick) -> Vec<DatanodeStatus> {
         let shown = self.shown(now);
         let status = |refusal: &Refusal| DatanodeStatus {
@@ -82,7 +85,7 @@ impl Refusals {
         shown.map(status).collect()
     }
 
-    /// How many DataNodes were refused lately.
+    /// Returns the number of DataNodes that were rejected recently.
     pub(crate) fn count(&self, now: Tick) -> u64 {
         self.shown(now).count() as u64
     }

@@ -1,4 +1,4 @@
-//! How a DataNode registers, and who may not.
+//! DataNode registration, and the checks that can reject it.
 
 use crate::datanodes::{NODE_STORAGES_MAX, too_many_storages};
 use crate::decommission::AdminState;
@@ -13,11 +13,11 @@ use hadal_proto::datanode::{Registration, Response, StorageReport};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Planted, TxId};
 
-/// A refused DataNode asks again within a minute. After twice that time it is taken to be gone.
+/// A rejected DataNode retries within a minute, so after two minutes it is presumed gone.
 const CHALLENGE_MS: u64 = 120_000;
 
 impl BlockManager {
-    /// Takes a DataNode in, or takes it in again. It reports all of its storages afterwards.
+    /// Registers or re-registers a DataNode, which then reports all of its storages.
     pub(crate) fn register(
         &mut self,
         from: &str,
@@ -54,7 +54,7 @@ impl BlockManager {
         entry.report_asked = false;
         entry.deletions.resend_all();
         if !was_alive && entry.admin_state == AdminState::Decommissioned {
-            // Nobody has checked the replicas that it brings back.
+            // The replicas that the node brings back have not been checked.
             entry.admin_state = AdminState::TO_DECOMMISSION;
         }
         if !again {
@@ -71,7 +71,7 @@ impl BlockManager {
                 entry.digest = None;
                 entry.last_report = None;
                 entry.reported = false;
-                // It may be a clone, which lacks replicas that the original had.
+                // A node that has moved may be a clone that lacks some of the original's replicas.
                 entry.content_stale |= has_moved;
                 let listed = registration
                     .storages
@@ -102,12 +102,12 @@ impl BlockManager {
         })
     }
 
-    /// Takes the replicas of a former DataNode out that had the name or the storage of this one.
+    /// Removes the replicas of any previous DataNode that had the same name or storage as this one.
     fn replace_former(&mut self, registration: &Registration) {
         if let Some(other) = self.nodes.find_name(&registration.name)
             && self.nodes.node(other).uuid != registration.uuid
         {
-            // The same machine after its storage was wiped: the replicas of the old identity are gone.
+            // This is the same machine with wiped storage, so the old identity's replicas are gone.
             self.with_first_step(|this| this.begin_departure(other, Gone::Replaced));
             self.nodes.forget(other);
         }
@@ -115,12 +115,14 @@ impl BlockManager {
             && self.nodes.node(copy).name != registration.name
             && self.nodes.node(copy).has_replicas
         {
-            // Another machine registers with a copy of this storage. What was reported so far is on the old machine.
+            // A different machine is registering with a copy of this storage. The replicas reported
+            // so far are on the old machine.
             self.with_first_step(|this| this.begin_departure(copy, Gone::Replaced));
         }
     }
 
-    /// Refuses a DataNode that is not on the include list, speaks another version, or has data of another cluster.
+    /// Rejects a DataNode that is not on the include list, does not support the format version, or
+    /// has data from another cluster.
     fn check_registration(&self, from: &str, registration: &Registration) -> Result<(), Fault> {
         let name = &registration.name;
         if name != from {
@@ -156,7 +158,7 @@ impl BlockManager {
         Ok(())
     }
 
-    /// Refuses a DataNode with data of another cluster.
+    /// Rejects a DataNode that has data from another cluster.
     fn check_identity(&self, registration: &Registration) -> Result<(), Fault> {
         let (name, ours, theirs) = (&registration.name, &self.info, &registration.info);
         let ids = [
@@ -188,8 +190,9 @@ impl BlockManager {
         }
     }
 
-    /// Refuses a DataNode that has the identity or the name of a live one. Of two such the active NameNode serves the first that
-    /// comes, and standbys follow its choice.
+    /// Rejects a DataNode that has the same identity or name as a live one. When two DataNodes
+    /// conflict, the active NameNode accepts the first to register, and the standbys follow its
+    /// choice.
     fn check_rivals(
         &mut self,
         origin: SocketAddr,
@@ -211,7 +214,8 @@ impl BlockManager {
     ) -> Result<(), Fault> {
         let (name, address) = (&registration.name, registration.address);
         let known = self.nodes.node_mut(node);
-        // Two processes on one host cannot listen at one address.
+        // Two processes on the same host cannot listen on the same address, so this must be a
+        // restart.
         let has_restarted =
             known.name == *name && known.address == address && known.origin.ip() == origin.ip();
         let is_silent = self.now.ms_since(known.last_heartbeat) >= self.config.stale_interval_ms;
@@ -229,7 +233,8 @@ impl BlockManager {
                 ),
             ));
         }
-        // It has moved, or it is a clone. Another heartbeat from the old address tells which.
+        // The node has either moved or been cloned. Another heartbeat from the old address would
+        // prove that it is a clone.
         let ongoing = known
             .challenge
             .filter(|it| self.now.ms_since(it.last) < CHALLENGE_MS);
@@ -255,8 +260,9 @@ impl BlockManager {
         ))
     }
 
-    /// Refuses a call from elsewhere than the registration under this name came from. It may be of a clone that was served
-    /// before; the registration will show that.
+    /// Rejects a call that does not come from the address that this name registered from. The
+    /// caller may be a clone that was accepted earlier, which will be detected when it
+    /// re-registers.
     pub(crate) fn check_origin(&self, from: &str, origin: SocketAddr) -> Result<(), Fault> {
         let known = self.nodes.find_name(from).map(|node| self.nodes.node(node));
         match known.filter(|known| known.origin != origin) {
@@ -271,7 +277,8 @@ impl BlockManager {
         }
     }
 
-    /// Refuses a DataNode while the replicas are removed that it had before it died. It tries again soon.
+    /// Rejects a DataNode while the replicas that it had before it died are still being removed.
+    /// The DataNode retries shortly.
     fn check_departed(&self, node: u32, registration: &Registration) -> Result<(), Fault> {
         let reports = registration.storages.iter();
         let mut storages =

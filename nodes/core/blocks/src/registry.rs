@@ -1,4 +1,4 @@
-//! DataNodes, their storages and racks.
+//! The registry of DataNodes, storages and racks.
 
 use crate::commands::{Deletions, Outbox};
 use crate::decommission::{AdminState, Recount, Standing};
@@ -12,73 +12,79 @@ use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{HttpAddress, Registration, StorageReport};
 use hadal_types::{Block, BlockId, DatanodeUuid, Epoch, FormatVersion, StorageUuid, Tick};
 
-/// When somebody first and last asked to register under the name of a live DataNode.
+/// The times of the first and latest attempts by another process to register under a live
+/// DataNode's name.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Challenge {
     pub(crate) first: Tick,
     pub(crate) last: Tick,
 }
 
-/// One DataNode.
+/// The NameNode's record of one DataNode.
 #[derive(Debug)]
 pub(crate) struct Datanode {
     pub(crate) uuid: DatanodeUuid,
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
-    /// Where its registration came from. Only this tells its other calls from those of a clone.
+    /// The address that the DataNode registered from. This is the only way to distinguish its later
+    /// calls from those of a clone.
     pub(crate) origin: SocketAddr,
-    /// Somebody else asked to register under its name, since it registered.
+    /// Set if another process has tried to register under this name since this node registered.
     pub(crate) challenge: Option<Challenge>,
     pub(crate) http_address: HttpAddress,
     pub(crate) software: String,
-    /// The newest version that its software speaks.
+    /// The newest format version that the node's software supports.
     pub(crate) newest_format: FormatVersion,
     pub(crate) shards: u16,
     pub(crate) rack: u32,
     /// Storage indices.
     pub(crate) storages: Vec<u32>,
     pub(crate) alive: bool,
-    /// The map may have replicas of it. They stay there for a while after it died.
+    /// Whether the map may contain replicas on this node. They remain for a while after the node
+    /// dies.
     pub(crate) has_replicas: bool,
-    /// No heartbeat for the stale interval.
+    /// Whether the node has gone without a heartbeat for the stale interval.
     pub(crate) stale: bool,
     pub(crate) admin_state: AdminState,
-    /// While its replicas are counted anew because that state changed.
+    /// Set while the node's replicas are being recounted after a change in `admin_state`.
     pub(crate) recount: Option<Recount>,
-    /// Examples of blocks that keep it from leaving: the block, its replicas on DataNodes that stay, and how many are
-    /// needed there.
+    /// Examples of blocks that prevent the node from leaving service. Each has the block ID, its
+    /// number of replicas on in-service DataNodes, and the number required.
     pub(crate) held: Vec<(BlockId, usize, usize)>,
     pub(crate) last_heartbeat: Tick,
     pub(crate) streams: u32,
     pub(crate) failed_volumes: u32,
-    /// Indices of other DataNodes, and the round trip to each in microseconds.
+    /// The indices of other DataNodes, each with the round-trip time in microseconds.
     pub(crate) round_trips: Vec<(u32, u32)>,
-    /// Copies it was told to make and that are not reported yet, in sixteenths of a whole transfer.
+    /// Transfers assigned to this node that have not been reported yet, in sixteenths of a full
+    /// transfer.
     pub(crate) assigned: u32,
     /// Sequence number of the last incremental report applied.
     pub(crate) incremental: u64,
     pub(crate) recent_changes: RecentChanges,
-    /// The epoch it acknowledged last.
+    /// The last epoch that the node acknowledged.
     pub(crate) acknowledged: Epoch,
-    /// The epoch of the active NameNode with which it is registered, as it said last.
+    /// The epoch of the active NameNode that the node last reported being registered with.
     pub(crate) served_in: Epoch,
-    /// ReportNow was sent since the last registration or role change.
+    /// Whether ReportNow has been sent since the last registration or role change.
     pub(crate) report_asked: bool,
-    /// Its reports were dropped because a queue was full: it must register again.
+    /// Whether the node must re-register because its reports were dropped from a full queue.
     pub(crate) register_again: bool,
     pub(crate) outbox: Outbox,
     pub(crate) deletions: Deletions,
-    /// Replicas that clients call corrupt, by key. It gets the order to check them with its next heartbeat.
+    /// Replicas that clients have reported as corrupt, by key. The next heartbeat response tells
+    /// the node to verify them.
     pub(crate) suspects: BTreeMap<u64, Block>,
 }
 
 impl Datanode {
-    /// Decommissioned, in maintenance, or about to be. Its replicas do not count towards a block's replication.
+    /// Returns whether the node is decommissioned, in maintenance, or entering either state. If so,
+    /// its replicas do not count toward replication.
     pub(crate) fn is_leaving(&self) -> bool {
         self.admin_state != AdminState::Normal
     }
 
-    /// How its replica of the block with this key counts.
+    /// Returns how this node's replica of the block with `key` counts toward replication.
     pub(crate) fn standing(&self, key: u64) -> Standing {
         match self.recount {
             Some(recount) if key >= recount.next => recount.before,
@@ -86,67 +92,74 @@ impl Datanode {
         }
     }
 
-    /// Whether some of its replicas may count like this.
+    /// Returns whether any of this node's replicas may have the given standing.
     fn may_stand(&self, standing: Standing) -> bool {
         let before = self.recount.map(|recount| recount.before);
         self.has_replicas && (self.admin_state.standing() == standing || before == Some(standing))
     }
 }
 
-/// One storage of a DataNode. Its index is never reused, because block entries hold it.
+/// One of a DataNode's storages. Its index is never reused, because block entries refer to it.
 #[derive(Debug)]
 pub(crate) struct Storage {
     pub(crate) uuid: StorageUuid,
     pub(crate) node: u32,
     pub(crate) report: StorageReport,
-    /// A full report was processed since the DataNode registered.
+    /// Whether a full report has been processed since the DataNode registered.
     pub(crate) reported: bool,
-    /// Its DataNode may have executed deletions of a former active: nothing is deleted on the strength of replicas here.
+    /// Whether the DataNode may have executed deletions from a previous active. If so, the replicas
+    /// here cannot be relied on to justify deleting others.
     pub(crate) content_stale: bool,
-    /// It holds replicas of unknown blocks that could not be deleted yet (standby, safe mode, full list).
+    /// Whether the storage holds replicas of unknown blocks that could not be deleted yet, because
+    /// the NameNode was a standby or in safe mode, or the deletion list was full.
     pub(crate) has_unknown: bool,
     pub(crate) session: Option<ReportSession>,
     pub(crate) digest: Option<DigestSession>,
-    /// Id of the last report processed. The same report sent again is acknowledged, but not processed again.
+    /// The ID of the last report processed. If that report is resent, it is acknowledged but not
+    /// processed again.
     pub(crate) last_report: Option<u64>,
-    /// Bytes placed here since the last heartbeat and not reported as received yet.
+    /// Bytes reserved for blocks that were placed here since the last heartbeat and have not been
+    /// reported as received.
     pub(crate) scheduled: u64,
-    /// How many blocks that is.
+    /// The number of blocks counted in `scheduled`.
     pub(crate) scheduled_blocks: u64,
-    /// Gone or failed: nothing is placed or kept here.
+    /// Whether the storage was removed or has failed. No replicas are placed or tracked on such a
+    /// storage.
     pub(crate) gone: bool,
-    /// Its index in the storage list of the loaded image, while locations from that image are unconfirmed.
+    /// The storage's index in the loaded image's storage list, for as long as locations from that
+    /// image are unconfirmed.
     pub(crate) remembered: Option<u32>,
 }
 
 impl Storage {
-    /// Bytes that may still be placed here.
+    /// The number of bytes still available for new blocks.
     pub(crate) fn free(&self) -> u64 {
         self.report.remaining.saturating_sub(self.scheduled)
     }
 }
 
-/// All DataNodes, known ones that are dead included.
+/// All known DataNodes, including dead ones.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     pub(crate) nodes: Vec<Datanode>,
     pub(crate) storages: Vec<Storage>,
-    /// Nodes alive, in order of index.
+    /// Live nodes, in index order.
     pub(crate) alive: Vec<u32>,
-    /// Nodes alive per rack.
+    /// The live nodes on each rack.
     pub(crate) rack_nodes: Vec<Vec<u32>>,
     pub(crate) racks: Vec<String>,
-    /// More than one rack has live DataNodes.
+    /// Whether more than one rack has live DataNodes.
     pub(crate) many_racks: bool,
-    /// How many DataNodes with replicas are leaving, dead ones included.
+    /// The number of DataNodes with replicas that are leaving service, including dead ones.
     pub(crate) leaving: usize,
-    /// How many of them are in maintenance or about to be.
+    /// The number of nodes in `leaving` that are in or entering maintenance.
     pub(crate) maintained: usize,
-    /// Highest command number of all DataNodes that were forgotten.
+    /// The highest command sequence number used for any DataNode that has been forgotten.
     pub(crate) orders_forgotten: u64,
-    /// When a DataNode registered last that was unknown or dead before.
+    /// The last time that a previously unknown or dead DataNode registered.
     pub(crate) entered_at: Tick,
-    /// Storages of the loaded image that have not registered yet, with their index in it.
+    /// Storages from the loaded image that have not registered yet, each with its index in the
+    /// image.
     remembered: BTreeMap<(DatanodeUuid, StorageUuid), u32>,
     by_uuid: BTreeMap<DatanodeUuid, u32>,
     by_name: BTreeMap<String, u32>,
@@ -178,7 +191,7 @@ impl Registry {
         &mut self.storages[storage as usize]
     }
 
-    /// The DataNode a storage is in.
+    /// Returns the DataNode that a storage belongs to.
     pub(crate) fn node_of(&self, storage: u32) -> u32 {
         self.storages[storage as usize].node
     }
@@ -191,7 +204,7 @@ impl Registry {
         self.owner(storage).rack
     }
 
-    /// Usable: its DataNode is alive and it has not failed.
+    /// Returns whether the storage has not failed and its DataNode is alive.
     pub(crate) fn is_usable(&self, storage: u32) -> bool {
         self.owner(storage).alive && !self.storage(storage).gone
     }
@@ -204,7 +217,7 @@ impl Registry {
             .find(|storage| self.storage(*storage).uuid == uuid)
     }
 
-    /// Live DataNodes on a host.
+    /// Returns the live DataNodes on a host.
     pub(crate) fn on_host(&self, host: Option<IpAddr>) -> Vec<u32> {
         let nodes = host.and_then(|host| self.by_host.get(&host));
         let mut nodes = nodes.cloned().unwrap_or_default();
@@ -212,7 +225,7 @@ impl Registry {
         nodes
     }
 
-    /// A storage as clients see it.
+    /// Returns a storage in the form that clients see.
     pub(crate) fn target(&self, storage: u32) -> ReplicaTarget {
         let node = self.owner(storage);
         ReplicaTarget {
@@ -232,12 +245,13 @@ impl Registry {
             .collect()
     }
 
-    /// The storage a target names, if it is known.
+    /// Returns the index of the storage with the given UUIDs, if it is known.
     pub(crate) fn storage_of(&self, datanode: DatanodeUuid, storage: StorageUuid) -> Option<u32> {
         self.find_storage(self.find(datanode)?, storage)
     }
 
-    /// Adds a DataNode or replaces address, rack and names of a known one. Storages are not touched.
+    /// Adds a DataNode, or updates the address, rack and names of a known one. Does not modify its
+    /// storages.
     pub(crate) fn enter(
         &mut self,
         now: Tick,
@@ -329,7 +343,7 @@ impl Registry {
         u32::try_from(at).expect("fewer than 2^32 racks")
     }
 
-    /// Rebuilds what is derived from liveness, racks and addresses.
+    /// Rebuilds the indexes derived from liveness, racks and addresses.
     pub(crate) fn index(&mut self) {
         self.alive.clear();
         self.by_host.clear();
@@ -353,16 +367,18 @@ impl Registry {
         self.leaving = self.maintained + standing(Standing::Leaving);
     }
 
-    /// Whether another storage can be entered: the block map has so many numbers for them.
+    /// Returns whether another storage can be added. The block map has a limited number of storage
+    /// indices.
     pub(crate) fn has_room(&self) -> bool {
         self.storages.len() < STORAGES_MAX
     }
 
-    /// Index of a storage of a DataNode, added (content stale, not reported) when new.
+    /// Returns the index of a DataNode's storage. A new storage is added as content stale and
+    /// unreported.
     ///
     /// # Panics
     ///
-    /// When it is new and there is no room ([`Self::has_room`]).
+    /// Panics if the storage is new and there is no room for it (see [`Self::has_room`]).
     pub(crate) fn enter_storage(&mut self, node: u32, report: &StorageReport) -> u32 {
         if let Some(storage) = self.find_storage(node, report.storage) {
             return storage;
@@ -394,24 +410,24 @@ impl Registry {
         storage
     }
 
-    /// The storages of an image, in its order.
+    /// Records an image's storage list, in image order.
     pub(crate) fn remember(&mut self, storages: Vec<(DatanodeUuid, StorageUuid)>) {
         self.remembered = storages.into_iter().zip(0..).collect();
     }
 
-    /// Ends the link between a storage and the image, and returns its index there.
+    /// Unlinks a storage from the image and returns its image index.
     pub(crate) fn forget_remembered(&mut self, storage: u32) -> Option<u32> {
         self.storage_mut(storage).remembered.take()
     }
 
-    /// Gives up storages of the image that have not registered, and returns their indices there.
+    /// Drops the image's storages that have not registered, and returns their image indices.
     pub(crate) fn forget_absent(&mut self) -> Vec<u32> {
         core::mem::take(&mut self.remembered)
             .into_values()
             .collect()
     }
 
-    /// Notes numbers of a storage from a heartbeat or registration.
+    /// Updates a storage's statistics from a heartbeat or registration.
     pub(crate) fn refresh_storage(&mut self, storage: u32, report: &StorageReport) {
         let entry = self.storage_mut(storage);
         entry.report = report.clone();
@@ -419,7 +435,8 @@ impl Registry {
         entry.scheduled_blocks = 0;
     }
 
-    /// Forgets a DataNode's name and identity (another one took its name); its index stays.
+    /// Forgets a DataNode's name and identity after another node has taken the name. Its index
+    /// remains allocated.
     pub(crate) fn forget(&mut self, node: u32) {
         let (uuid, name) = (self.node(node).uuid, self.node(node).name.clone());
         self.by_uuid.remove(&uuid);
@@ -433,21 +450,22 @@ impl Registry {
         self.index();
     }
 
-    /// Whether this DataNode is still one of the cluster's (not forgotten).
+    /// Returns whether this DataNode is still part of the cluster, meaning that it has not been
+    /// forgotten.
     pub(crate) fn is_known(&self, node: u32) -> bool {
         self.find(self.node(node).uuid) == Some(node)
     }
 
-    /// Notes that a block was placed in a storage.
+    /// Reserves space for a block that was placed on a storage.
     pub(crate) fn note_scheduled(&mut self, storage: u32, bytes: u64) {
         let entry = self.storage_mut(storage);
         entry.scheduled = entry.scheduled.saturating_add(bytes);
         entry.scheduled_blocks += 1;
     }
 
-    /// A block placed in a storage has arrived: gives back the average of the space reserved per block. Each block reserves
-    /// its full block size, though most are smaller; if that were kept until the next heartbeat, many small files would
-    /// make a storage look full.
+    /// Releases the average per-block reservation when a placed block arrives. Each block reserves
+    /// the full block size, although most are smaller. If reservations were held until the next
+    /// heartbeat, many small files would make the storage look full.
     pub(crate) fn note_received(&mut self, storage: u32) {
         let entry = self.storage_mut(storage);
         if let Some(average) = entry.scheduled.checked_div(entry.scheduled_blocks) {
@@ -457,7 +475,7 @@ impl Registry {
     }
 }
 
-/// The block a key stands for.
+/// Returns the block ID for a key.
 pub(crate) fn id_of(key: u64) -> BlockId {
     hadal_types::unmix(key)
 }

@@ -1,18 +1,23 @@
-//! Replica locations from an image. They spare a restarted NameNode the full reports of all storages.
+//! Replica locations loaded from an image, which let a restarted NameNode avoid a full report from
+//! every storage.
 //!
-//! Such a location is a guess until the digest of its storage confirms it. Until then it is kept beside the map, as a list
-//! of keys per storage, and nothing uses it: readers do not get it, and safe mode, copies and deletions ignore it.
+//! A remembered location is only a guess until the storage's digest confirms it. Until then, it is
+//! kept outside the map in a per-storage key list. It is not returned to readers, and safe mode,
+//! replication and deletion all ignore it.
 //!
-//! When a storage of the image sends digests, they are compared with those of its known and remembered replicas together.
-//! Where they are equal, the DataNode has exactly these replicas, and they enter the map as if it had listed them. A report
-//! of a block or of a range replaces what was remembered there. Digests are those of blocks as they are now, so edits that
-//! came after the image need no special care.
+//! When a storage from the image sends digests, they are compared with the combined digests of its
+//! known and remembered replicas. Wherever they match, the DataNode has exactly those replicas, so
+//! the replicas are added to the map as if they had been reported. A report for a block or a key
+//! range replaces whatever was remembered for it. Digests are computed from each block's current
+//! state, so edits that follow the image need no special handling.
 //!
-//! A *place* is the index of a storage in the image's list of storages.
+//! An *image index* is a storage's position in the image's storage list.
 //!
-//! The digests of remembered locations are added up while the blocks of the image are sorted, so that each block is hashed
-//! once, not once per storage. Few blocks change between loading and the first digest. They are noted with their old
-//! version and corrected in every comparison. [`Partition::change_block`] notes them, so every change must go through it.
+//! The digests of remembered locations are summed while the image's blocks are sorted, so each
+//! block is hashed once rather than once per storage. Few blocks change between loading and the
+//! first digest report. The old versions of those that do are recorded, and every comparison
+//! corrects for them. [`Partition::change_block`] does the recording, so every change must go
+//! through it.
 
 use crate::digests::{Leaves, PARTITION_LEAVES};
 use crate::entry::Entry;
@@ -28,31 +33,34 @@ use hadal_types::{
     mix, partition_of, unmix,
 };
 
-/// Most blocks of a partition noted as changed. With more, the digests are added up anew for each storage.
+/// Maximum number of changed blocks tracked per partition. Beyond this limit, the digests are
+/// recomputed for each storage.
 const CHANGED_MAX: usize = 256;
 
-/// The remembered locations of one partition.
+/// The remembered locations for one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Remembered {
-    /// By place: sorted keys of the blocks remembered there.
+    /// For each image index, the sorted keys of the blocks remembered on that storage.
     lists: Vec<Vec<u64>>,
-    /// Keys in all lists.
+    /// The total number of keys in all lists.
     left: usize,
-    /// By place: digests of the closed blocks in its list, as they were loaded. `None` once a block has left the list.
+    /// For each image index, the digests of the closed blocks in its list at load time. This
+    /// becomes `None` once any block is removed from the list.
     sums: Vec<Option<Box<Leaves>>>,
-    /// Blocks that changed since, as they were loaded; `None` for those that were open then.
+    /// The load-time versions of blocks that have changed since loading, or `None` for blocks that
+    /// were open at the time.
     changed: BTreeMap<u64, Option<Block>>,
-    /// Highest block id of the image. Nothing is remembered of higher ones.
+    /// The highest block ID in the image. Blocks with higher IDs have no remembered locations.
     newest: u64,
 }
 
 impl Remembered {
-    /// Nothing is remembered.
+    /// Returns whether no remembered locations remain.
     pub(crate) fn is_empty(&self) -> bool {
         self.left == 0
     }
 
-    /// Bytes it takes.
+    /// Returns the allocated size in bytes.
     pub(crate) fn allocated(&self) -> usize {
         let lists = self
             .lists
@@ -65,12 +73,13 @@ impl Remembered {
             + sums
     }
 
-    /// A block of the image.
+    /// Records that a block was loaded from the image.
     pub(crate) fn note_loaded(&mut self, block: BlockId) {
         self.newest = self.newest.max(block.0);
     }
 
-    /// Notes that a block is about to change; `block` is the block if it is closed.
+    /// Records that a block is about to change. `block` returns its current version, or `None` if
+    /// it is open.
     fn note_change(&mut self, key: u64, block: impl FnOnce() -> Option<Block>) {
         if self.sums.is_empty() || unmix(key).0 > self.newest || self.changed.contains_key(&key) {
             return;
@@ -83,12 +92,12 @@ impl Remembered {
         }
     }
 
-    /// The sums of a place, if they still fit its list.
+    /// Returns the digest sums for an image index, if they still match its list.
     fn sums_of(&self, place: u32) -> Option<&Leaves> {
         self.sums.get(place as usize)?.as_deref()
     }
 
-    /// Makes room for as many keys as there are places.
+    /// Reserves room for one key per occurrence of each image index.
     pub(crate) fn make_room(&mut self, places: impl Iterator<Item = u32>) {
         let mut counts: Vec<usize> = Vec::new();
         for place in places {
@@ -107,8 +116,8 @@ impl Remembered {
         self.sums.resize_with(self.lists.len(), || None);
     }
 
-    /// Adds a block that is remembered in these places. Keys must rise, and [`Self::make_room`] must have been called.
-    /// `digest` is `None` for an open block.
+    /// Remembers a block at the given image indices. Keys must be added in ascending order, after
+    /// calling [`Self::make_room`]. `digest` is `None` for an open block.
     pub(crate) fn fill(&mut self, key: u64, places: &[u32], digest: Option<Digest>) {
         let leaf = digest_leaf(key) % PARTITION_LEAVES;
         for place in places {
@@ -125,7 +134,7 @@ impl Remembered {
         }
     }
 
-    /// The changed blocks among the keys of a list.
+    /// Returns the blocks in `list` that have changed.
     fn changed_in<'a>(
         &'a self,
         list: &'a [u64],
@@ -142,7 +151,7 @@ impl Remembered {
             .map_or(&[], |list| list.as_slice())
     }
 
-    /// Takes out the keys of a storage in a range.
+    /// Removes and returns a storage's keys in the given range.
     fn take(&mut self, place: u32, (first, last): (u64, u64)) -> Vec<u64> {
         let Some(list) = self.lists.get_mut(place as usize) else {
             return Vec::new();
@@ -170,8 +179,8 @@ impl Remembered {
 }
 
 impl Partition {
-    /// The replicas that a storage has if its remembered locations are right: those of closed blocks, as far as nothing
-    /// else is known of them in this storage.
+    /// Returns the replicas that a storage would have if its remembered locations were correct.
+    /// This includes only closed blocks for which nothing else is known about that storage.
     fn recalled<'a>(
         &'a self,
         keys: &'a [u64],
@@ -190,7 +199,7 @@ impl Partition {
         (entry.is_complete() && nothing_known).then(|| entry.block())
     }
 
-    /// Adds the digests of what is remembered of a storage, leaf by leaf.
+    /// Adds the digests of a storage's remembered replicas to `leaves`.
     fn add_recalled(&self, place: u32, storage: u32, leaves: &mut Leaves) {
         let list = self.remembered.list(place);
         let Some(sums) = self.remembered.sums_of(place) else {
@@ -214,7 +223,7 @@ impl Partition {
         }
     }
 
-    /// Notes that a block is about to change.
+    /// Records that a block is about to change.
     pub(crate) fn note_change(&mut self, key: u64) {
         if !self.remembered.is_empty() {
             let table = &self.table;
@@ -225,8 +234,8 @@ impl Partition {
         }
     }
 
-    /// The digests of a range agree: takes what is remembered there as if the DataNode had listed it. Returns how many
-    /// replicas were added.
+    /// Adds the remembered replicas in a range whose digests match, as if the DataNode had reported
+    /// them. Returns the number of replicas added.
     fn confirm(
         &mut self,
         (place, storage): (u32, u32),
@@ -252,7 +261,8 @@ impl Partition {
         replicas
     }
 
-    /// Whether the sums fit the lists as they were loaded. A pass over everything, for tests.
+    /// Returns whether the sums match the lists as they were loaded. This scans everything and is
+    /// intended for tests.
     pub(crate) fn sums_hold(&self) -> bool {
         let remembered = &self.remembered;
         let closed = |key: &u64| match remembered.changed.get(key) {
@@ -274,7 +284,7 @@ impl Partition {
         })
     }
 
-    /// The sums of a place, if none of its blocks changed.
+    /// Returns the digest sums for an image index, if none of its blocks have changed.
     fn sums_unchanged(&self, place: u32) -> Option<Leaves> {
         let sums = self.remembered.sums_of(place)?;
         let list = self.remembered.list(place);
@@ -282,7 +292,7 @@ impl Partition {
         changed.is_none().then_some(*sums)
     }
 
-    /// The DataNode reported this block itself, so the remembered location is not needed any more.
+    /// Drops a remembered location because the DataNode has reported the block itself.
     pub(crate) fn unremember(&mut self, key: u64, storage: u32, view: &View<'_>) {
         if !self.remembered.is_empty()
             && let Some(place) = view.nodes.storage(storage).remembered
@@ -291,7 +301,8 @@ impl Partition {
         }
     }
 
-    /// The DataNode listed all it has in a range, or the storage is gone: forgets what was remembered there.
+    /// Drops a storage's remembered locations in a range, because the DataNode has fully reported
+    /// that range or the storage is gone.
     pub(crate) fn forget_remembered(&mut self, storage: u32, keys: (u64, u64), view: &View<'_>) {
         if !self.remembered.is_empty()
             && let Some(place) = view.nodes.storage(storage).remembered
@@ -300,15 +311,16 @@ impl Partition {
         }
     }
 
-    /// Forgets all that is remembered of a place.
+    /// Drops all remembered locations for an image index.
     fn forget_place(&mut self, place: u32) {
         self.remembered.take(place, partition_keys(self.index));
     }
 }
 
-/// Saving.
+/// Saving locations to an image.
 impl BlockManager {
-    /// All storages by the numbers that [`Self::each_replica`] uses; `None` for one that is gone.
+    /// Returns all storages, indexed by the numbers that [`Self::each_replica`] uses. Storages that
+    /// are gone are `None`.
     #[must_use]
     pub fn storages(&self) -> Vec<Option<(DatanodeUuid, StorageUuid)>> {
         self.nodes
@@ -321,16 +333,18 @@ impl BlockManager {
             .collect()
     }
 
-    /// Calls `f` with the storage of each good FINALIZED replica of a block. Unconfirmed locations are left out.
+    /// Calls `f` with the storage of each good FINALIZED replica of a block. Unconfirmed locations
+    /// are skipped.
     pub fn each_replica(&self, block: BlockId, f: impl FnMut(u32)) {
         let table = &self.partitions[partition_of(block)].table;
         table.replicas(mix(block)).into_iter().for_each(f);
     }
 }
 
-/// Comparing.
+/// Comparing remembered locations with digest reports.
 impl BlockManager {
-    /// The digests that a storage must have, leaf by leaf, if both its known and its remembered replicas are right.
+    /// Returns the leaf digests that a storage should have if both its known and its remembered
+    /// replicas are correct.
     pub(crate) fn expected_leaves(&self, storage: u32) -> Box<[Digest]> {
         let mut leaves = self.leaves_of(storage);
         if let Some(place) = self.nodes.storage(storage).remembered {
@@ -342,7 +356,8 @@ impl BlockManager {
         leaves
     }
 
-    /// The leaves from `first` to `last` agree: takes their remembered locations into the map. Returns how many.
+    /// Adds the remembered locations in the matching leaves `first` through `last` to the map.
+    /// Returns the number added.
     pub(crate) fn confirm_leaves(&mut self, storage: u32, first: usize, last: usize) -> u64 {
         let Some(place) = self.nodes.storage(storage).remembered else {
             return 0;
@@ -361,7 +376,8 @@ impl BlockManager {
         replicas
     }
 
-    /// Forgets all that is remembered of a storage: it was compared in full, or the storage is gone.
+    /// Drops all of a storage's remembered locations, because it has been fully compared or is
+    /// gone.
     pub(crate) fn end_remembering(&mut self, storage: u32) {
         if let Some(place) = self.nodes.forget_remembered(storage) {
             for partition in &mut self.partitions {
@@ -370,7 +386,8 @@ impl BlockManager {
         }
     }
 
-    /// Forgets the locations of storages that have not registered by now. A decommissioned one never will.
+    /// Drops the remembered locations of storages that have not registered by now. A decommissioned
+    /// storage never will.
     pub(crate) fn end_remembering_absent(&mut self) {
         for place in self.nodes.forget_absent() {
             for partition in &mut self.partitions {
@@ -379,7 +396,7 @@ impl BlockManager {
         }
     }
 
-    /// How many remembered locations are not confirmed yet.
+    /// Returns the number of remembered locations that have not been confirmed yet.
     #[must_use]
     pub fn unconfirmed(&self) -> u64 {
         self.partitions
@@ -409,7 +426,7 @@ mod tests {
         remembered.note_loaded(BlockId(1_999));
         remembered.make_room(keys.iter().flat_map(|_| [0, 2, 2]));
         for key in &keys {
-            // A place named twice counts once.
+            // A duplicate image index counts only once.
             remembered.fill(*key, &[0, 2, 2], Some(Digest(u128::from(*key))));
         }
         assert_eq!(remembered.left, 2 * keys.len());
@@ -428,7 +445,7 @@ mod tests {
             generation_stamp: GenerationStamp(1),
             length: 5,
         };
-        // A block that came after the image is not remembered anywhere.
+        // A block created after the image has no remembered locations.
         remembered.note_change(mix(BlockId(2_000)), || unreachable!("not looked at"));
         remembered.note_change(mix(BlockId(7)), || Some(block));
         remembered.note_change(mix(BlockId(7)), || unreachable!("noted already"));

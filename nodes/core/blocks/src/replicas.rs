@@ -1,4 +1,4 @@
-//! What one reported replica means for its block, and what happens to corrupt replicas.
+//! Applies a single replica report to its block, and handles corrupt replicas.
 
 use crate::partition::{CorruptReason, CorruptReplica, Partition, QueuedReport};
 use crate::view::{Effect, View};
@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use hadal_types::{Block, Planted, ReplicaState, mix};
 
 impl Partition {
-    /// A DataNode says it has this replica in this state.
+    /// Handles a DataNode's report that it has a replica in the given state.
     pub(crate) fn reported(
         &mut self,
         storage: u32,
@@ -55,12 +55,13 @@ impl Partition {
                         replica.storage == storage && replica.reason == CorruptReason::Checksum
                     })
                 });
-                // Its checksums failed before. That the DataNode still lists it does not make it good.
+                // A replica that has failed its checksums does not become good just because the
+                // DataNode still lists it.
                 if !bad {
                     self.add_replica(key, storage, view, out);
                 }
             }
-            // The block was closed while this report was on its way.
+            // The block was closed while this report was in flight.
             ReplicaState::Rbw | ReplicaState::Rur if same_stamp => {}
             ReplicaState::Rwr if same_stamp && !entry.is_complete() => {}
             ReplicaState::Temporary => {}
@@ -68,7 +69,7 @@ impl Partition {
         }
     }
 
-    /// A DataNode says this replica is gone.
+    /// Handles a DataNode's report that a replica was deleted.
     pub(crate) fn deleted(
         &mut self,
         storage: u32,
@@ -95,7 +96,8 @@ impl Partition {
         if let Some(open) = self.open.get_mut(&key) {
             open.forget(storage, |here| here.generation_stamp == stamp);
         }
-        // With another stamp an older version was deleted, and the replica that counts is still there.
+        // If the generation stamp differs, an older version was deleted and the current replica
+        // still exists.
         if self
             .table
             .get(key)
@@ -105,8 +107,9 @@ impl Partition {
         }
     }
 
-    /// A replica whose stamp, length or state contradicts its block. For an active it is corrupt. A standby may only lack
-    /// the edit that explains it, so it queues the report.
+    /// Handles a replica whose generation stamp, length or state contradicts its block. An active
+    /// NameNode marks it corrupt. A standby queues the report, because it may just be missing the
+    /// edit that explains the difference.
     pub(crate) fn mark_stale(
         &mut self,
         key: u64,
@@ -128,8 +131,9 @@ impl Partition {
         }
     }
 
-    /// Whether this replica was noted before, as corrupt or as one of an open block, while this NameNode was active. Then it
-    /// need not be queued: [`Partition::commit`] looks at it again when the edit arrives.
+    /// Returns whether this replica was already recorded, as corrupt or as part of an open block,
+    /// while this NameNode was active. If so, it does not need to be queued, because
+    /// [`Partition::commit`] rechecks it when the edit arrives.
     pub(crate) fn is_noted(&self, key: u64, report: &QueuedReport) -> bool {
         let finalized = report.state == Some(ReplicaState::Finalized);
         let mut corrupt = self.corrupt.get(&key).into_iter().flatten();
@@ -140,7 +144,7 @@ impl Partition {
             || open.any(|it| (it.storage, it.block) == replica && Some(it.state) == report.state)
     }
 
-    /// Takes a replica out of the good ones. It is deleted once enough good ones exist.
+    /// Marks a replica as corrupt. It is deleted once there are enough good replicas.
     pub(crate) fn mark_corrupt(
         &mut self,
         key: u64,
@@ -155,7 +159,7 @@ impl Partition {
         if let Some(open) = self.open.get_mut(&key) {
             open.forget(storage, |_| true);
         }
-        // Copies it was to make come to nothing.
+        // Any transfer from this replica is bound to fail.
         let source = self.pending.get(&key).and_then(|pending| pending.source);
         if source == Some(view.nodes.node_of(storage)) {
             self.drop_pending(key, out);
@@ -176,8 +180,8 @@ impl Partition {
         self.block_changed(key, before, view, out);
     }
 
-    /// Forgets corrupt replicas of a storage that are not FINALIZED, in the ranges whose digests agreed. The report lists
-    /// every such replica that still exists, so they are noted again.
+    /// Drops a storage's non-FINALIZED corrupt replicas in the ranges whose digests matched. The
+    /// report lists all such replicas that still exist, so those are recorded again.
     pub(crate) fn drop_open_corrupt(&mut self, storage: u32, agreed: impl Fn(u64) -> bool) {
         let mut keys = Vec::new();
         for (key, replicas) in &self.corrupt {
@@ -195,7 +199,8 @@ impl Partition {
         }
     }
 
-    /// A reader or scanner found wrong bytes. `true` if that was not known yet.
+    /// Handles corrupt data found by a reader or scanner. Returns `true` if the corruption was not
+    /// already known.
     pub(crate) fn report_bad(
         &mut self,
         storage: u32,
@@ -207,7 +212,8 @@ impl Partition {
         let Some(entry) = self.table.get(key) else {
             return false;
         };
-        // Another version, or not among the good replicas anyway.
+        // Ignore the report if it is for another version or the replica is not considered good
+        // anyway.
         if entry.stamp() != block.generation_stamp.0 || !self.table.contains(entry, storage) {
             return false;
         }
@@ -222,14 +228,17 @@ impl Partition {
         true
     }
 
-    /// Deletes corrupt replicas once there are as many good ones as wanted. With minimal replication it already deletes:
+    /// Deletes corrupt replicas once the block has its target number of good replicas. Some are
+    /// deleted earlier, as soon as the block has minimum replication:
     ///
-    /// * stale ones, since a newer version exists;
-    /// * as many others as keep good copies from being made, because a DataNode with a corrupt replica takes no good one.
-    ///   HDFS deletes all of them at once (`hasMoreCorruptReplicas`), but never one on the last DataNode that could take a
-    ///   copy, so such a block stays short of a replica for ever.
+    /// * Stale replicas, since a newer version exists.
+    /// * As many others as are blocking re-replication, since a DataNode with a corrupt replica
+    ///   cannot receive a good one. HDFS deletes all of them at once (`hasMoreCorruptReplicas`),
+    ///   but never one on the last DataNode that could receive a copy, which leaves such a block
+    ///   permanently one replica short.
     ///
-    /// Nothing is deleted while a good replica is in a content-stale storage: it may be gone by order of a former active.
+    /// Nothing is deleted while a good replica is on a content-stale storage, because a previous
+    /// active may have had that replica deleted.
     pub(crate) fn delete_corrupt(&mut self, key: u64, view: &View<'_>, out: &mut Vec<Effect>) {
         let Some(entry) = self.table.get(key) else {
             return;

@@ -1,4 +1,5 @@
-//! Full and incremental reports: their order, admission, and what is to be done around the merge into the map.
+//! Sequencing and admission for full and incremental block reports, and the bookkeeping around
+//! merging them into the map.
 
 use crate::merge::{Reported, entries_below, key_at};
 use crate::session::{MergeTally, ReportSession};
@@ -13,8 +14,8 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Epoch, PARTITION_COUNT, ReplicaState, TxId, mix};
 
 impl BlockManager {
-    /// Applies the next incremental report. A repeated one is only acknowledged. After a gap the DataNode must register
-    /// again, since a change was lost.
+    /// Applies the next incremental report. A duplicate is acknowledged but not applied. A gap in
+    /// the sequence means that a change was lost, so the DataNode must re-register.
     pub(crate) fn incremental_report(
         &mut self,
         from: &str,
@@ -35,7 +36,7 @@ impl BlockManager {
             for change in &report.changes {
                 let storage = self.storage_for(node, change.storage)?;
                 if self.nodes.storage(storage).gone {
-                    // It was on its way when the volume failed.
+                    // This change was in flight when the volume failed.
                     continue;
                 }
                 let key = mix(change.block.id);
@@ -48,7 +49,8 @@ impl BlockManager {
                     .map(|deletion| deletion.block.generation_stamp);
                 let same = listed == Some(change.block.generation_stamp);
                 if listed.is_some() && same == (change.kind == ChangeKind::Deleted) {
-                    // The replica is gone, or the DataNode has another version of it now, which must not be deleted.
+                    // Either the replica is gone, or the DataNode now has a different version that
+                    // must not be deleted.
                     entry.deletions.done(key);
                 }
                 if change.kind == ChangeKind::Received {
@@ -80,10 +82,11 @@ impl BlockManager {
         })
     }
 
-    /// Takes one part of a full report.
+    /// Handles one part of a full report.
     ///
-    /// A refusal is always an error: a DataNode that took it for success would not report for hours. A repeated part is
-    /// acknowledged, but not processed again. A report that was broken off is processed in full when it comes again.
+    /// A rejection is always returned as an error, because a DataNode that mistook it for success
+    /// would not report again for hours. A duplicate part is acknowledged but not processed again.
+    /// An aborted report is processed from the start when it is resent.
     pub(crate) fn block_report(
         &mut self,
         from: &str,
@@ -149,7 +152,8 @@ impl BlockManager {
         Ok(answer)
     }
 
-    /// Whether a part continues its report, and all changes since the report was made are still known.
+    /// Checks that a part is the next one in its report, and that all changes since the report was
+    /// generated are still known.
     fn check_session(
         &self,
         node: u32,
@@ -182,7 +186,8 @@ impl BlockManager {
         Ok(())
     }
 
-    /// Takes the replicas that are not FINALIZED, except those that changed after the report was made.
+    /// Applies the report's non-FINALIZED replicas, except those that changed after the report was
+    /// generated.
     pub(crate) fn take_open(&mut self, storage: u32, open: &[OpenReplica], newer: &[u64]) {
         for open in open {
             if newer.binary_search(&mix(open.block.id)).is_err() {
@@ -193,7 +198,8 @@ impl BlockManager {
         }
     }
 
-    /// Begins with the first part of a report. All changes since the report was made must be known, and a slot free.
+    /// Starts a session for the first part of a report. This requires a free slot, and all changes
+    /// since the report was generated must still be known.
     fn open_session(
         &mut self,
         node: u32,
@@ -233,13 +239,14 @@ impl BlockManager {
         })
     }
 
-    /// Changes came between making and receiving the report, or were lost: the DataNode must make it again.
+    /// Returns the fault that tells a DataNode to regenerate its report, because changes were lost
+    /// or arrived while the report was in flight.
     pub(crate) fn sequence_fault(&self, storage: u32, includes: u64, applied: u64) -> Fault {
         let what = format!("it includes incremental report {includes} while {applied} is applied");
         self.retry_fault(storage, what)
     }
 
-    /// Takes a slot for a report of this storage. From now on incremental changes are remembered.
+    /// Acquires a report slot for this storage and starts recording incremental changes.
     pub(crate) fn admit_report(&mut self, storage: u32) -> Result<(), Fault> {
         if self.is_departing(storage) {
             let why = "what it had before is still being removed";
@@ -259,7 +266,7 @@ impl BlockManager {
         Ok(())
     }
 
-    /// Asks for a new report. The storage keeps its slot for it.
+    /// Returns a fault that requests a new report. The storage keeps its slot for the retry.
     pub(crate) fn retry_fault(&self, storage: u32, why: alloc::string::String) -> Fault {
         Fault::new(
             FaultClass::Retry,
@@ -271,7 +278,8 @@ impl BlockManager {
         .with_value(self.config.heartbeat_interval_ms)
     }
 
-    /// Merges the partitions that this part completes, and keeps the entries of the last one for the next part.
+    /// Merges the partitions that this part completes, and carries the last partition's entries
+    /// over to the next part.
     fn merge_part(
         &mut self,
         node: u32,
@@ -315,7 +323,8 @@ impl BlockManager {
         Ok(())
     }
 
-    /// Ends the deletions of replicas that the report does not list any more, or lists with another stamp.
+    /// Completes the pending deletions of replicas that the report no longer lists, or lists with a
+    /// different generation stamp.
     pub(crate) fn confirm_deletions(&mut self, node: u32, report: Reported<'_>) {
         let deletions = &mut self.nodes.node_mut(node).deletions;
         if deletions.len() == 0 {
@@ -330,7 +339,7 @@ impl BlockManager {
         }
     }
 
-    /// A full or digest report of a storage is complete.
+    /// Finishes processing a storage's full or digest report.
     pub(crate) fn conclude_report(
         &mut self,
         storage: u32,
@@ -347,8 +356,9 @@ impl BlockManager {
         entry.last_report = Some(report_id);
         entry.digest = None;
         if fresh && entry.content_stale {
-            // The whole report was made after the DataNode acknowledged this epoch. Since then it executes no deletion
-            // of a former active, so what it has stays.
+            // The entire report was generated after the DataNode acknowledged this epoch. The node
+            // has ignored deletions from previous actives since then, so the reported replicas can
+            // be relied on.
             entry.content_stale = false;
             self.recheck = true;
         }
@@ -374,7 +384,7 @@ impl BlockManager {
     }
 }
 
-/// Refuses a malformed part before anything is done with it.
+/// Rejects a malformed part before it is processed.
 fn check_part(report: &BlockReport) -> Result<(), Fault> {
     let bytes = report.finalized.len();
     if report.part < report.parts

@@ -1,4 +1,4 @@
-//! Periodic work: checks of DataNodes, ordering of copies, background scans.
+//! Periodic work: checking DataNodes, scheduling replication and running background scans.
 
 use crate::BlockManager;
 use crate::partition::Partition;
@@ -9,27 +9,30 @@ use core::ops::Bound;
 use hadal_proto::datanode::{Action, TransferWork};
 use hadal_types::{PARTITION_COUNT, Planted, Tick};
 
-/// Blocks looked at per copy ordered. Some blocks cannot be copied now, and must not hold up the others.
+/// The number of blocks examined per transfer that a round can schedule. Some blocks cannot be
+/// replicated right now, and they must not hold up the others.
 const LOOKS_PER_BLOCK: usize = 8;
-/// A whole copy counts as this many parts; a copy of a small block as fewer.
+/// The number of parts that a full transfer counts as. Transfers of small blocks count as fewer
+/// parts.
 pub(crate) const COPY_PARTS: u32 = 16;
-/// Most blocks copied per round.
+/// Maximum number of transfers scheduled per round.
 const COPIES_PER_ROUND_MAX: usize = 4_096;
-/// To look for a source and targets takes as long as changing so many blocks.
+/// The cost of finding a source and targets, expressed as an equivalent number of block updates.
 const LOOK_COST: usize = 10;
 
-/// Copies that are being ordered. A round is done in steps, as it can take many milliseconds.
+/// The state of a replication round. A round can take many milliseconds, so it runs in steps.
 #[derive(Debug)]
 pub(crate) struct CopyRound {
-    /// Parts of transfers that may still be ordered.
+    /// The remaining transfer budget, in parts.
     parts: usize,
-    /// Blocks that may still be looked at.
+    /// The number of blocks that can still be examined.
     looks: usize,
-    /// Copies that may still be ordered.
+    /// The number of transfers that can still be scheduled.
     copies: usize,
-    /// The priority whose blocks are looked at now.
+    /// The priority level currently being examined.
     level: usize,
-    /// Where it began there. It goes on from the start behind the last block, and ends here.
+    /// The position at which the round entered this level. The round wraps around after the last
+    /// block and stops here.
     first: (usize, u64),
     wrapped: bool,
 }
@@ -56,9 +59,9 @@ impl ReplicationCursor {
         });
     }
 
-    /// The next block of a round; `None` if all were looked at.
+    /// Returns the round's next block, or `None` if all blocks have been examined.
     fn next(&mut self, partitions: &[Partition], round: &mut CopyRound) -> Option<(usize, u64)> {
-        // The last level has nothing to copy from.
+        // Blocks in the last level have no replica to copy from.
         while round.level < LEVELS - 1 {
             let next = Self::next_at(partitions, round.level, self.bookmarks[round.level]);
             match next {
@@ -83,7 +86,7 @@ impl ReplicationCursor {
         None
     }
 
-    /// The next block of a priority after a position.
+    /// Returns the next block in a priority level after the given position.
     fn next_at(
         partitions: &[Partition],
         level: usize,
@@ -103,8 +106,9 @@ impl ReplicationCursor {
 }
 
 impl BlockManager {
-    /// Does what is due: marks silent DataNodes, orders copies, handles time-outs, goes on with background scans, ends safe
-    /// mode. To be called at [`Self::poll_timeout`].
+    /// Runs periodic work. This marks silent DataNodes as stale or dead, schedules replication,
+    /// handles timeouts, continues background scans and ends safe mode. Call it at the time
+    /// returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Tick) {
         self.advance(now);
         if self.is_populated() {
@@ -145,7 +149,7 @@ impl BlockManager {
         self.check_safe_mode();
     }
 
-    /// When [`Self::handle_timeout`] wants to be called.
+    /// Returns when to call [`Self::handle_timeout`] next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Tick> {
         let scans = self.is_populated() && (self.scan.is_some() || self.recheck);
@@ -154,7 +158,8 @@ impl BlockManager {
         }
         let deadline = self.safe_mode.deadline(&self.config);
         Some(deadline.map_or(self.round, |deadline| {
-            // The extension is over, but too few blocks are safe again: the next round checks.
+            // The extension has ended, but the safe block count fell below the threshold again.
+            // Check again in the next round.
             if deadline <= self.now {
                 self.round
             } else {
@@ -163,7 +168,8 @@ impl BlockManager {
         }))
     }
 
-    /// Checks a batch of blocks for missing and excess replicas. Neither the end of safe mode nor a promotion waits for it.
+    /// Checks a batch of blocks for missing and excess replicas. Leaving safe mode and becoming
+    /// active do not wait for this scan.
     fn scan_step(&mut self) {
         let mut budget = self.config.scan_batch.max(1);
         while let Some((at, after)) = self.scan
@@ -201,7 +207,8 @@ impl BlockManager {
         }
     }
 
-    /// After a storage has reported to this active: decides about postponed blocks, a batch at a time.
+    /// Reevaluates a batch of postponed blocks after a storage has reported to this active
+    /// NameNode.
     fn recheck_postponed(&mut self) {
         if !core::mem::take(&mut self.recheck) {
             return;
@@ -216,7 +223,7 @@ impl BlockManager {
                 return;
             }
             let decided = self.with_partition(at, |partition, view, out| {
-                // The others would be postponed again.
+                // Skip blocks that would only be postponed again.
                 let keys: Vec<u64> = partition
                     .postponed
                     .iter()
@@ -238,14 +245,14 @@ impl BlockManager {
         }
     }
 
-    /// Begins to order copies of blocks with missing replicas, the most endangered first.
+    /// Starts a round of replication for under-replicated blocks, highest priority first.
     fn begin_copies(&mut self) {
         let multiplier = self.config.replication_work_multiplier as usize;
         let parts = self.nodes.alive.len() * multiplier * COPY_PARTS as usize;
         self.replication.begin(parts);
     }
 
-    /// Goes on with the round of copies.
+    /// Continues the current replication round.
     pub(crate) fn continue_copies(&mut self, budget: &mut Budget) {
         let Some(mut round) = self
             .replication
@@ -271,14 +278,15 @@ impl BlockManager {
         }
     }
 
-    /// How many parts of a transfer the copy of a block of this length takes.
+    /// Returns how many parts a transfer of `length` bytes counts as.
     fn parts(&self, length: u64) -> u32 {
         let part = (self.config.whole_copy_bytes / u64::from(COPY_PARTS)).max(1);
-        // No more than COPY_PARTS.
+        // The cast is safe because the value is at most `COPY_PARTS`.
         length.div_ceil(part).clamp(1, u64::from(COPY_PARTS)) as u32
     }
 
-    /// Orders copies of one block. Returns how many parts of a transfer that takes; 0 if none is needed or possible now.
+    /// Schedules replication for one block. Returns the number of transfer parts used, or 0 if
+    /// replication is unnecessary or not currently possible.
     fn copy(&mut self, level: usize, at: usize, key: u64) -> u32 {
         let partition = &self.partitions[at];
         let Some(entry) = partition.table.get(key) else {
@@ -319,7 +327,8 @@ impl BlockManager {
         let has_corrupt = partition.corrupt.contains_key(&key);
         let targets = self.copy_targets(at, key, missing, block.length, &existing);
         if targets.is_empty() && has_corrupt {
-            // Every DataNode has a replica, but some are corrupt: one of those may have to make room.
+            // Every DataNode has a replica, but some are corrupt. One of those may have to be
+            // deleted to make room.
             self.with_partition(at, |partition, view, out| {
                 partition.delete_corrupt(key, view, out);
             });
@@ -360,14 +369,15 @@ impl BlockManager {
         parts
     }
 
-    /// The DataNode of each of these storages.
+    /// Returns the DataNode for each of the given storages.
     fn nodes_of<T: FromIterator<u32>>(&self, storages: &[u32]) -> T {
         let node_of = |storage: &u32| self.nodes.node_of(*storage);
         storages.iter().map(node_of).collect()
     }
 
-    /// Storages for `count` copies of a block, given the DataNodes that hold it already. DataNodes with any replica of it are left
-    /// out, be it corrupt or about to be deleted. Those to which a copy failed are chosen only if there are no others.
+    /// Chooses storages for `count` new replicas of a block, given the DataNodes that already hold
+    /// it. DataNodes with any replica of the block are excluded, even if it is corrupt or about to
+    /// be deleted. Targets of previously failed transfers are chosen only as a last resort.
     fn copy_targets(
         &mut self,
         at: usize,

@@ -1,14 +1,15 @@
-//! Safe mode: the namespace is read-only, and nothing is copied or deleted, until enough blocks are reported.
+//! Safe mode, in which the namespace is read-only and nothing is replicated or deleted until enough
+//! blocks have been reported.
 
 use crate::BlockConfig;
 use alloc::format;
 use alloc::string::String;
 use hadal_types::Tick;
 
-/// What safe mode waits for.
+/// The counts that determine when safe mode ends.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Progress {
-    /// COMPLETE blocks with minimal replication.
+    /// COMPLETE blocks that have reached minimum replication.
     pub(crate) safe: u64,
     /// COMPLETE blocks.
     pub(crate) total: u64,
@@ -18,16 +19,17 @@ pub(crate) struct Progress {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
-    /// Image and edits are being loaded.
+    /// The image and edits are being loaded.
     Loading,
-    /// Waiting for blocks. Since `reached` there are enough, and the extension runs.
+    /// Waiting for block reports. `reached` is when the threshold was met and the extension began.
     Startup {
         reached: Option<Tick>,
     },
     Off,
 }
 
-/// The state of safe mode. The block counts come from the partitions, so edits and reports may arrive in any order.
+/// The state of safe mode. The block counts come from the partitions, so edits and reports may
+/// arrive in any order.
 #[derive(Debug)]
 pub(crate) struct SafeMode {
     phase: Phase,
@@ -46,12 +48,13 @@ impl SafeMode {
         self.manual || self.phase != Phase::Off
     }
 
-    /// Start-up is not over: many blocks may not be reported yet.
+    /// Returns whether startup is still in progress, in which case many blocks may be unreported.
     pub(crate) fn is_startup(&self) -> bool {
         self.phase != Phase::Off
     }
 
-    /// It is on and will end by itself, since nobody turned it on by hand.
+    /// Returns whether safe mode is on and will end automatically, because it was not entered
+    /// manually.
     pub(crate) fn ends_by_itself(&self) -> bool {
         self.is_startup() && !self.manual
     }
@@ -71,7 +74,7 @@ impl SafeMode {
         self.phase = Phase::Off;
     }
 
-    /// When the extension ends, if it runs.
+    /// Returns when the extension ends, if it has started.
     pub(crate) fn deadline(&self, config: &BlockConfig) -> Option<Tick> {
         match self.phase {
             Phase::Startup { reached: Some(at) } => {
@@ -81,7 +84,7 @@ impl SafeMode {
         }
     }
 
-    /// Takes new counts; `true` when start-up has just ended.
+    /// Updates the state from new counts. Returns `true` if startup has just finished.
     pub(crate) fn check(&mut self, now: Tick, progress: Progress, config: &BlockConfig) -> bool {
         let Phase::Startup { reached } = self.phase else {
             return false;
@@ -95,7 +98,7 @@ impl SafeMode {
             Phase::Startup { reached } => reached.get_or_insert(now),
             _ => return false,
         };
-        // Nothing to wait for in an empty namespace, as in HDFS.
+        // As in HDFS, an empty namespace skips the extension.
         let immediately = reached.is_none() && progress.total == 0;
         if immediately || now.ms_since(since) >= config.safe_mode_extension_ms {
             self.phase = Phase::Off;
@@ -104,7 +107,8 @@ impl SafeMode {
         false
     }
 
-    /// The message, in HDFS's words; `examples` says what is not reported.
+    /// Returns the status message, using the HDFS wording. `examples` describes blocks that have
+    /// not been reported.
     pub(crate) fn message(
         &self,
         now: Tick,
@@ -165,7 +169,7 @@ impl SafeMode {
     }
 }
 
-/// How many blocks must be safe; rounded down, as in HDFS.
+/// Returns how many blocks must be safe, rounded down as in HDFS.
 fn needed(total: u64, config: &BlockConfig) -> u64 {
     ((total as f64) * config.safe_mode_threshold) as u64
 }

@@ -1,44 +1,46 @@
-//! State of a full report that is under way, and admission: only a few storages report at a time.
+//! The state of block reports in progress, and the admission control that lets only a few storages
+//! report at a time.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_types::{Epoch, Tick};
 
-/// Incremental changes remembered while a full report may be under way. If there are more, that report must be made
-/// again.
+/// Maximum number of incremental changes recorded while a full report may be in progress. If there
+/// are more, the report must be regenerated.
 const RECENT_CHANGES_MAX: usize = 16_384;
 
-/// A full report of one storage, part by part.
+/// The state of a storage's full report, which arrives in parts.
 #[derive(Debug)]
 pub(crate) struct ReportSession {
     pub(crate) report_id: u64,
     pub(crate) parts: u32,
     pub(crate) next_part: u32,
-    /// Sequence number of the last incremental report it includes.
+    /// The sequence number of the last incremental report that this report includes.
     pub(crate) includes: u64,
     /// Lowest epoch acknowledged by any part.
     pub(crate) acknowledged: Epoch,
-    /// First partition not merged yet, and its entries from earlier parts.
+    /// The first partition that has not been merged yet. `carry` holds its entries from earlier
+    /// parts.
     pub(crate) partition: usize,
     pub(crate) carry: Vec<Bytes>,
     pub(crate) tally: MergeTally,
 }
 
-/// A digest report of one storage, round by round.
+/// The state of a storage's digest report, which proceeds in rounds.
 #[derive(Debug)]
 pub(crate) struct DigestSession {
     pub(crate) report_id: u64,
     /// Lowest epoch acknowledged by any round.
     pub(crate) acknowledged: Epoch,
-    /// Leaves that differ and whose replicas have not come yet.
+    /// Leaves that differ and whose replicas have not arrived yet.
     pub(crate) awaited: BTreeSet<u16>,
     /// Leaves that differed and were merged.
     pub(crate) merged: BTreeSet<u16>,
     pub(crate) tally: MergeTally,
 }
 
-/// Counts for the log line of a report.
+/// Counts to log when a report finishes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MergeTally {
     pub(crate) replicas: u64,
@@ -56,19 +58,19 @@ impl MergeTally {
     }
 }
 
-/// Replicas that incremental reports changed since a full report may have been made. What that report says of them is
-/// outdated, so it must not undo the changes.
+/// Replicas that incremental reports have changed since a full report may have been generated. The
+/// full report is out of date for these replicas and must not undo the changes.
 #[derive(Debug, Default)]
 pub(crate) struct RecentChanges {
     on: bool,
-    /// Changes of this sequence and later are all in the log.
+    /// The log contains all changes from this sequence number onward.
     from: u64,
-    /// Sequence number of the incremental report, storage, key of the block.
+    /// Each entry holds an incremental report's sequence number, the storage and the block key.
     log: VecDeque<(u64, u32, u64)>,
 }
 
 impl RecentChanges {
-    /// Remembers changes from now on; `applied` is the last sequence applied.
+    /// Starts recording changes. `applied` is the last sequence number applied.
     pub(crate) fn start(&mut self, applied: u64) {
         if !self.on {
             self.on = true;
@@ -92,12 +94,13 @@ impl RecentChanges {
         self.log.push_back((sequence, storage, key));
     }
 
-    /// Whether every change after sequence `includes` is in the log; `applied` is the last one applied.
+    /// Returns whether the log has every change after sequence number `includes`. `applied` is the
+    /// last sequence number applied.
     pub(crate) fn covers(&self, includes: u64, applied: u64) -> bool {
         includes == applied || (self.on && includes < applied && includes + 1 >= self.from)
     }
 
-    /// Keys of a storage that changed after sequence `includes`, sorted.
+    /// Returns the sorted keys that changed on a storage after sequence number `includes`.
     pub(crate) fn keys(&self, storage: u32, includes: u64) -> Vec<u64> {
         let mut keys: Vec<u64> = self
             .log
@@ -110,15 +113,16 @@ impl RecentChanges {
     }
 }
 
-/// Slots for full reports. After a restart all DataNodes want to report at once; without a limit the NameNode would be so
-/// slow that they time out and send everything again.
+/// Slots for full reports. After a restart, all DataNodes try to report at once. Without a limit,
+/// the NameNode would slow down so much that they would time out and resend everything.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
     granted: Vec<(u32, Tick)>,
 }
 
 impl Admission {
-    /// Grants or renews a storage's slot; `false` when all `slots` are taken. An unused slot ends after `length_ms`.
+    /// Grants or renews a storage's slot. Returns `false` if all `slots` are taken. An unused slot
+    /// expires after `length_ms`.
     pub(crate) fn grant(&mut self, now: Tick, storage: u32, slots: usize, length_ms: u64) -> bool {
         self.granted
             .retain(|(_, since)| now.ms_since(*since) < length_ms);

@@ -1,13 +1,17 @@
-//! Detects metadata that were set back: NameNodes and JournalNodes were restored from a backup, but DataNodes were not.
+//! Detects stale metadata, which results from restoring the NameNodes and JournalNodes from a
+//! backup without restoring the DataNodes.
 //!
-//! Everything written since the backup looks like replicas without a block, which an active NameNode deletes. So each
-//! DataNode reports the newest epoch, txid, block id and generation stamp it knows, and the active NameNode compares.
+//! Everything written since the backup would look like orphaned replicas, which an active NameNode
+//! deletes. To prevent that, each DataNode reports the newest epoch, txid, block ID and generation
+//! stamp that it has seen, and the active NameNode compares them with its own.
 //!
-//! A crash causes no false alarm. Nothing leaves an active NameNode before its edit is committed, and its successor applies
-//! every committed edit first. So a DataNode never knows anything newer than the rightful active NameNode does.
+//! A crash cannot cause a false alarm. An active NameNode reveals nothing until the corresponding
+//! edit is committed, and its successor applies every committed edit before taking over. A DataNode
+//! therefore never knows of anything newer than the legitimate active NameNode does.
 //!
-//! A deposed NameNode does hear of newer things. Therefore the finding is journaled, and counts only once that edit is
-//! committed: the journal refuses the edits of a deposed writer.
+//! A deposed NameNode can see newer values, however. For that reason, the finding is written to the
+//! journal and takes effect only once that edit is committed. The journal rejects edits from a
+//! deposed writer.
 
 use crate::{BlockEvent, BlockManager};
 use alloc::collections::BTreeSet;
@@ -19,31 +23,32 @@ use hadal_proto::datanode::Newest;
 use hadal_proto::upgrade::RolledBack;
 use hadal_types::{Block, BlockId, Epoch, GenerationStamp, Planted, TxId, U48, mix};
 
-/// Most newer replicas that are counted for the message to the operator.
+/// Maximum number of newer replicas counted for the operator message.
 const COUNTED_MAX: usize = 1_000_000;
 
-/// Newer metadata that an operator gave up: the block ids and generation stamps they may have used. The namespace goes on
-/// above these, so the replicas can be told apart.
+/// Describes newer metadata that an operator has discarded, including the ranges of block IDs and
+/// generation stamps that it may have used. The namespace continues above these ranges, so the
+/// discarded metadata's replicas remain distinguishable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct GivenUpMetadata {
-    /// Their last epoch.
+    /// The discarded metadata's last epoch.
     pub epoch: Epoch,
-    /// Last block id that this namespace had handed out then.
+    /// The last block ID that this namespace had allocated at the time.
     pub after_block: BlockId,
-    /// Last block id that the newer metadata may have used.
+    /// The last block ID that the discarded metadata may have used.
     pub last_block: BlockId,
-    /// Last generation stamp that this namespace had handed out then.
+    /// The last generation stamp that this namespace had allocated at the time.
     pub after_stamp: GenerationStamp,
-    /// Last generation stamp that the newer metadata may have used.
+    /// The last generation stamp that the discarded metadata may have used.
     pub last_stamp: GenerationStamp,
-    /// When they were given up, in ms since 1970.
+    /// When the metadata was discarded, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// The rolling upgrade that was taken back with them.
+    /// The rolling upgrade that was rolled back along with the metadata, if any.
     pub upgrade: Option<TxId>,
 }
 
 impl GivenUpMetadata {
-    /// Whether a replica belongs to them.
+    /// Returns whether a replica belongs to the discarded metadata.
     #[must_use]
     pub fn has(&self, block: &Block) -> bool {
         (self.after_block < block.id && block.id <= self.last_block)
@@ -52,28 +57,30 @@ impl GivenUpMetadata {
     }
 }
 
-/// What is known of newer metadata.
+/// Evidence of metadata that is newer than this namespace.
 #[derive(Debug, Default)]
 pub(crate) struct Newer {
-    /// The newest of everything DataNodes reported.
+    /// The newest values that any DataNode has reported.
     newest: Newest,
-    /// The highest block id and generation stamp of DataNodes when they came with storages that this NameNode did not know.
+    /// The highest block ID and generation stamp reported by DataNodes when they registered
+    /// storages that this NameNode did not know.
     brought: Newest,
-    /// Replicas newer than the namespace: key and storage.
+    /// The key and storage of each replica that is newer than the namespace.
     replicas: BTreeSet<(u64, u32)>,
-    /// The namespace was set back, and no operator has decided yet.
+    /// Whether the namespace is known to be stale and is waiting for an operator's decision.
     pub(crate) is_set_back: bool,
-    /// Highest epoch that the namespace knows.
+    /// The highest epoch recorded in the namespace.
     epoch: Epoch,
-    /// The metadata that were given up last.
+    /// The most recently discarded metadata.
     last_given_up: GivenUpMetadata,
-    /// Metadata that were given up and whose replicas are still kept.
+    /// Discarded metadata whose replicas are still being kept.
     pub(crate) kept: Vec<GivenUpMetadata>,
 }
 
-/// Raises block id and generation stamp to those that a DataNode told.
+/// Raises the block ID and generation stamp in `newest` to the values that a DataNode reported.
 fn raise_ids(newest: &mut Newest, told: &Newest) {
-    // No NameNode hands out ids this high. A damaged replica must not make the namespace skip nearly all of them.
+    // No NameNode allocates values this high. Ignore them, so that a corrupt replica cannot make
+    // the namespace skip nearly all IDs.
     if told.block.0 < U48::MAX / 2 {
         newest.block = newest.block.max(told.block);
     }
@@ -83,23 +90,24 @@ fn raise_ids(newest: &mut Newest, told: &Newest) {
 }
 
 impl Newer {
-    /// A DataNode reported the newest things it knows.
+    /// Records the newest values that a DataNode has seen.
     pub(crate) fn note(&mut self, told: &Newest) {
         let newest = &mut self.newest;
         newest.epoch = newest.epoch.max(told.epoch);
         raise_ids(newest, told);
-        // Txids of metadata that were given up cannot be compared with those of this namespace.
+        // Txids from discarded metadata are not comparable with this namespace's txids.
         if told.txid_epoch > self.last_given_up.epoch && told.txid > newest.txid {
             (newest.txid, newest.txid_epoch) = (told.txid, told.txid_epoch);
         }
     }
 
-    /// A DataNode registers with a storage that this NameNode does not know.
+    /// Records the newest IDs from a DataNode that is registering a storage unknown to this
+    /// NameNode.
     pub(crate) fn note_brought(&mut self, newest: &Newest) {
         raise_ids(&mut self.brought, newest);
     }
 
-    /// A replica that is newer than the namespace was reported.
+    /// Records a reported replica that is newer than the namespace.
     pub(crate) fn note_replica(&mut self, storage: u32, block: &Block) {
         self.note(&Newest {
             block: block.id,
@@ -117,10 +125,12 @@ impl Newer {
 }
 
 impl BlockManager {
-    /// Tells what the namespace knows of newer metadata. To be called after loading an image, and whenever an edit changes it.
+    /// Passes in what the namespace has recorded about newer metadata. Call this after loading an
+    /// image and whenever an edit changes that information.
     ///
-    /// `epoch` is the highest epoch it knows, `set_back` the newest things known while no operator has decided, and `given_up`
-    /// the metadata that were given up.
+    /// `epoch` is the highest epoch in the namespace. `set_back` holds the newest known values
+    /// while an operator's decision is pending, and `given_up` lists the metadata that has been
+    /// discarded.
     pub fn set_history(
         &mut self,
         epoch: Epoch,
@@ -153,34 +163,38 @@ impl BlockManager {
         }
     }
 
-    /// The metadata are known to have been set back: nothing is changed or deleted until an operator decides.
+    /// Returns whether the metadata is known to be stale. If so, nothing is modified or deleted
+    /// until an operator decides what to do.
     #[must_use]
     pub fn is_set_back(&self) -> bool {
         self.newer.is_set_back
     }
 
-    /// The newest of everything DataNodes reported.
+    /// The newest values that any DataNode has reported.
     #[must_use]
     pub fn newest(&self) -> Newest {
         self.newer.newest
     }
 
-    /// Whether this NameNode is active, DataNodes know something newer than its namespace, and that is not journaled yet.
+    /// Returns whether this NameNode is active and has learned from DataNodes that its namespace is
+    /// stale, but has not journaled that yet.
     #[must_use]
     pub fn datanodes_know_newer(&self) -> bool {
         let newest = &self.newer.newest;
         self.is_active()
             && !self.newer.is_set_back
             && !Planted::IgnoreNewer.is_on()
-            // After metadata were given up, DataNodes still acknowledge their epoch until the next one begins.
+            // After metadata is discarded, DataNodes keep acknowledging its epoch until the next
+            // epoch begins.
             && self.newer.last_given_up.epoch < self.epoch
             && (newest.epoch > self.newer.epoch
                 || newest.txid > self.txid
                 || self.has_newer_ids(newest))
     }
 
-    /// Whether replicas that are newer than the namespace were there before this NameNode knew their storage. After a restore
-    /// they were: the NameNode has started anew, or loaded the namespace again.
+    /// Returns whether replicas newer than the namespace already existed before this NameNode
+    /// learned of their storage. This is true after a restore, because the NameNode has either
+    /// restarted or reloaded the namespace.
     #[must_use]
     pub fn datanodes_brought_newer(&self) -> bool {
         self.has_newer_ids(&self.newer.brought)
@@ -190,8 +204,8 @@ impl BlockManager {
         newest.block >= self.next_block || newest.generation_stamp > self.stamp
     }
 
-    /// Ends the time for which replicas of given-up metadata are kept. From then on they are replicas without a block, and
-    /// are deleted.
+    /// Stops keeping the replicas of discarded metadata once their retention period has expired.
+    /// They then become orphans and are deleted.
     pub fn forget_given_up(&mut self, wall_ms: u64) {
         let kept_ms = self.config.given_up_kept_ms;
         let before = self.newer.kept.len();
@@ -199,7 +213,7 @@ impl BlockManager {
             |given_up: &GivenUpMetadata| wall_ms < given_up.since_ms.saturating_add(kept_ms);
         self.newer.kept.retain(is_kept);
         if self.newer.kept.len() < before {
-            // The next reports find them.
+            // The next block reports will find the orphans.
             for storage in &mut self.nodes.storages {
                 storage.has_unknown = true;
             }
@@ -207,7 +221,7 @@ impl BlockManager {
         }
     }
 
-    /// For the operator: what is seen, and what can be done.
+    /// Returns a message that explains the problem and the possible remedies to the operator.
     pub(crate) fn set_back_message(&self) -> String {
         let newest = &self.newer.newest;
         let more = match self.newer.replicas.len() {
@@ -228,7 +242,7 @@ impl BlockManager {
     }
 }
 
-/// The upgrade that was taken back when these metadata were given up.
+/// Returns the upgrade that was rolled back when this metadata was discarded, if any.
 fn rolled_back(given_up: &GivenUpMetadata) -> Option<RolledBack> {
     Some(RolledBack {
         upgrade: given_up.upgrade?,

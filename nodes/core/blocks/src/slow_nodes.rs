@@ -1,5 +1,6 @@
-//! DataNodes whose network or disks are much slower than those of the others (HDFS: `OutlierDetector`, `SlowPeerTracker`,
-//! `SlowDiskTracker`). They are only shown, so that an operator can replace a cable or a disk.
+//! Detects DataNodes whose network or disks are much slower than those of their peers (HDFS:
+//! `OutlierDetector`, `SlowPeerTracker`, `SlowDiskTracker`). Slow nodes are only reported, so that
+//! an operator can replace a cable or a disk.
 
 use crate::BlockManager;
 use alloc::collections::BTreeMap;
@@ -8,17 +9,20 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::datanode::{ROUND_TRIPS_MAX, RoundTrip};
 
-/// With fewer values nobody can say which one is unusual.
+/// The minimum number of samples needed to identify an outlier.
 const COMPARED_MIN: usize = 3;
-/// A round trip below this is never slow, in microseconds (`dfs.datanode.slowpeer.low.threshold.ms`).
+/// Round trips below this many microseconds are never considered slow
+/// (`dfs.datanode.slowpeer.low.threshold.ms`).
 const NETWORK_LEAST_US: u32 = 5_000;
-/// A disk below this is never slow, in microseconds (`dfs.datanode.slowdisk.low.threshold.ms`).
+/// Disk latencies below this many microseconds are never considered slow
+/// (`dfs.datanode.slowdisk.low.threshold.ms`).
 const DISK_LEAST_US: u32 = 20_000;
 
-/// The median, and the highest value that is not unusual. `None` if there are too few values.
+/// Returns the median and the outlier threshold, or `None` if there are too few values.
 ///
-/// As in HDFS, a value is unusual above three times the median, if it is also three deviations away from it. The deviation is the
-/// median distance from the median: unlike a standard deviation, it does not grow with the values that are to be found.
+/// As in HDFS, a value is an outlier if it is more than three times the median and also more than
+/// three deviations above it. This uses the median absolute deviation because, unlike the standard
+/// deviation, it is not inflated by the outliers themselves.
 fn usual(mut values: Vec<u32>, least: u32) -> Option<(u32, u32)> {
     if values.len() < COMPARED_MIN {
         return None;
@@ -27,7 +31,7 @@ fn usual(mut values: Vec<u32>, least: u32) -> Option<(u32, u32)> {
     for value in &mut values {
         *value = value.abs_diff(middle);
     }
-    // For values that are distributed normally, 1.4826 times this is the standard deviation.
+    // For normally distributed values, scaling by 1.4826 gives the standard deviation.
     let deviation = u64::from(median(&mut values)) * 14_826 / 10_000;
     let middle_wide = u64::from(middle);
     let highest = (3 * middle_wide)
@@ -36,7 +40,7 @@ fn usual(mut values: Vec<u32>, least: u32) -> Option<(u32, u32)> {
     Some((middle, u32::try_from(highest).unwrap_or(u32::MAX)))
 }
 
-/// The median; of an even number of values the lower of the two in the middle.
+/// Returns the median. For an even number of values, this is the lower of the two middle values.
 fn median(values: &mut [u32]) -> u32 {
     let at = (values.len() - 1) / 2;
     *values.select_nth_unstable(at).1
@@ -46,19 +50,19 @@ fn ms(us: u32) -> f64 {
     f64::from(us / 100) / 10.0
 }
 
-/// The connections of a DataNode to others, while they are collected.
+/// A running summary of one DataNode's connections to its peers.
 #[derive(Clone, Copy)]
 struct Links {
-    /// The quickest round trip, in microseconds.
+    /// The fastest round trip, in microseconds.
     best_us: u32,
-    /// The first DataNode at the other end.
+    /// The first peer seen.
     to: u32,
-    /// Others are, too.
+    /// Whether more than one peer has been seen.
     several: bool,
 }
 
 impl BlockManager {
-    /// The connections that a DataNode measured, by its peers' indices.
+    /// Converts a DataNode's round-trip measurements to pairs of peer index and microseconds.
     pub(crate) fn links_of(&self, round_trips: &[RoundTrip]) -> Vec<(u32, u32)> {
         let measured = round_trips.iter().take(ROUND_TRIPS_MAX);
         measured
@@ -66,8 +70,8 @@ impl BlockManager {
             .collect()
     }
 
-    /// The quickest round trip between each live DataNode and any other, in microseconds. A connection can be slow because of either
-    /// end, so a DataNode with only one is left out.
+    /// Returns each live DataNode's fastest round trip to any peer, in microseconds. Either end can
+    /// make a connection slow, so DataNodes with only one peer are omitted.
     fn quickest_round_trips(&self) -> BTreeMap<u32, u32> {
         let mut all: BTreeMap<u32, Links> = BTreeMap::new();
         let mut note = |of: u32, to: u32, us: u32| {
@@ -91,7 +95,8 @@ impl BlockManager {
         judged.map(|(node, links)| (node, links.best_us)).collect()
     }
 
-    /// The live DataNodes that are much slower than the others, by index, each with the reasons.
+    /// Returns the indices of the live DataNodes that are much slower than the others, each with
+    /// the reasons.
     pub(crate) fn slow_nodes(&self) -> BTreeMap<u32, Vec<String>> {
         let mut slow: BTreeMap<u32, Vec<String>> = BTreeMap::new();
         let round_trips = self.quickest_round_trips();
@@ -143,7 +148,8 @@ mod tests {
         assert_eq!(usual(alloc::vec![1, 900], 10), None, "too few");
         assert_eq!(usual(alloc::vec![100, 900, 110], 10), Some((110, 330)));
         assert_eq!(usual(alloc::vec![1, 1, 9], 10), Some((1, 10)), "all quick");
-        // They differ much, so none is unusual: the distances from 400 are 300, 200, 0, 1100, 1600.
+        // The values are widely spread, so none is an outlier. Their distances from 400 are 300,
+        // 200, 0, 1100 and 1600.
         let spread = alloc::vec![100, 200, 400, 1_500, 2_000];
         assert_eq!(usual(spread, 10), Some((400, 400 + 3 * 444)));
         let highest = usual(alloc::vec![u32::MAX; 4], 10);

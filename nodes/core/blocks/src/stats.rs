@@ -1,4 +1,4 @@
-//! Questions about single blocks, manual safe mode, statistics and lists for operators.
+//! Per-block queries, manual safe mode, and statistics and listings for operators.
 
 use crate::decommission::AdminState;
 use crate::entry::Entry;
@@ -12,26 +12,27 @@ use hadal_proto::admin::{DatanodeState, DatanodeStatus, NamenodeStats};
 use hadal_proto::client::FsStats;
 use hadal_types::{BlockId, BlockState, InodeId, PARTITION_COUNT, Tick, mix, partition_of, unmix};
 
-/// Examples in the safe mode message.
+/// The number of example blocks in the safe mode message.
 const EXAMPLES: usize = 5;
 
-/// One block.
+/// Per-block queries.
 impl BlockManager {
-    /// What is known of a block.
+    /// Returns the block map's record of a block.
     #[must_use]
     pub fn stored(&self, block: BlockId) -> Option<StoredBlock> {
         stored(&self.partitions[partition_of(block)], mix(block))
     }
 
-    /// COMPLETE.
+    /// Returns whether a block is COMPLETE.
     #[must_use]
     pub fn is_complete(&self, block: BlockId) -> bool {
         self.stored(block)
             .is_some_and(|stored| stored.state == BlockState::Complete)
     }
 
-    /// Whether enough FINALIZED replicas with the block's final stamp and length are reported for its file to close. Never true
-    /// before the block is COMMITTED.
+    /// Returns whether enough FINALIZED replicas with the block's final generation stamp and length
+    /// have been reported for its file to be closed. This is always false until the block is
+    /// COMMITTED.
     #[must_use]
     pub fn is_min_replicated(&self, block: BlockId) -> bool {
         self.stored(block)
@@ -52,19 +53,20 @@ fn stored(partition: &Partition, key: u64) -> Option<StoredBlock> {
 
 /// Safe mode.
 impl BlockManager {
-    /// Start-up or manual safe mode is on.
+    /// Returns whether startup or manual safe mode is on.
     #[must_use]
     pub fn in_safe_mode(&self) -> bool {
         self.safe_mode.is_on() || self.newer.is_set_back
     }
 
-    /// Safe mode is on, and ends by itself once enough is reported.
+    /// Returns whether safe mode is on and will end automatically once enough blocks are reported.
     #[must_use]
     pub fn safe_mode_ends_by_itself(&self) -> bool {
         self.safe_mode.ends_by_itself() && !self.newer.is_set_back
     }
 
-    /// Why it is on, in HDFS's words, with examples of what is missing; empty when it is off.
+    /// Explains why safe mode is on, using the HDFS wording plus examples of what is missing.
+    /// Returns an empty string if safe mode is off.
     #[must_use]
     pub fn safe_mode_message(&self) -> String {
         if self.newer.is_set_back {
@@ -101,7 +103,7 @@ impl BlockManager {
             .message(self.now, self.progress(), &self.config, &examples)
     }
 
-    /// [`Self::safe_mode_message`] without examples, so that the map need not be searched.
+    /// Like [`Self::safe_mode_message`], but omits the examples to avoid searching the map.
     #[must_use]
     pub fn safe_mode_summary(&self) -> String {
         if self.newer.is_set_back {
@@ -111,14 +113,14 @@ impl BlockManager {
             .message(self.now, self.progress(), &self.config, "")
     }
 
-    /// Turns it on by hand; only [`Self::leave_safe_mode`] ends it then.
+    /// Enters safe mode manually. Only [`Self::leave_safe_mode`] can end it.
     pub fn enter_safe_mode(&mut self, now: Tick) {
         self.advance(now);
         self.safe_mode.enter();
         self.scan = None;
     }
 
-    /// Turns it off, whatever is missing.
+    /// Leaves safe mode, even if blocks are still missing.
     pub fn leave_safe_mode(&mut self, now: Tick) {
         self.advance(now);
         if self.safe_mode.is_on() {
@@ -128,15 +130,15 @@ impl BlockManager {
     }
 }
 
-/// Counts and lists.
+/// Statistics and listings.
 impl BlockManager {
-    /// Whether missing and under-replicated blocks can be counted. A standby does not judge them, and in start-up safe mode
-    /// most replicas are not reported yet.
+    /// Returns whether missing and under-replicated blocks can be counted. A standby does not
+    /// evaluate them, and during startup safe mode most replicas have not been reported yet.
     fn redundancy_is_known(&self) -> bool {
         self.is_active() && !self.safe_mode.is_startup()
     }
 
-    /// Counts over all partitions and DataNodes.
+    /// Returns counters summed over all partitions and DataNodes.
     #[must_use]
     pub fn stats(&self) -> BlockStats {
         let sum =
@@ -163,7 +165,8 @@ impl BlockManager {
         }
     }
 
-    /// Storages of live DataNodes that have not reported since this NameNode became active.
+    /// Returns the number of storages on live DataNodes that have not reported since this NameNode
+    /// became active.
     fn content_stale(&self) -> u64 {
         let live = self.nodes.alive.iter().map(|node| self.nodes.node(*node));
         let storages = live.flat_map(|node| &node.storages);
@@ -173,7 +176,7 @@ impl BlockManager {
             .count() as u64
     }
 
-    /// DataNodes alive.
+    /// The number of live DataNodes.
     #[must_use]
     pub fn live_datanodes(&self) -> u64 {
         self.nodes.alive.len() as u64
@@ -189,7 +192,8 @@ impl BlockManager {
             .collect()
     }
 
-    /// Statistics of the cluster; bytes are those of live DataNodes. The caller fills in `inodes`.
+    /// Returns cluster statistics. Byte counts cover only live DataNodes. The caller fills in
+    /// `inodes`.
     #[must_use]
     pub fn fs_stats(&self) -> FsStats {
         let counts = self.stats();
@@ -221,7 +225,8 @@ impl BlockManager {
         stats
     }
 
-    /// Fills the fields of `NamenodeStats` that are about blocks, DataNodes, safe mode and epoch.
+    /// Fills in the `NamenodeStats` fields that describe blocks, DataNodes, safe mode and the
+    /// epoch.
     pub fn fill_namenode_stats(&self, stats: &mut NamenodeStats) {
         let counts = self.stats();
         stats.epoch = self.epoch;
@@ -240,7 +245,8 @@ impl BlockManager {
         stats.newer_replicas = counts.future;
     }
 
-    /// DataNodes in detail, by name; dead and refused ones included.
+    /// Returns the detailed status of every DataNode, including dead and rejected ones, sorted by
+    /// name.
     #[must_use]
     pub fn datanode_report(&self, now: Tick) -> Vec<DatanodeStatus> {
         let mut slow = self.slow_nodes();
@@ -277,7 +283,7 @@ impl BlockManager {
                     last_contact_ms: now.ms_since(node.last_heartbeat),
                     streams: node.streams,
                     failed_volumes: node.failed_volumes,
-                    // Leaves out volumes that were removed from a live DataNode, but shows failed ones.
+                    // Omit volumes that were removed from a live DataNode, but show failed ones.
                     storages: storages
                         .filter(|storage| {
                             let storage = self.nodes.storage(**storage);
@@ -298,7 +304,7 @@ impl BlockManager {
         report
     }
 
-    /// Blocks waiting for copies, worst first, at most `limit`.
+    /// Returns up to `limit` blocks that are waiting for replication, highest priority first.
     #[must_use]
     pub fn under_replicated(&self, limit: usize) -> Vec<StoredBlock> {
         (0..crate::redundancy::LEVELS)
@@ -311,7 +317,7 @@ impl BlockManager {
             .collect()
     }
 
-    /// Blocks with a corrupt replica, at most `limit`.
+    /// Returns up to `limit` blocks that have a corrupt replica.
     #[must_use]
     pub fn corrupt(&self, limit: usize) -> Vec<StoredBlock> {
         self.partitions
@@ -321,9 +327,10 @@ impl BlockManager {
             .collect()
     }
 
-    /// A page of COMPLETE blocks without a good replica: at most `limit`, from `after` on (`None`: from the start). Looks at no
-    /// more than `looks` blocks, so a page can be short or empty though more follow. Also returns the `after` of the next
-    /// page, `None` at the end.
+    /// Returns a page of up to `limit` COMPLETE blocks that have no good replica. The page starts
+    /// after `after`, or at the beginning if that is `None`. At most `looks` blocks are examined,
+    /// so a page can be short or empty even though more follow. Also returns the `after` value for
+    /// the next page, or `None` at the end.
     #[must_use]
     pub fn missing(
         &self,
@@ -358,9 +365,10 @@ impl BlockManager {
         (found, None)
     }
 
-    /// Memory of the block map in bytes, spare capacity included: tables, digests, and remembered locations. The side tables
-    /// for corrupt, excess and pending replicas are small and not counted. Only some partitions are measured, because any user may
-    /// ask; the others are much like them.
+    /// Estimates the block map's memory use in bytes, including spare capacity. This covers the
+    /// tables, digests and remembered locations, but not the small side tables for corrupt, excess
+    /// and pending replicas. Any user can request this figure, so it is extrapolated from a sample
+    /// of the partitions, which are all similar in size.
     #[must_use]
     pub fn map_bytes(&self) -> u64 {
         const MEASURED: usize = 16;

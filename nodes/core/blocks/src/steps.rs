@@ -1,4 +1,5 @@
-//! Work on many blocks, in steps. One DataNode can have millions of them, and clients must not wait until all are done.
+//! Splits work on many blocks into short steps. One DataNode can hold millions of blocks, and
+//! clients must not have to wait until all of them are processed.
 
 use crate::BlockManager;
 use crate::entry::{Entry, INLINE};
@@ -9,12 +10,12 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 use hadal_types::PARTITION_COUNT;
 
-/// Entries of the map that a step may look at. That takes about a millisecond.
+/// Maximum number of map entries that one step examines. This takes about a millisecond.
 const LOOKS: usize = 50_000;
-/// Blocks that a step may change or check. That takes about a millisecond, too.
+/// Maximum number of blocks that one step updates or checks. This also takes about a millisecond.
 const BLOCKS: usize = 1_000;
 
-/// What a step may still do.
+/// The work that a step is still allowed to do.
 #[derive(Debug)]
 pub(crate) struct Budget {
     looks: usize,
@@ -30,13 +31,13 @@ impl Budget {
         self.looks == 0 || self.blocks == 0
     }
 
-    /// Work was done that takes as long as changing so many blocks.
+    /// Charges for work that takes as long as updating `blocks` blocks.
     pub(crate) fn spend(&mut self, blocks: usize) {
         self.blocks = self.blocks.saturating_sub(blocks);
     }
 }
 
-/// The partition that a key belongs to.
+/// Returns the partition that a key belongs to.
 pub(crate) fn partition_at(key: u64) -> usize {
     (key >> 56) as usize
 }
@@ -54,8 +55,9 @@ impl BlockTable {
 }
 
 impl Partition {
-    /// The next keys of blocks with a good replica in one of these storages, from `from` on, and the key at which to go on,
-    /// perhaps in the next partition. `None`: there are no more.
+    /// Returns the next keys, starting at `from`, of blocks that have a good replica on any of
+    /// these storages. Also returns the key at which to resume, which may be in the next partition,
+    /// or `None` if there are no more.
     pub(crate) fn next_on(
         &self,
         storages: &[u32],
@@ -82,7 +84,8 @@ impl Partition {
         (keys, next)
     }
 
-    /// As [`Self::next_on`], with the open blocks that these storages have or should have.
+    /// Like [`Self::next_on`], but also includes open blocks that these storages have or are
+    /// expected to have.
     pub(crate) fn next_or_open_on(
         &self,
         nodes: &Registry,
@@ -106,12 +109,12 @@ impl Partition {
 }
 
 impl BlockManager {
-    /// How many departures and recounts there are.
+    /// Returns the number of departures and recounts in progress.
     fn under_way(&self) -> usize {
         self.departures.len() + self.recounts.len()
     }
 
-    /// Whether [`Self::step`] has something to do.
+    /// Returns whether [`Self::step`] has work to do.
     pub(crate) fn has_steps(&self) -> bool {
         self.under_way() > 0
             || !self.checks.is_empty()
@@ -119,7 +122,8 @@ impl BlockManager {
             || self.has_backlog()
     }
 
-    /// Runs `begin`, and the first step of the work that it began. If there are few blocks, that is all of it.
+    /// Runs `begin`, then the first step of any work that it started. If there are few blocks, that
+    /// step finishes the work.
     pub(crate) fn with_first_step<R>(&mut self, begin: impl FnOnce(&mut Self) -> R) -> R {
         let before = self.under_way();
         let result = begin(self);
@@ -129,10 +133,11 @@ impl BlockManager {
         result
     }
 
-    /// Goes on with the work under way.
+    /// Runs one step of the work in progress.
     pub(crate) fn step(&mut self) {
         let mut budget = Budget::new(LOOKS, BLOCKS);
-        // Copies first: data may be at risk. A round has few enough of them for the others to have their turn.
+        // Replication goes first because data may be at risk. A round is small enough that the
+        // other work still gets a turn.
         self.continue_copies(&mut budget);
         self.continue_backlog(&mut budget);
         self.continue_departures(&mut budget);

@@ -1,7 +1,8 @@
-//! The sorted table of one partition: a hash table that keeps the order of keys.
+//! A partition's main table, which is a hash table that keeps its keys sorted.
 //!
-//! `mix` spreads ids evenly, so the leading bits of a key tell in which small sorted bucket an entry is. A look-up reads one
-//! bucket. A full report is sorted by the same key, and is compared with all buckets in one pass.
+//! `mix` distributes IDs evenly, so a key's leading bits select one of many small, sorted buckets.
+//! A lookup reads a single bucket. A full report is sorted by the same key, so it can be compared
+//! with all buckets in one pass.
 
 use crate::digests::PartitionDigests;
 use crate::entry::{Entry, INLINE, REPLICAS_MAX};
@@ -12,9 +13,10 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use smallvec::SmallVec;
 
-/// Average entries per bucket at which the number of buckets doubles.
+/// The number of buckets doubles when the average bucket size reaches this value.
 const BUCKET_MAX: usize = 64;
-/// Entries by which a full bucket grows. Small, because every bucket has some of this room unused.
+/// The number of entries by which a full bucket grows. This is small because every bucket leaves
+/// some of that capacity unused.
 const BUCKET_STEP: usize = 4;
 
 #[derive(Debug)]
@@ -24,11 +26,11 @@ pub(crate) struct BlockTable {
     len: usize,
     /// Replicas beyond the inline ones.
     pub(crate) spill: BTreeMap<u64, Vec<u32>>,
-    /// Number of replicas in this table, by storage index. If a report has confirmed as many, none is missing, and the table
-    /// need not be searched.
+    /// The number of replicas in this table, indexed by storage. If a report confirms this many
+    /// replicas, none is missing and the table does not need to be searched.
     pub(crate) counts: Vec<u32>,
-    /// Unsorted entries of an image. They are sorted at the first use of the table, which takes a tenth of the time of
-    /// inserting them one by one.
+    /// Unsorted entries loaded from an image. They are sorted when the table is first used, which
+    /// is ten times faster than inserting them one by one.
     staged: Vec<Piece>,
 }
 
@@ -49,12 +51,12 @@ impl BlockTable {
         self.len + staged.sum::<usize>()
     }
 
-    /// Adds unsorted entries of an image.
+    /// Adds unsorted entries from an image.
     pub(crate) fn add_piece(&mut self, piece: Piece) {
         self.staged.push(piece);
     }
 
-    /// The piece to which unsorted entries are added one by one.
+    /// Returns the piece that individually loaded entries are appended to.
     pub(crate) fn open_piece(&mut self) -> &mut Piece {
         if self.staged.is_empty() {
             self.staged.push(Piece::default());
@@ -66,13 +68,13 @@ impl BlockTable {
         self.staged.iter().any(|piece| !piece.entries.is_empty())
     }
 
-    /// How many remembered locations the unsorted entries have.
+    /// Returns the number of remembered locations in the unsorted entries.
     pub(crate) fn staged_places(&self) -> usize {
         self.staged.iter().map(Piece::places).sum()
     }
 
-    /// Sorts the entries of the image into the table, and moves their remembered locations to `remembered`. Returns the
-    /// entries that were dropped because their key was there already.
+    /// Sorts the staged entries into the table and moves their remembered locations to
+    /// `remembered`. Returns the entries that were dropped as duplicates.
     pub(crate) fn unstage(
         &mut self,
         remembered: &mut Remembered,
@@ -81,7 +83,8 @@ impl BlockTable {
         let staged = core::mem::take(&mut self.staged);
         let mut twice = Vec::new();
         if self.len > 0 {
-            // Blocks were loaded after the first use. That is rare, so their remembered locations are dropped.
+            // These blocks were loaded after the table's first use. That is rare, so just drop
+            // their remembered locations.
             for mut entry in staged.into_iter().flat_map(|piece| piece.entries) {
                 entry.clear_places();
                 if self.get(entry.key).is_some() {
@@ -96,7 +99,7 @@ impl BlockTable {
         while len >= BUCKET_MAX << self.bits && self.bits < 40 {
             self.bits += 1;
         }
-        // Keys are spread evenly, so each bucket has few entries to sort.
+        // Keys are evenly distributed, so each bucket has only a few entries to sort.
         let mut counts = alloc::vec![0usize; 1 << self.bits];
         for entry in staged.iter().flat_map(|piece| &piece.entries) {
             counts[self.bucket_of(entry.key)] += 1;
@@ -149,7 +152,7 @@ impl BlockTable {
         twice
     }
 
-    /// Bytes of its buckets, spare room included.
+    /// Returns the size of the buckets in bytes, including spare capacity.
     pub(crate) fn allocated(&self) -> usize {
         self.buckets.capacity() * size_of::<Vec<Entry>>()
             + self
@@ -159,7 +162,7 @@ impl BlockTable {
                 .sum::<usize>()
     }
 
-    /// The bucket of a key: given by the bits after the partition's eight.
+    /// Returns a key's bucket, which is selected by the bits that follow the eight partition bits.
     pub(crate) fn bucket_of(&self, key: u64) -> usize {
         ((key << 8).checked_shr(64 - self.bits).unwrap_or(0)) as usize
     }
@@ -176,7 +179,8 @@ impl BlockTable {
             .map(|at| &bucket[at])
     }
 
-    /// The entries of those keys that exist. `keys` must be sorted: this passes over the buckets once.
+    /// Returns the entries for `keys`, skipping any that do not exist. `keys` must be sorted,
+    /// because this makes a single pass over the buckets.
     pub(crate) fn walk<'a>(&'a self, keys: &'a [u64]) -> impl Iterator<Item = &'a Entry> {
         let (mut bucket, mut at) = (usize::MAX, 0);
         keys.iter().filter_map(move |key| {
@@ -201,7 +205,7 @@ impl BlockTable {
         }
     }
 
-    /// Adds an entry; `false` (and nothing done) when the key is there.
+    /// Adds an entry. Returns `false` without changing anything if the key already exists.
     pub(crate) fn insert(&mut self, entry: Entry) -> bool {
         if self.len >= BUCKET_MAX << self.bits && self.bits < 40 {
             self.grow();
@@ -224,10 +228,11 @@ impl BlockTable {
     fn grow(&mut self) {
         let mut buckets = Vec::with_capacity(self.buckets.len() * 2);
         for bucket in core::mem::take(&mut self.buckets) {
-            // The next key bit splits a sorted bucket in two sorted halves.
+            // The next key bit splits a sorted bucket into two sorted halves.
             let bit = 1u64 << (64 - 8 - 1 - self.bits);
             let at = bucket.partition_point(|entry| entry.key & bit == 0);
-            // Both halves are copied: many allocators do not give memory back when a vector shrinks in place.
+            // Copy both halves, because many allocators do not release memory when a vector shrinks
+            // in place.
             buckets.push(with_room(&bucket[..at]));
             buckets.push(with_room(&bucket[at..]));
         }
@@ -235,7 +240,7 @@ impl BlockTable {
         self.bits += 1;
     }
 
-    /// Removes an entry, and returns it with its replicas.
+    /// Removes an entry and returns it along with its replicas.
     pub(crate) fn remove(&mut self, key: u64) -> Option<(Entry, Vec<u32>)> {
         let replicas = self.replicas(key);
         let at = self.bucket_of(key);
@@ -253,24 +258,24 @@ impl BlockTable {
         Some((entry, replicas))
     }
 
-    /// Number of replicas that a storage has in this partition.
+    /// Returns the number of replicas that a storage has in this partition.
     pub(crate) fn count(&self, storage: u32) -> u32 {
         self.counts.get(storage as usize).copied().unwrap_or(0)
     }
 
-    /// [`Table::count`] of each storage, by index. Storages at the end may be left out.
+    /// Returns [`Self::count`] for every storage, by index. Trailing storages may be omitted.
     pub(crate) fn counts(&self) -> &[u32] {
         &self.counts
     }
 
-    /// Makes room for the counts of storages with an index below `storages`.
+    /// Grows `counts` to cover all storage indices below `storages`.
     pub(crate) fn ensure_storages(&mut self, storages: usize) {
         if self.counts.len() < storages {
             self.counts.resize(storages, 0);
         }
     }
 
-    /// All replicas of a block in order of arrival.
+    /// Returns all of a block's replicas in order of arrival.
     pub(crate) fn replicas(&self, key: u64) -> Vec<u32> {
         let Some(entry) = self.get(key) else {
             return Vec::new();
@@ -288,7 +293,8 @@ impl BlockTable {
         has(entry, storage, &self.spill)
     }
 
-    /// Adds a replica that is not there yet; `false` when the block is unknown or full.
+    /// Adds a replica, which must not already be present. Returns `false` if the block is unknown
+    /// or has the maximum number of replicas.
     pub(crate) fn add_replica(&mut self, key: u64, storage: u32) -> bool {
         self.ensure_storages(storage as usize + 1);
         let Some(entry) = self.get_mut(key) else {
@@ -308,7 +314,7 @@ impl BlockTable {
         true
     }
 
-    /// Drops a replica; `false` when it was not there.
+    /// Removes a replica. Returns `false` if it was not present.
     pub(crate) fn remove_replica(&mut self, key: u64, storage: u32) -> bool {
         let mut all = self.replicas(key);
         let Some(at) = all.iter().position(|other| *other == storage) else {
@@ -330,12 +336,12 @@ impl BlockTable {
         true
     }
 
-    /// Entries in key order.
+    /// Iterates over the entries in key order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.buckets.iter().flatten()
     }
 
-    /// Entries with a greater key, in key order.
+    /// Iterates over the entries with keys greater than `key`, in key order.
     pub(crate) fn after(&self, key: u64) -> impl Iterator<Item = &Entry> {
         self.buckets[self.bucket_of(key)..]
             .iter()
@@ -343,8 +349,9 @@ impl BlockTable {
             .filter(move |entry| entry.key > key)
     }
 
-    /// Keys of blocks with a replica in this storage, in order, from `first` to `last`. Both must be keys of this partition, or 0
-    /// and the greatest key of all.
+    /// Returns the sorted keys, from `first` through `last`, of blocks that have a replica on
+    /// `storage`. Both bounds must be keys in this partition, or else 0 and the largest possible
+    /// key.
     pub(crate) fn keys_between(&self, storage: u32, first: u64, last: u64) -> Vec<u64> {
         if self.count(storage) == 0 {
             return Vec::new();
@@ -358,7 +365,7 @@ impl BlockTable {
     }
 }
 
-/// A bucket with these entries, and room for a few more.
+/// Creates a bucket with the given entries and capacity for a few more.
 fn with_room(entries: &[Entry]) -> Vec<Entry> {
     let mut bucket = Vec::with_capacity(entries.len() + BUCKET_STEP);
     bucket.extend_from_slice(entries);
@@ -381,7 +388,8 @@ mod tests {
 
     #[test]
     fn stays_sorted_and_complete_while_it_grows_and_shrinks() {
-        // All keys are of one partition, so only the bits after the partition's spread them over buckets.
+        // All keys are in one partition, so only the bits after the partition bits spread them
+        // across buckets.
         let ids: Vec<u64> = (0..40_000u64)
             .map(|n| unmix((7 << 56) | (n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 8)).0)
             .collect();

@@ -1,4 +1,4 @@
-//! Blocks that are not COMPLETE: their pipeline, the replicas reported so far, and their recovery.
+//! Tracks the pipeline, reported replicas and recovery state of blocks that are not COMPLETE.
 
 use crate::partition::{CorruptReason, Partition, QueuedReport};
 use crate::pipeline::Pipeline;
@@ -8,7 +8,7 @@ use crate::view::{Effect, View};
 use hadal_types::{Block, BlockState, GenerationStamp, ReplicaState, Tick};
 use smallvec::SmallVec;
 
-/// A replica reported of an open block.
+/// A reported replica of an open block.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpenReported {
     pub(crate) storage: u32,
@@ -16,33 +16,36 @@ pub(crate) struct OpenReported {
     pub(crate) state: ReplicaState,
 }
 
-/// Replicas of a block that became COMPLETE without them.
+/// Replicas that were left out when their block became COMPLETE.
 pub(crate) type Useless = SmallVec<[OpenReported; 1]>;
 
-/// A block recovery started.
+/// A block recovery in progress.
 #[derive(Clone, Debug)]
 pub(crate) struct Recovery {
     pub(crate) id: GenerationStamp,
     pub(crate) started: Tick,
-    /// DataNodes that were primary already. The next attempt prefers another one.
+    /// DataNodes that have already been tried as the primary. The next attempt prefers a different
+    /// one.
     pub(crate) tried: SmallVec<[u32; 3]>,
 }
 
-/// What is kept beside the table of a block that is not COMPLETE.
+/// The side table data for a block that is not COMPLETE.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Open {
     pub(crate) pipeline: Pipeline,
     pub(crate) reported: SmallVec<[OpenReported; 3]>,
-    /// Replicas that were reported from storages that are gone now. Such a storage may come back with the bytes.
+    /// Replicas reported by storages that are now gone. Such a storage may still return with the
+    /// data.
     pub(crate) away: SmallVec<[OpenReported; 1]>,
-    /// Replicas of an older stamp than the block's. Their DataNodes missed the change, or their reports of it are on their way.
-    /// [`Partition::make_complete`] tells which. Until then nobody counts on them.
+    /// Replicas whose generation stamp is older than the block's. Either their DataNodes missed the
+    /// update or their reports are still in flight, and [`Partition::make_complete`] determines
+    /// which. Until then, these replicas are not relied on.
     outdated: SmallVec<[OpenReported; 1]>,
     pub(crate) recovery: Option<Recovery>,
 }
 
 impl Open {
-    /// Notes a report. It replaces the earlier one of this storage.
+    /// Records a report, replacing any earlier report from the same storage.
     pub(crate) fn note(&mut self, storage: u32, block: Block, state: ReplicaState) {
         let new = OpenReported {
             storage,
@@ -56,14 +59,14 @@ impl Open {
         }
     }
 
-    /// Forgets the replica of a storage, if `is_meant` is true for it.
+    /// Drops a storage's replica if `is_meant` returns true for it.
     pub(crate) fn forget(&mut self, storage: u32, is_meant: impl Fn(&Block) -> bool) {
         let stays = |it: &mut OpenReported| it.storage != storage || !is_meant(&it.block);
         self.reported.retain(stays);
         self.outdated.retain(stays);
     }
 
-    /// Takes out the replicas with an older stamp than this.
+    /// Marks replicas with a generation stamp below `stamp` as outdated.
     fn set_stamp(&mut self, stamp: GenerationStamp) {
         for replica in core::mem::take(&mut self.reported) {
             if replica.block.generation_stamp < stamp {
@@ -75,7 +78,7 @@ impl Open {
         self.away.retain(|it| it.block.generation_stamp >= stamp);
     }
 
-    /// A storage is gone: its replica counts as away.
+    /// Marks a lost storage's replica as unavailable.
     pub(crate) fn lose(&mut self, storage: u32) {
         self.outdated.retain(|old| old.storage != storage);
         let Some(at) = self.reported.iter().position(|it| it.storage == storage) else {
@@ -86,24 +89,24 @@ impl Open {
         self.away.push(lost);
     }
 
-    /// All replicas that are not away.
+    /// Returns all replicas except the unavailable ones.
     pub(crate) fn into_replicas(self) -> impl Iterator<Item = OpenReported> {
         self.reported.into_iter().chain(self.outdated)
     }
 
-    /// What a storage reported, if it is not away.
+    /// Returns the replica that a storage reported, unless it is unavailable.
     pub(crate) fn find(&self, storage: u32) -> Option<&OpenReported> {
         self.reported.iter().find(|it| it.storage == storage)
     }
 
-    /// The storages of the pipeline that have registered, in order.
+    /// Returns the pipeline's registered storages, in order.
     pub(crate) fn expected(&self, nodes: &Registry) -> impl Iterator<Item = u32> {
         let members = self.pipeline.iter();
         members.filter_map(|member| nodes.storage_of_member(member))
     }
 
-    /// The replicas that were reported with at least this stamp, including those that are away.
-    /// A storage that is back has its newest report.
+    /// Returns the replicas reported with at least the given generation stamp, including
+    /// unavailable ones. For a storage that has returned, only its newest report is used.
     pub(crate) fn replicas(&self, stamp: u64) -> impl Iterator<Item = &OpenReported> {
         let away = self.away.iter();
         let away = away.filter(|it| self.find(it.storage).is_none());
@@ -113,7 +116,8 @@ impl Open {
 }
 
 impl Partition {
-    /// The block has its final length and stamp. Replicas that were reported FINALIZED with these become good ones.
+    /// Sets the block's final length and generation stamp. Replicas that were reported as FINALIZED
+    /// with matching values become good replicas.
     pub(crate) fn commit(
         &mut self,
         key: u64,
@@ -132,7 +136,8 @@ impl Partition {
         entry.set_block(&block);
         entry.set_state(BlockState::Committed);
         if let Some(was) = was {
-            // Block recovery changed a COMMITTED block: the replicas so far have the old stamp or length.
+            // Block recovery changed a COMMITTED block, so the existing replicas have the old
+            // generation stamp or length.
             for storage in self.table.replicas(key) {
                 self.table.remove_replica(key, storage);
                 self.drop_excess(key, storage);
@@ -178,7 +183,8 @@ impl Partition {
         for replica in odd {
             self.reported(replica.storage, replica.block, replica.state, view, out);
         }
-        // Replicas that counted as stale, but have exactly the final stamp and length.
+        // Reconsider replicas that were marked stale but match the final generation stamp and
+        // length exactly.
         let corrupt = self.corrupt.get(&key).into_iter().flatten();
         let right: SmallVec<[u32; 1]> = corrupt
             .filter(|it| it.reason == CorruptReason::Stale && it.finalized && !it.deleting)
@@ -190,7 +196,7 @@ impl Partition {
         }
     }
 
-    /// Commits the block, and makes it COMPLETE whether replicas are reported or not.
+    /// Commits the block and makes it COMPLETE, whether or not any replicas have been reported.
     pub(crate) fn complete(
         &mut self,
         key: u64,
@@ -211,11 +217,13 @@ impl Partition {
         }
     }
 
-    /// Makes the block COMPLETE. Pipeline nodes that have not reported their replica yet count as copies under way. Otherwise
-    /// closing a file would start copies that nobody needs.
+    /// Makes the block COMPLETE. Pipeline nodes that have not reported their replicas yet are
+    /// counted as pending transfers. Otherwise, closing a file would trigger unnecessary
+    /// replication.
     ///
-    /// Returns the replicas that are of no use any more, for [`Self::report_again`]. Their DataNodes will not report them soon, and take
-    /// no copy while they have them.
+    /// Returns the replicas that are now obsolete, to be passed to [`Self::report_again`]. Their
+    /// DataNodes will not report them again soon, and cannot receive a good replica while holding
+    /// them.
     pub(crate) fn make_complete(&mut self, key: u64, view: &View<'_>) -> Useless {
         let open = self.open.remove(&key).unwrap_or_default();
         let Some(entry) = self.table.get_mut(key) else {
@@ -226,7 +234,8 @@ impl Partition {
         if !view.active {
             return Useless::new();
         }
-        // A DataNode chooses the volume itself, so its replica may be in another storage than expected.
+        // A DataNode chooses the volume itself, so its replica may be on a different storage than
+        // expected.
         let replicas = self.table.replicas(key);
         let has_replica = |node: u32| replicas.iter().any(|it| view.nodes.node_of(*it) == node);
         let in_pipeline = |node: u32| {
@@ -241,7 +250,8 @@ impl Partition {
             if corrupt.any(|bad| bad.storage == it.storage && bad.block.generation_stamp >= here) {
                 return false;
             }
-            // A node of the pipeline has the new stamp, and its report is on its way. One that restarted has lost the end.
+            // A node that is still in the pipeline has the new generation stamp, and its report is
+            // in flight. A node that restarted has lost the end of the block.
             let is_old = here < stamp && !in_pipeline(node);
             let is_cut = here == stamp && it.state == ReplicaState::Rwr;
             (is_old || is_cut) && !has_replica(node)
@@ -274,7 +284,7 @@ impl Partition {
         useless
     }
 
-    /// Handles reports from the time when the block was open as if they came now.
+    /// Replays reports that arrived while the block was open, as if they had just arrived.
     pub(crate) fn report_again(
         &mut self,
         replicas: Useless,
@@ -291,7 +301,8 @@ impl Partition {
         }
     }
 
-    /// Sets a new stamp or length of an open block. Replicas with an older stamp do not count any more.
+    /// Updates an open block's generation stamp or length. Replicas with an older generation stamp
+    /// no longer count.
     pub(crate) fn update(&mut self, key: u64, block: Block) {
         let Some(entry) = self.table.get_mut(key) else {
             return;
@@ -341,7 +352,7 @@ impl Partition {
         self.block_changed(key, before, view, out);
     }
 
-    /// Notes or queues a report of a block that is not final.
+    /// Records or queues a report for a block whose length and generation stamp are not final yet.
     pub(crate) fn reported_open(
         &mut self,
         key: u64,

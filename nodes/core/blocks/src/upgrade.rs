@@ -1,4 +1,5 @@
-//! Rolling upgrades. While one is open, DataNodes keep the replicas that they delete (HDFS: their trash), so that the cluster can go back.
+//! Rolling upgrades. During an upgrade, DataNodes set deleted replicas aside (the trash, in HDFS)
+//! so that the cluster can be rolled back.
 
 use crate::BlockManager;
 use alloc::vec::Vec;
@@ -6,8 +7,9 @@ use hadal_proto::datanode::{Action, Heartbeat};
 use hadal_proto::upgrade::{OpenUpgrade, RolledBack};
 use hadal_types::{Block, BlockId, FormatVersion, TxId};
 
-/// The orders to delete these replicas. Those of blocks that existed when the upgrade began are set aside, but for spare ones. (HDFS keeps
-/// these, too. So its balancer cannot empty a DataNode while an upgrade is open.)
+/// Returns the commands that delete these replicas. Replicas of blocks that existed when the
+/// upgrade began are set aside instead, unless they are spare. HDFS keeps spare replicas too, so
+/// its balancer cannot empty a DataNode during an upgrade.
 pub(crate) fn deletions(
     upgrade: Option<OpenUpgrade>,
     blocks: Vec<Block>,
@@ -28,12 +30,13 @@ pub(crate) fn deletions(
     set_aside.into_iter().chain([invalidate]).filter(is_order)
 }
 
-/// An upgrade that an edit ended. If that edit is lost, the next active NameNode goes on with the upgrade.
+/// An upgrade that was ended by an edit. If that edit is lost, the next active NameNode continues
+/// the upgrade.
 #[derive(Clone, Copy, Debug)]
 struct EndedUpgrade {
     upgrade: OpenUpgrade,
     end: TxId,
-    /// The version in which the namespace was stored until then.
+    /// The format version that the namespace used before the upgrade ended.
     format: FormatVersion,
 }
 
@@ -73,31 +76,34 @@ impl Upgrades {
         }
     }
 
-    /// The last upgrade, if its end is not committed yet.
+    /// Returns the last upgrade if the edit that ended it is not committed yet.
     fn ending_at(&self, committed: TxId) -> Option<EndedUpgrade> {
         self.ended.filter(|ended| committed < ended.end)
     }
 
-    /// The upgrade for which deleted replicas are kept. One stays open until its end is committed.
+    /// Returns the upgrade for which deleted replicas must be kept. An upgrade remains in progress
+    /// until the edit that ends it is committed.
     pub(crate) fn upgrade_at(&self, committed: TxId) -> Option<OpenUpgrade> {
         let ending = self.ending_at(committed);
         ending.map_or(self.open, |ended| Some(ended.upgrade))
     }
 
-    /// The version in which DataNodes store their replicas.
+    /// Returns the format version that DataNodes should store replicas in.
     pub(crate) fn format_at(&self, committed: TxId) -> FormatVersion {
         let ending = self.ending_at(committed);
         ending.map_or(self.format, |ended| ended.format)
     }
 
-    /// Whether a DataNode keeps replicas for an upgrade that was taken back. It brings them back when it registers again.
+    /// Returns whether a DataNode still has replicas set aside for an upgrade that was rolled back.
+    /// It restores them when it re-registers.
     pub(crate) fn must_bring_back(&self, heartbeat: &Heartbeat) -> bool {
         let mut rolled_back = self.rolled_back.iter();
         rolled_back.any(|back| heartbeat.set_aside.contains(&back.upgrade))
     }
 
-    /// An upgrade for which a DataNode still keeps replicas although it was finalized. One that this namespace does not know yet may belong
-    /// to newer metadata, and is left alone.
+    /// Returns a finalized upgrade for which a DataNode still has replicas set aside. An upgrade
+    /// that this namespace does not know about yet is ignored, because it may belong to newer
+    /// metadata.
     pub(crate) fn finalized_upgrade(&self, heartbeat: &Heartbeat, committed: TxId) -> Option<TxId> {
         let open = self.upgrade_at(committed).map(|upgrade| upgrade.txid);
         let mut kept = heartbeat.set_aside.iter().copied();
@@ -106,13 +112,13 @@ impl Upgrades {
 }
 
 impl BlockManager {
-    /// The namespace is stored in this version, and this rolling upgrade is open. To be called after [`Self::applied`] for the edit that
-    /// changed it.
+    /// Sets the namespace's format version and the rolling upgrade in progress. Call this after
+    /// calling [`Self::applied`] for the edit that changed them.
     pub fn set_format(&mut self, version: FormatVersion, upgrade: Option<OpenUpgrade>) {
         self.upgrades.set(self.txid, version, upgrade);
     }
 
-    /// Whether a rollback of the open upgrade would need this block as it is now.
+    /// Returns whether rolling back the current upgrade would need this block in its present state.
     #[must_use]
     pub fn is_needed_for_rollback(&self, block: BlockId) -> bool {
         let upgrade = self.upgrades.open.as_ref();

@@ -1,56 +1,61 @@
-//! What a partition sees of the rest of the block manager, and what it asks it to do.
+//! The interface between a partition and the rest of the block manager.
 
 use crate::registry::Registry;
 use crate::{BlockConfig, GivenUpMetadata};
 use hadal_types::{Block, InodeId, Tick};
 
-/// The rest of the block manager as a partition sees it during one call.
+/// A partition's read-only view of the block manager for the duration of one call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct View<'a> {
     pub(crate) nodes: &'a Registry,
     pub(crate) config: &'a BlockConfig,
     pub(crate) now: Tick,
-    /// This NameNode is active. A standby queues reports that do not fit its blocks, since edits may still explain them.
+    /// Whether this NameNode is active. A standby queues reports that do not match its blocks,
+    /// since later edits may explain them.
     pub(crate) active: bool,
-    /// Active and out of safe mode: replicas may be copied and deleted.
+    /// Whether this NameNode is active and out of safe mode, which allows replication and deletion.
     pub(crate) populated: bool,
-    /// First block id no applied edit handed out.
+    /// The first block ID that no applied edit has allocated.
     pub(crate) next_block: u64,
-    /// Last generation stamp an applied edit handed out.
+    /// The last generation stamp allocated by an applied edit.
     pub(crate) stamp: u64,
-    /// Newer metadata that an operator gave up. Their replicas are kept for a while.
+    /// Newer metadata that an operator has discarded. Its replicas are kept for a while.
     pub(crate) kept: &'a [GivenUpMetadata],
 }
 
 impl View<'_> {
-    /// Whether no applied edit has handed out this id or stamp yet.
+    /// Returns whether the block's ID or generation stamp has not yet been allocated by an applied
+    /// edit.
     pub(crate) fn is_future(&self, block: &Block) -> bool {
         block.id.0 >= self.next_block || block.generation_stamp.0 > self.stamp
     }
 
-    /// Whether it belongs to metadata that an operator gave up, and is still kept.
+    /// Returns whether the block belongs to discarded metadata whose replicas are still being kept.
     pub(crate) fn is_kept(&self, block: &Block) -> bool {
         self.kept.iter().any(|given_up| given_up.has(block))
     }
 }
 
-/// What a partition wants done outside it.
+/// An action that a partition requests from the block manager.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Effect {
     /// Delete this replica.
     Delete { storage: u32, block: Block },
-    /// This excess replica is needed after all: keep it, unless its deletion was sent already.
+    /// Keep an excess replica that turned out to be needed, unless its deletion has already been
+    /// sent.
     Keep { storage: u32, block: Block },
-    /// A replica without a block: delete it now, or have it reported again when that is allowed.
+    /// The replica belongs to no known block. Delete it now, or have it reported again once
+    /// deletion is allowed.
     Unknown { storage: u32, block: Block },
-    /// An active was told of a replica that is newer than any edit, or that belongs to metadata that were given up.
+    /// An active NameNode received a report of a replica that is newer than any edit or belongs to
+    /// discarded metadata.
     Newer { storage: u32, block: Block },
-    /// COMMITTED became COMPLETE.
+    /// A COMMITTED block became COMPLETE.
     Completed { block: Block, inode: InodeId },
-    /// A DataNode has this many parts of a transfer less to do.
+    /// Release `parts` of a DataNode's transfer capacity.
     Unassign { node: u32, parts: u32 },
     /// A report was queued.
     Queued { node: u32 },
-    /// `count` reports left the queue.
+    /// `count` reports were removed from the queue.
     Dequeued { count: usize },
 }

@@ -1,4 +1,4 @@
-//! Which blocks the balancer may move, and what happens to its copies.
+//! Tests for which blocks the balancer can move and how the new replicas are handled.
 
 use crate::world::{World, block, config};
 use hadal_blocks::BlockConfig;
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 const RACK: &str = "/default-rack";
 
-/// All pages of a DataNode's movable blocks.
+/// Collects all pages of a DataNode's movable blocks.
 fn movable(w: &World, dn: usize, min_bytes: u64, limit: usize) -> Vec<(Block, Vec<String>)> {
     let (mut all, mut after) = (Vec::new(), None);
     loop {
@@ -34,10 +34,10 @@ fn only_blocks_with_just_their_replicas_may_be_moved() {
     let mut w = World::active(config(), &[RACK; 4]);
     let good: BTreeSet<BlockId> = (0..7).map(|_| w.stored_on(2, &[0, 1]).id).collect();
     let elsewhere = w.stored_on(2, &[1, 2]);
-    w.stored_on(3, &[0, 1]); // one replica is missing
-    w.create(2, 100); // none is there yet
+    w.stored_on(3, &[0, 1]); // under-replicated
+    w.create(2, 100); // no replicas yet
     let over = w.stored_on(2, &[0, 2]);
-    w.received(1, over); // one too many
+    w.received(1, over); // over-replicated
     let found = movable(&w, 0, 1, 3);
     let ids: BTreeSet<BlockId> = found.iter().map(|(block, _)| block.id).collect();
     assert_eq!((found.len(), &ids), (7, &good), "each once");
@@ -50,12 +50,13 @@ fn only_blocks_with_just_their_replicas_may_be_moved() {
     assert!(w.m.movable_blocks(DatanodeUuid(999), None, 1, 1).is_none());
 }
 
-/// A page ends when many blocks were looked at, even if none may be moved.
+/// A page ends after a bounded number of blocks have been examined, even if none of them is
+/// movable.
 #[test]
 fn a_page_always_gets_further() {
     let mut w = World::active(config(), &[RACK; 2]);
     let txid = w.next_txid();
-    // All in the first partition.
+    // Put all of these blocks in the first partition.
     for at in 1..=50_000 {
         let open = block(unmix(at << 40).0, 1, 0);
         w.m.allocated(txid, open, InodeId(7), 1);
@@ -66,8 +67,8 @@ fn a_page_always_gets_further() {
     assert_eq!(found, good);
 }
 
-/// The balancer's copy arrives with a hint. Then there is one replica too many, and the hinted one is deleted. The only replica
-/// of a block may change its rack.
+/// The balancer's new replica arrives with a deletion hint. The block is then over-replicated, so
+/// the hinted replica is deleted. A block's only replica is allowed to change racks.
 #[test]
 fn a_balancer_copy_replaces_the_hinted_replica_and_none_is_lost() {
     let mut w = World::active(config(), &["/a", "/a", "/b"]);

@@ -1,4 +1,5 @@
-//! No command leaves before the edit that caused it is committed, and none runs twice.
+//! Tests that no command is sent before the edit that caused it is committed, and that no command
+//! runs twice.
 
 use crate::world::{EPOCH, World, config};
 use hadal_proto::datanode::Action;
@@ -105,8 +106,9 @@ fn commands_count_per_epoch_and_repeat_until_executed() {
     );
 }
 
-/// A DataNode that was forgotten, because another one took its name, and comes back within the epoch remembers the highest
-/// command number it executed. It would ignore lower ones as repetitions.
+/// A DataNode is forgotten when another one takes its name. If it returns in the same epoch, it
+/// still remembers the highest command number it executed, and would ignore lower numbers as
+/// duplicates.
 #[test]
 fn commands_to_a_datanode_that_was_forgotten_go_on_above_its_numbers() {
     let mut w = World::active(config(), &[RACK]);
@@ -116,7 +118,7 @@ fn commands_to_a_datanode_that_was_forgotten_go_on_above_its_numbers() {
     let executed = w.dns[0].executed;
     assert!(executed > 0);
     let uuid = w.dns[0].uuid;
-    // The same machine with its storage wiped, and then the old storage again.
+    // The same machine registers with wiped storage, then again with its old storage.
     w.dns[0].uuid = DatanodeUuid(999);
     w.register(0);
     w.dns[0].uuid = uuid;

@@ -1,4 +1,4 @@
-//! Registration, heartbeats, staleness and death.
+//! Tests for DataNode registration, heartbeats, staleness and death.
 
 use crate::world::{EPOCH, World, block, class, config, info};
 use hadal_blocks::BlockEvent;
@@ -36,7 +36,8 @@ fn a_datanode_of_another_cluster_namespace_or_pool_is_refused() {
     assert_eq!(w.m.stats().live_datanodes, 0);
 }
 
-/// A DataNode whose software cannot read what the namespace is stored in would lose track of it.
+/// A DataNode that cannot read the namespace's format version would lose track of data stored in
+/// it.
 #[test]
 fn a_datanode_that_does_not_speak_the_namespaces_version_is_refused() {
     let mut w = World::new(config(), &[RACK]);
@@ -162,7 +163,7 @@ fn stale_after_30_s_dead_after_10_min_30_s() {
 }
 
 impl World {
-    /// The first volume of a DataNode fails, and its next heartbeat says so.
+    /// Sends a heartbeat that reports the DataNode's first volume as failed.
     fn fail_volume(&mut self, dn: usize) {
         let mut storages = self.registration(dn).storages;
         storages[0].failed = true;
@@ -188,14 +189,15 @@ impl World {
         self.call(dn, Request::Register { registration })
     }
 
-    /// Adds a clone of `dn0`, with the same certificate and another address.
+    /// Adds a clone of `dn0` with the same certificate but a different address.
     fn add_clone(&mut self) {
         let mut clone = self.dns[0].clone();
         clone.address = ([10, 9, 9, 9], 9866).into();
         self.dns.push(clone);
     }
 
-    /// Asserts that one DataNode is served, and that its clone is refused and shown.
+    /// Asserts that one DataNode is accepted, and that its clone is rejected and listed in the
+    /// DataNode report.
     fn serves_one_clone(&mut self, served: usize, refused: usize) {
         assert!(self.ask_to_register(refused).is_err());
         self.round_of(served);
@@ -211,7 +213,7 @@ impl World {
         }
     }
 
-    /// A round in which only one DataNode sends a heartbeat.
+    /// Runs a round in which only one DataNode sends a heartbeat.
     fn round_of(&mut self, dn: usize) {
         self.advance(3_000);
         self.heartbeat(dn);
@@ -239,8 +241,9 @@ fn a_dead_datanode_comes_back_with_its_replicas() {
     }
 }
 
-/// Clients do not wait until all replicas of a large DataNode are removed. If it comes back meanwhile, it does: it begins with
-/// none.
+/// Clients do not have to wait while a large DataNode's replicas are removed. If the DataNode
+/// returns in the meantime, it must wait for the removal to finish and then starts with no
+/// replicas.
 #[test]
 fn the_replicas_of_a_dead_datanode_are_removed_in_steps() {
     let mut w = World::active(config(), &[RACK, RACK]);
@@ -264,7 +267,8 @@ fn the_replicas_of_a_dead_datanode_are_removed_in_steps() {
     assert_eq!(missed(&w), 0);
 }
 
-/// The same for a failed volume of a DataNode that lives. Nothing is taken from the volume meanwhile.
+/// Replicas on a live DataNode's failed volume are also removed incrementally. Reports from that
+/// volume are ignored in the meantime.
 #[test]
 fn the_replicas_of_a_failed_volume_are_removed_in_steps() {
     let mut w = World::active(config(), &[RACK, RACK]);
@@ -274,7 +278,7 @@ fn the_replicas_of_a_failed_volume_are_removed_in_steps() {
     let missed = |w: &World| w.m.stats().under_replicated;
     assert!((1..5_000).contains(&missed(&w)), "{}", missed(&w));
     assert_eq!(w.locations(blocks[0].id), ["dn1"], "nobody reads from it");
-    // This was on its way when the volume failed.
+    // These reports were in flight when the volume failed.
     blocks[..100].iter().for_each(|late| w.received(0, *late));
     while w.m.poll_timeout().is_some_and(|due| due <= w.now) {
         w.m.handle_timeout(w.now);
@@ -284,7 +288,7 @@ fn the_replicas_of_a_failed_volume_are_removed_in_steps() {
     assert_eq!(w.m.stats().live_datanodes, 2);
 }
 
-/// Else an ordered failover would make blocks look missing.
+/// Otherwise, a manual failover would make blocks appear to be missing.
 #[test]
 fn a_namenode_that_lacks_a_report_is_not_ready_to_become_active() {
     let mut w = World::active(config(), &[RACK, RACK]);
@@ -301,7 +305,8 @@ fn re_registration_replaces_the_address_and_keeps_replicas_until_the_report() {
     let mut w = World::active(config(), &[RACK]);
     let (a, b) = (w.stored_on(1, &[0]), w.stored_on(1, &[0]));
     w.dns[0].address = ([10, 9, 9, 9], 1).into();
-    // It could be a clone. It asks again every second, and no operator is bothered.
+    // The node could be a clone. It retries every second, and no rejection is shown to the
+    // operator.
     for _ in 0..30 {
         assert_eq!(class(w.ask_to_register(0)), FaultClass::Retry);
         assert_eq!(w.m.datanode_report(w.now).len(), 1);
@@ -350,27 +355,28 @@ fn a_standby_serves_the_copy_that_the_active_namenode_serves() {
     w.m.become_standby(w.now, HaState::Standby);
     w.dns[1].uuid = w.dns[0].uuid;
     w.register(0);
-    // The active one took the other copy.
+    // The active NameNode accepted the other copy.
     w.dns[1].served_in = EPOCH;
     w.register(1);
     assert_eq!(w.m.stats().live_datanodes, 1);
     let registration = w.registration(0);
     let request = Request::Register { registration };
     assert_eq!(class(w.call(0, request)), FaultClass::IdentityMismatch);
-    // The operator sees it here, too.
+    // The rejection is also visible on the standby.
     assert_eq!(
         (w.state(0).as_str(), w.state(1).as_str()),
         ("refused", "live")
     );
     let report = w.m.datanode_report(w.now);
     assert!(report[0].held_up[0].contains("its storage is a copy"));
-    // It got an identity of its own.
+    // The rejected node is given its own identity.
     w.dns[0].uuid = DatanodeUuid(4_711);
     w.register(0);
     assert_eq!(w.state(0), "live");
 }
 
-/// Also if its storage was wiped: then each of the two would take the place of the other, again and again.
+/// This also applies if the clone's storage was wiped. Otherwise, the two nodes would keep
+/// replacing each other.
 #[test]
 fn a_clone_with_the_same_certificate_is_refused_while_the_original_lives() {
     for uuid in [None, Some(DatanodeUuid(999))] {
@@ -381,11 +387,11 @@ fn a_clone_with_the_same_certificate_is_refused_while_the_original_lives() {
         w.serves_one_clone(0, 1);
         let target = w.m.locate(b.id, None).unwrap().locations.remove(0);
         assert_eq!(target.address, w.dns[0].address);
-        // The original restarts, with more shards, and does not wait.
+        // The original restarts with more shards and is accepted immediately.
         let mut registration = w.registration(0);
         registration.shards += 1;
         w.call(0, Request::Register { registration }).unwrap();
-        // It is stopped for good.
+        // The original is shut down permanently.
         w.advance(30_000);
         w.register(1);
         assert_eq!(w.m.datanode_report(w.now).len(), 1);
@@ -414,7 +420,7 @@ fn a_standby_stops_listening_to_the_clone_that_the_active_namenode_does_not_serv
     w.register(1);
     w.heartbeat(1);
     w.report(1, &[b]);
-    // The other one does not know of that, and goes on.
+    // The original is unaware of this and keeps sending requests.
     let heartbeat = Heartbeat {
         uuid: w.dns[0].uuid,
         ..Heartbeat::default()

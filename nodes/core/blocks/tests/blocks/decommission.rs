@@ -1,4 +1,4 @@
-//! Include and exclude lists, and decommissioning.
+//! Tests for the include and exclude lists and for decommissioning.
 
 use crate::world::{World, class, config};
 use hadal_blocks::{BlockConfig, BlockEvent, HostLists};
@@ -15,7 +15,8 @@ fn lists(include: &[&str], exclude: &[&str]) -> HostLists {
     }
 }
 
-/// The DataNode itself may be the source of the copies. Its replicas are kept and can be read, but readers try them last.
+/// The decommissioning DataNode can itself be the source of the transfers. Its replicas are kept
+/// and remain readable, but readers try them last.
 #[test]
 fn a_datanode_is_decommissioned_once_its_blocks_are_elsewhere() {
     let mut w = World::active(config(), &[RACK; 5]);
@@ -46,7 +47,7 @@ fn a_datanode_is_decommissioned_once_its_blocks_are_elsewhere() {
         event,
         BlockEvent::Decommissioned { name, .. } if name == "dn0"
     )));
-    // Stopped for good: nothing is missed.
+    // Shutting the node down permanently leaves no block under-replicated.
     for _ in 0..220 {
         w.advance(3_000);
         (1..5).for_each(|dn| drop(w.heartbeat(dn)));
@@ -59,7 +60,8 @@ fn a_datanode_is_decommissioned_once_its_blocks_are_elsewhere() {
     );
 }
 
-/// Its replicas count again, and excess ones are deleted, whether it was decommissioned already or not.
+/// The node's replicas count again and any excess replicas are deleted, whether or not
+/// decommissioning had finished.
 #[test]
 fn a_datanode_taken_off_the_exclude_list_is_back_in_service() {
     let mut w = World::active(config(), &[RACK; 4]);
@@ -80,7 +82,7 @@ fn a_datanode_taken_off_the_exclude_list_is_back_in_service() {
     assert_eq!((w.state(0).as_str(), w.live(b.id)), ("live", 3));
 }
 
-/// Clients do not wait until all blocks of a large DataNode are counted anew.
+/// Clients do not have to wait while a large DataNode's blocks are recounted.
 #[test]
 fn the_blocks_of_a_leaving_datanode_are_counted_in_steps() {
     let mut w = World::active(config(), &[RACK; 3]);
@@ -91,7 +93,7 @@ fn the_blocks_of_a_leaving_datanode_are_counted_in_steps() {
     let missed = |w: &World| w.m.stats().under_replicated;
     w.exclude(&["dn0"]);
     assert!((1..5_000).contains(&missed(&w)), "{}", missed(&w));
-    // Meanwhile it is taken off the list again.
+    // Remove the node from the list while the recount is still running.
     w.exclude(&[]);
     w.run_due();
     assert_eq!((w.state(0).as_str(), missed(&w)), ("live", 0));
@@ -100,7 +102,7 @@ fn the_blocks_of_a_leaving_datanode_are_counted_in_steps() {
     assert_eq!(missed(&w), 5_000);
 }
 
-/// It stays "decommissioning", as in HDFS, and no replica is deleted.
+/// As in HDFS, the node stays in the "decommissioning" state and no replica is deleted.
 #[test]
 fn decommissioning_does_not_end_while_too_few_datanodes_stay() {
     let mut w = World::active(config(), &[RACK; 3]);
@@ -109,7 +111,7 @@ fn decommissioning_does_not_end_while_too_few_datanodes_stay() {
     assert_eq!(w.copies(10), 0);
     assert_eq!((w.state(2).as_str(), w.live(b.id)), ("decommissioning", 3));
     assert!(w.deletions(2).is_empty());
-    // With a lower replication it ends.
+    // Lowering the replication factor lets decommissioning finish.
     w.set_replication(b.id, 2);
     w.copies(5);
     assert_eq!(w.state(2), "decommissioned");
@@ -133,7 +135,8 @@ fn an_open_block_keeps_a_datanode_from_being_decommissioned() {
     assert_eq!(w.state(0), "decommissioned");
 }
 
-/// Before it has reported, it seems to have no blocks. A restart of the NameNode must not end a decommission early.
+/// A DataNode appears to have no blocks until it reports. A NameNode restart must not cause
+/// decommissioning to finish early.
 #[test]
 fn a_datanode_that_has_not_reported_is_not_decommissioned() {
     let mut w = World::active(config(), &[RACK; 3]);
@@ -149,7 +152,7 @@ fn a_datanode_that_has_not_reported_is_not_decommissioned() {
     assert_eq!(w.state(0), "decommissioned");
 }
 
-/// No copy is placed on a DataNode that is leaving itself.
+/// New replicas are never placed on a DataNode that is itself being decommissioned.
 #[test]
 fn several_datanodes_are_decommissioned_at_once() {
     let small = BlockConfig {
@@ -175,7 +178,8 @@ fn several_datanodes_are_decommissioned_at_once() {
     );
 }
 
-/// `dfs.hosts`: other DataNodes may not register, and are dropped when the list is read.
+/// DataNodes that are not listed in `dfs.hosts` cannot register, and they are dropped when the list
+/// is read.
 #[test]
 fn only_included_datanodes_are_admitted() {
     let mut w = World::active(config(), &[RACK; 3]);

@@ -1,4 +1,5 @@
-//! Digest reports: they lead to the same map as full reports, and cost next to nothing when nothing changed.
+//! Tests that digest reports produce the same block map as full reports, and cost almost nothing
+//! when nothing has changed.
 
 use crate::world::{EPOCH, World, block, class, config, info};
 use hadal_blocks::{BlockConfig, BlockEvent};
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 const RACK: &str = "/default-rack";
 const DNS: usize = 3;
 
-/// What a DataNode really has, FINALIZED or open.
+/// The replicas that a DataNode actually has, whether FINALIZED or open.
 pub(crate) type Disk = BTreeMap<u64, (Block, ReplicaState)>;
 
 pub(crate) fn finalized(disk: &Disk) -> Vec<Block> {
@@ -42,7 +43,7 @@ fn tree(disk: &Disk) -> DigestTree {
     tree
 }
 
-/// What went over the wire for one report.
+/// The network traffic for one report.
 #[derive(Default, Debug, PartialEq)]
 pub(crate) struct Cost {
     pub(crate) rounds: Vec<&'static str>,
@@ -94,7 +95,8 @@ fn answer(disk: &Disk, ask: Option<&DigestAsk>) -> DigestRound {
     }
 }
 
-/// One storage reports by digest; a full report where it is asked for.
+/// Sends a digest report for one storage, falling back to a full report if the NameNode requests
+/// one.
 pub(crate) fn digest(w: &mut World, dn: usize, disk: &Disk) -> Cost {
     w.dns[dn].report_id += 1;
     let mut cost = Cost::default();
@@ -144,7 +146,7 @@ impl Random {
     }
 }
 
-/// Everything that can be asked about the map, except the order in which replicas arrived.
+/// Dumps all observable state of the block map, except the order in which replicas arrived.
 pub(crate) fn map(w: &mut World, blocks: u64) -> Vec<String> {
     let mut all = Vec::new();
     for id in 1..=blocks {
@@ -170,9 +172,10 @@ pub(crate) fn map(w: &mut World, blocks: u64) -> Vec<String> {
     all
 }
 
-/// The same history for two NameNodes. One gets digest reports, the other full ones.
+/// Two NameNodes that see the same history. One receives digest reports and the other receives full
+/// reports.
 struct Twins {
-    /// The one with digest reports, then the one with full reports.
+    /// The first world receives digest reports, and the second receives full reports.
     worlds: [World; 2],
     disks: Vec<Disk>,
     random: Random,
@@ -196,7 +199,7 @@ enum Edit {
 impl Twins {
     fn new(seed: u64) -> Self {
         let config = || BlockConfig {
-            // Nothing is copied.
+            // Disable replication.
             replication_work_multiplier: 0,
             ..config()
         };
@@ -247,7 +250,7 @@ impl Twins {
     }
 
     fn tell(&mut self, dn: usize, kind: ChangeKind, block: Block) {
-        // Some changes are lost: the digest must find them.
+        // Drop some changes, which the digest report must then detect.
         if !self.random.one_in(4) {
             self.both(|w| w.change_now(dn, kind, block));
         }
@@ -353,7 +356,7 @@ impl Twins {
         });
     }
 
-    /// A heartbeat. Ordered deletions are made, and reported or not.
+    /// Sends a heartbeat and executes the requested deletions, reporting only some of them.
     fn heartbeat(&mut self, dn: usize) {
         let [one, two] = self.both(|w| w.deletions(dn));
         let sorted = |mut blocks: Vec<Block>| {
@@ -388,7 +391,8 @@ impl Twins {
     }
 }
 
-/// Whatever happened, and whatever was lost, a digest report leads to the same map as a full report.
+/// For any history, including one with lost changes, a digest report produces the same map as a
+/// full report.
 #[test]
 fn random_histories_end_where_full_reports_end() {
     let (mut agreed, mut drilled) = (0, 0);
@@ -421,7 +425,7 @@ fn active_with(blocks: u64) -> (World, Disk) {
     (w, disk)
 }
 
-/// Whatever the size of the storage.
+/// The cost does not depend on the size of the storage.
 #[test]
 fn an_unchanged_storage_costs_one_small_call() {
     let (mut w, disk) = active_with(20_000);
@@ -454,7 +458,8 @@ fn one_lost_replica_costs_one_leaf() {
     assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);
 }
 
-/// Changes that an overflowing queue dropped are found, and so is a replica whose length has changed.
+/// A digest report detects changes that were dropped from an overflowing queue, as well as a
+/// replica whose length has changed.
 #[test]
 fn lost_changes_are_found_by_leaf() {
     let (mut w, mut disk) = active_with(2_000);
@@ -473,7 +478,7 @@ fn lost_changes_are_found_by_leaf() {
     );
 }
 
-/// Replicas whose deletion is under way are no difference. Replicas without a block always are.
+/// Replicas with a pending deletion do not cause a mismatch, but other orphaned replicas always do.
 #[test]
 fn pending_deletions_agree_and_unknown_replicas_do_not() {
     let (mut w, mut disk) = active_with(2_000);
@@ -486,13 +491,14 @@ fn pending_deletions_agree_and_unknown_replicas_do_not() {
     let cost = digest(&mut w, 0, &disk);
     assert_eq!(cost.rounds.last(), Some(&"Replicas"), "4 was not told");
     assert_eq!(w.m.stats().pending_deletion, 0);
-    // A replica of a block that was deleted long ago comes back with an old disk.
+    // An old disk brings back a replica of a block that was deleted long ago.
     disk.insert(gone.id.0, (gone, ReplicaState::Finalized));
     digest(&mut w, 0, &disk);
     assert_eq!(w.deletions(0), [gone]);
 }
 
-/// A standby counts reports that wait for edits. Otherwise its lag would look like a difference.
+/// A standby's digests include reports that are waiting for edits. Otherwise, its lag would look
+/// like a mismatch.
 #[test]
 fn reports_that_wait_for_edits_count() {
     let mut w = World::new(config(), &[RACK]);
@@ -517,7 +523,7 @@ fn reports_that_wait_for_edits_count() {
     assert!(w.m.digests_hold());
 }
 
-/// Every round of the report must be made after the DataNode acknowledged the new active.
+/// Every round of the report must be generated after the DataNode has acknowledged the new active.
 #[test]
 fn a_digest_ends_content_stale_only_under_the_new_epoch() {
     let (mut w, mut disk) = active_with(500);
@@ -532,7 +538,7 @@ fn a_digest_ends_content_stale_only_under_the_new_epoch() {
     w.dns[0].acknowledged = Epoch(9);
     digest(&mut w, 0, &disk);
     assert_eq!(w.m.stats().content_stale_storages, 0);
-    // The last round under the new claim does not make up for the first.
+    // It is not enough for only the last round to be in the new epoch.
     w.m.become_active(w.now, Epoch(10));
     disk.remove(&1);
     w.dns[0].report_id += 1;
@@ -551,8 +557,8 @@ fn a_digest_ends_content_stale_only_under_the_new_epoch() {
     assert_eq!(w.m.stats().content_stale_storages, 1);
 }
 
-/// A change that is on its way must neither look like a difference nor hide one. So a round is compared only when exactly
-/// the changes it includes are applied.
+/// An in-flight change must neither look like a mismatch nor hide one. A round is therefore
+/// compared only if the NameNode has applied exactly the changes that the round includes.
 #[test]
 fn a_round_that_includes_other_changes_is_an_error() {
     let (mut w, mut disk) = active_with(100);
@@ -564,7 +570,7 @@ fn a_round_that_includes_other_changes_is_an_error() {
     w.received(0, new);
     assert_eq!(class(w.call(0, early)), FaultClass::Retry);
     assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);
-    // Replicas of leaves may be older than the last change: the change wins.
+    // A leaf's replica list can be older than the latest change, in which case the change wins.
     let (lost, _) = disk.remove(&7).unwrap();
     w.dns[0].report_id += 1;
     let mut ask = None;
@@ -630,7 +636,7 @@ fn a_digest_report_shows_a_lost_replica() {
     assert_eq!(live_after_a_loss(), (0, 1));
 }
 
-/// A NameNode to which every digest is equal never learns of it.
+/// A NameNode that treats every digest as a match never learns about the lost replica.
 #[cfg(planted_faults)]
 #[test]
 fn planted_a_namenode_that_trusts_any_digest_is_noticed() {
@@ -638,7 +644,7 @@ fn planted_a_namenode_that_trusts_any_digest_is_noticed() {
     assert_eq!(live_after_a_loss(), (1, 1));
 }
 
-/// The known replicas of a lost and of a kept block, after a digest report.
+/// Returns the live replica counts of a lost block and an intact block after a digest report.
 fn live_after_a_loss() -> (u16, u16) {
     let mut w = World::active(config(), &[RACK]);
     let (lost, kept) = (w.stored_on(1, &[0]), w.stored_on(1, &[0]));
@@ -662,7 +668,7 @@ fn switched_off_every_digest_asks_for_a_full_report() {
     assert_eq!(w.live(it.id), 1);
 }
 
-/// A report that broke off does not keep its storage from reporting again.
+/// An aborted report does not prevent its storage from reporting again.
 #[test]
 fn a_report_that_broke_off_is_begun_again() {
     let (mut w, mut disk) = active_with(50);
@@ -676,7 +682,7 @@ fn a_report_that_broke_off_is_begun_again() {
     };
     assert_eq!(report_slot, Some(w.dns[0].storages[0]));
     assert_eq!(digest(&mut w, 0, &disk).rounds.last(), Some(&"Replicas"));
-    // The same with a full report cut after its first part.
+    // The same holds for a full report that is aborted after its first part.
     let first = World::packed(&finalized(&disk)).slice(..20 * 24);
     let first = w.part(0, 0, 2, first);
     w.call(0, first).unwrap();

@@ -1,4 +1,5 @@
-//! Copies that fail: corrupt replicas that only the copying DataNode notices, and targets that refuse.
+//! Tests for failed transfers, caused either by corrupt replicas that only the source notices or by
+//! targets that reject the block.
 
 use crate::world::{World, config};
 use hadal_blocks::BlockConfig;
@@ -16,7 +17,8 @@ fn bad(w: &World, b: Block, dn: usize) -> BadReplica {
     }
 }
 
-/// The one copy ordered in this round, with the DataNode that is to make it.
+/// Runs a round and returns the single transfer that it scheduled, if any, along with the source
+/// DataNode.
 fn ordered(w: &mut World) -> Option<(usize, TransferWork)> {
     w.round();
     let mut found = None;
@@ -42,7 +44,8 @@ fn failed(w: &mut World, dn: usize, block: Block, target: DatanodeUuid) {
     w.call(dn, request).unwrap();
 }
 
-/// Five replicas, one of them known to be corrupt, and a sixth DataNode to copy to.
+/// Sets up five replicas, one of which is known to be corrupt, and a sixth DataNode to act as the
+/// target.
 fn one_corrupt(config: BlockConfig) -> (World, Block) {
     let mut w = World::active(config, &[RACK; 6]);
     let b = w.stored_on(5, &[0, 1, 2, 3, 4]);
@@ -51,7 +54,7 @@ fn one_corrupt(config: BlockConfig) -> (World, Block) {
     (w, b)
 }
 
-/// It is not asked again before all others were.
+/// A failed source is not used again until all the others have been tried.
 #[test]
 fn a_source_that_failed_comes_last() {
     let (mut w, b) = one_corrupt(config());
@@ -75,7 +78,7 @@ fn a_source_that_failed_comes_last() {
     assert_eq!(w.m.stats().pending_replication, 0);
 }
 
-/// The same when the source reports nothing, and its copy does not arrive in time.
+/// A source is also tried last if it reports no failure but its transfer times out.
 #[test]
 fn a_source_that_did_not_deliver_in_time_comes_last() {
     let short = BlockConfig {
@@ -93,8 +96,9 @@ fn a_source_that_did_not_deliver_in_time_comes_last() {
     assert_eq!(asked, [1, 2, 3, 4], "each once");
 }
 
-/// Two of three replicas are corrupt. A reader finds the first, the DataNode that is to copy it the second. Then the last good
-/// one is the source at once, and in the end there are three good replicas.
+/// Two of three replicas are corrupt. A reader finds the first, and the source of the resulting
+/// transfer finds the second. The remaining good replica immediately becomes the source, and the
+/// block ends up with three good replicas.
 #[test]
 fn a_corrupt_replica_is_found_when_it_is_copied() {
     let mut w = World::active(config(), &[RACK; 4]);
@@ -114,7 +118,8 @@ fn a_corrupt_replica_is_found_when_it_is_copied() {
     assert_eq!((source, work.targets.len()), (good, 1));
     w.received(3, b);
     assert_eq!(w.live(b.id), 2);
-    // There are two good replicas, and no DataNode is free to take the third. So one corrupt replica is deleted.
+    // There are two good replicas and no free DataNode for a third, so one corrupt replica is
+    // deleted.
     let corrupt_on: Vec<usize> = (0..3).filter(|dn| *dn != good).collect();
     let told: Vec<usize> = corrupt_on
         .iter()
@@ -133,7 +138,8 @@ fn a_corrupt_replica_is_found_when_it_is_copied() {
     assert_eq!((w.live(b.id), w.m.stats().corrupt), (3, 0));
 }
 
-/// Every DataNode has a replica. The corrupt one is deleted, so that its DataNode can take a good one.
+/// Every DataNode has a replica, so the corrupt one is deleted to let its DataNode receive a good
+/// one.
 #[test]
 fn a_corrupt_replica_makes_room_on_the_last_datanode() {
     let mut w = World::active(config(), &[RACK; 3]);
@@ -148,7 +154,8 @@ fn a_corrupt_replica_makes_room_on_the_last_datanode() {
     assert_eq!((w.live(b.id), w.m.stats().corrupt), (3, 0));
 }
 
-/// The same when there was a free DataNode at first, which died before it got the copy.
+/// The corrupt replica is also deleted if the only free DataNode dies before it receives its
+/// replica.
 #[test]
 fn a_corrupt_replica_makes_room_when_the_last_free_datanode_dies() {
     let mut w = World::active(config(), &[RACK; 4]);
@@ -166,14 +173,14 @@ fn a_corrupt_replica_makes_room_when_the_last_free_datanode_dies() {
     while w.m.stats().dead_datanodes == 0 {
         heartbeat(&mut w);
     }
-    // The copy to dn3 that was under way is given up after a while.
+    // The pending transfer to dn3 is eventually abandoned.
     for _ in 0..200 {
         heartbeat(&mut w);
     }
     assert_eq!(w.deletions(0).first(), Some(&b));
 }
 
-/// It is used again when there are no others.
+/// A failed target is used again only if there are no others.
 #[test]
 fn a_target_that_refused_is_avoided() {
     let mut w = World::active(config(), &[RACK; 4]);
@@ -190,7 +197,8 @@ fn a_target_that_refused_is_avoided() {
     assert!(ordered(&mut w).is_some(), "better one of them than none");
 }
 
-/// A report that comes late, or from a DataNode that was not asked to copy, changes nothing.
+/// A failure report has no effect if it arrives late or comes from a DataNode other than the
+/// source.
 #[test]
 fn only_the_source_can_give_up() {
     let (mut w, b) = one_corrupt(config());

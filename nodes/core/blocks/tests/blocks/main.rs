@@ -1,4 +1,4 @@
-//! The block manager from outside: what a namesystem and DataNodes would see.
+//! Black-box tests of the block manager, from the perspective of a namesystem and its DataNodes.
 
 mod balance;
 mod barrier;

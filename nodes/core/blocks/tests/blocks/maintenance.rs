@@ -1,4 +1,5 @@
-//! Maintenance of DataNodes: entering it, being in it, its end, and which replicas count meanwhile.
+//! Tests for entering and leaving maintenance, and for how replicas are counted while a DataNode is
+//! in maintenance.
 
 use crate::world::{World, config};
 use hadal_blocks::{BlockEvent, HostLists};
@@ -6,7 +7,7 @@ use hadal_proto::datanode::ChangeKind;
 
 const RACK: &str = "/default-rack";
 
-/// Puts DataNodes into maintenance, each for so many milliseconds, or until further notice.
+/// Puts each named DataNode into maintenance for the given number of milliseconds, or indefinitely.
 fn maintain(w: &mut World, names: &[(&str, Option<u64>)]) {
     let lists = HostLists {
         maintenance: names
@@ -18,7 +19,7 @@ fn maintain(w: &mut World, names: &[(&str, Option<u64>)]) {
     w.m.set_hosts(w.now, lists);
 }
 
-/// Only these send heartbeats, until all others are dead.
+/// Sends heartbeats from only the given DataNodes until all others are declared dead.
 fn only(w: &mut World, alive: &[usize]) {
     for _ in 0..220 {
         w.advance(3_000);
@@ -27,8 +28,9 @@ fn only(w: &mut World, alive: &[usize]) {
     }
 }
 
-/// One good replica elsewhere is enough to enter maintenance; a block without one is copied first. While the DataNode is dead,
-/// none of its blocks is missing or copied. When it comes back, all is as before.
+/// One good replica elsewhere is enough for a node to enter maintenance, and any block without one
+/// is replicated first. While the node is dead, none of its blocks is reported missing or
+/// re-replicated. Everything returns to normal when the node comes back.
 #[test]
 fn a_datanode_in_maintenance_may_be_stopped_and_nothing_is_copied_for_it() {
     let mut w = World::active(config(), &[RACK; 4]);
@@ -71,7 +73,7 @@ fn a_datanode_in_maintenance_may_be_stopped_and_nothing_is_copied_for_it() {
     assert_eq!(w.m.stats().under_replicated, 0);
 }
 
-/// Copies are made only up to the minimum for maintenance.
+/// Blocks are replicated only up to the maintenance minimum.
 #[test]
 fn copies_are_made_up_to_the_minimum_for_maintenance() {
     let mut w = World::active(config(), &[RACK; 5]);
@@ -85,7 +87,7 @@ fn copies_are_made_up_to_the_minimum_for_maintenance() {
     );
     let on: Vec<String> = w.locations(b.id);
     assert_eq!(on.len(), 3);
-    // The one that stays dies: another is made, from a DataNode in maintenance.
+    // The only in-service replica dies, so another is copied from a DataNode in maintenance.
     let staying = (2..5).find(|dn| on.contains(&format!("dn{dn}"))).unwrap();
     let rest: Vec<usize> = (0..5).filter(|dn| *dn != staying).collect();
     only(&mut w, &rest);
@@ -93,7 +95,8 @@ fn copies_are_made_up_to_the_minimum_for_maintenance() {
     assert_eq!(w.m.stats().under_replicated, 0);
 }
 
-/// Then the DataNode is back in service. If it is dead, its replicas are dropped and copied.
+/// When maintenance expires, the DataNode returns to service. If it is dead, its replicas are
+/// dropped and re-replicated.
 #[test]
 fn maintenance_ends_by_itself() {
     let mut w = World::active(config(), &[RACK; 4]);

@@ -1,4 +1,4 @@
-//! Where replicas are placed, and in which order they are read.
+//! Tests for replica placement and read order.
 
 use crate::world::{World, config};
 use hadal_blocks::PlacementRequest;
@@ -6,7 +6,7 @@ use hadal_proto::client::ReplicaTarget;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The host of DataNode `dnN`.
+/// Returns the host of DataNode `dnN`.
 fn host(n: u8) -> Option<IpAddr> {
     Some([10, 0, 0, n].into())
 }
@@ -113,7 +113,7 @@ fn full_stale_busy_failed_and_leaving_datanodes_are_avoided() {
         names.sort();
         assert_eq!(names, ["dn4", "dn5"]);
     }
-    // Stale and busy ones rather than none; full and leaving ones never.
+    // Stale and busy nodes are used as a last resort, but full and decommissioning nodes never are.
     let mut names: Vec<String> =
         w.m.choose_targets(&request(6, None))
             .unwrap()
@@ -197,7 +197,8 @@ fn favored_datanodes_are_chosen_unless_they_are_unknown_or_excluded() {
     assert_eq!(names, ["dn2", "dn0", "dn1"]);
 }
 
-/// Two DataNodes go on writing, so "could only be written to 2 of the 1 nodes" would make no sense.
+/// Two DataNodes are still in the pipeline, so "could only be written to 2 of the 1 nodes" would
+/// make no sense.
 #[test]
 fn a_pipeline_that_gets_no_replacement_is_not_called_too_short() {
     let mut w = World::active(config(), &["/a"; 3]);

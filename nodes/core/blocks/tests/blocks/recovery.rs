@@ -1,4 +1,4 @@
-//! Block recovery from the NameNode's side.
+//! Tests for the NameNode's side of block recovery.
 
 use crate::world::{EPOCH, World, block, config};
 use hadal_blocks::RecoveryError;
@@ -61,7 +61,7 @@ fn a_live_primary_gets_the_order_with_all_replicas_that_may_take_part() {
         }),
         "the result of another attempt"
     );
-    // Its result: new stamp and length, closed by edits.
+    // Apply the result: edits set the new generation stamp and length and close the block.
     let done = block(open.id.0, id.0, 33);
     let txid = w.next_txid();
     w.m.updated(txid, done);
@@ -143,8 +143,9 @@ fn dead_datanodes_are_not_asked_to_recover() {
     assert_eq!(found[0].1.locations.len(), 1);
 }
 
-/// The pipeline is unknown, as for a truncate after a restart. While a DataNode with all flushed bytes may still register, restarted replicas,
-/// which may have lost some, are not recovered alone.
+/// The pipeline is unknown here, as it is for a truncation after a restart. Restarted replicas may
+/// have lost flushed data, so they are not recovered on their own while a DataNode that has all the
+/// data could still register.
 #[test]
 fn after_a_failover_restarted_replicas_wait_for_better_ones() {
     let replica = |open: Block, state, length| OpenReplica {
@@ -170,7 +171,8 @@ fn after_a_failover_restarted_replicas_wait_for_better_ones() {
     w.report_with(2, &[], vec![replica(open, ReplicaState::Rwr, 9)]);
     start(&mut w, open.id).expect("these are all there are");
 
-    // Its writer committed it: a replica of that length and stamp lacks nothing.
+    // Once the writer has committed the block, a replica with that length and generation stamp has
+    // all the data.
     let (mut w, open) = restarted();
     let txid = w.next_txid();
     w.m.updated(txid, replica(open, ReplicaState::Rwr, 5).block);

@@ -1,4 +1,4 @@
-//! Too few, too many and corrupt replicas, also across a change of the active NameNode.
+//! Tests for under-replicated, over-replicated and corrupt blocks, including across a failover.
 
 use crate::world::{GB, World, block, config};
 use hadal_blocks::{BlockConfig, BlockEvent};
@@ -8,7 +8,8 @@ use hadal_types::{Block, Epoch, HaState, StorageUuid};
 
 const RACK: &str = "/default-rack";
 
-/// Lets every DataNode do what it is told until nothing is left to do; returns copies and deletions made.
+/// Has every DataNode execute its commands until there is no work left. Returns the number of
+/// transfers and deletions performed.
 fn work(w: &mut World, has: &mut [Vec<Block>]) -> (usize, usize) {
     let (mut copies, mut deletions) = (0, 0);
     for _ in 0..30 {
@@ -77,13 +78,13 @@ fn blocks_of_a_dead_datanode_are_copied_to_others() {
     let dead = std::mem::take(&mut has[0]);
     assert_eq!(w.m.stats().under_replicated, dead.len() as u64);
     w.dns.truncate(5);
-    // The dead DataNode still sends heartbeats in each round, but is not registered.
+    // The dead DataNode still sends a heartbeat in each round, but it is not registered.
     let (copies, deletions) = work(&mut w, &mut has);
     assert_eq!((copies, deletions), (dead.len(), 0));
     assert!(blocks.iter().all(|b| w.live(b.id) == 3));
     let stats = w.m.stats();
     assert_eq!((stats.under_replicated, stats.pending_replication), (0, 0));
-    // Back again, it has too many.
+    // When the node returns, its blocks are over-replicated.
     w.register(0);
     w.dns[0].executed = 0;
     w.report(0, &dead);
@@ -93,7 +94,7 @@ fn blocks_of_a_dead_datanode_are_copied_to_others() {
     assert!(blocks.iter().all(|b| w.live(b.id) == 3));
 }
 
-/// The five priorities of HDFS's `LowRedundancyBlocks`, worst first.
+/// Checks the five priority levels of HDFS's `LowRedundancyBlocks`, most urgent first.
 #[test]
 fn blocks_with_one_replica_are_queued_first() {
     let slow = BlockConfig {
@@ -114,8 +115,8 @@ fn blocks_with_one_replica_are_queued_first() {
     assert_eq!(w.m.stats().missing, 1);
 }
 
-/// Two DataNodes that have far more blocks to copy than they may at once are each given `each`, and again when none of
-/// those is reported.
+/// Gives two DataNodes far more blocks to replicate than they can send at once. Asserts that they
+/// are assigned `each` transfers apiece, and the same number again after those time out.
 fn transfers_are_limited(whole_copy_bytes: u64, blocks: usize, each: usize) {
     let mut w = World::active(
         BlockConfig {
@@ -146,7 +147,8 @@ fn transfers_per_datanode_are_limited_and_a_lost_copy_is_ordered_again() {
     transfers_are_limited(1, 10, 2);
 }
 
-/// HDFS counts blocks, whatever their length: two small ones per heartbeat.
+/// HDFS counts blocks regardless of their length, so it would send only two small blocks per
+/// heartbeat.
 #[test]
 fn small_blocks_take_a_share_of_a_transfer_each() {
     transfers_are_limited(64 << 20, 80, 32);
@@ -176,7 +178,8 @@ fn closing_a_file_copies_nothing_while_its_pipeline_still_reports() {
     assert_eq!(w.m.under_replicated(9), []);
 }
 
-/// DataNodes choose the volume themselves. The NameNode must not wait for the one that it expected, and copies what is missing.
+/// DataNodes choose the volume themselves. The NameNode must not wait for a report from the volume
+/// that it expected, and it must still create the missing replica.
 #[test]
 fn a_replica_on_another_volume_than_expected_is_not_awaited() {
     let mut w = World::active(config(), &[RACK; 3]);
@@ -304,7 +307,8 @@ fn the_last_replica_is_never_deleted_for_being_corrupt() {
 
 #[test]
 fn deletions_of_two_actives_never_destroy_the_last_replica() {
-    // NN1 ordered the excess of 30 blocks deleted; NN2 takes over before it knows which went.
+    // NN1 scheduled the excess replicas of 30 blocks for deletion. NN2 takes over without knowing
+    // which replicas were deleted.
     let mut w = World::active(config(), &[RACK; 3]);
     let blocks: Vec<Block> = (0..30).map(|_| w.stored_on(3, &[0, 1, 2])).collect();
     w.m.become_standby(w.now, HaState::Standby);
@@ -315,7 +319,7 @@ fn deletions_of_two_actives_never_destroy_the_last_replica() {
     w.run_due();
     assert_eq!(w.m.stats().postponed, 30);
     assert!((0..3).all(|dn| w.deletions(dn).is_empty()));
-    // NN1's choice: everything but on dn2. The DataNodes report after they followed NN2.
+    // NN1 deleted every replica except those on dn2. The DataNodes report after acknowledging NN2.
     let mut has = vec![vec![], vec![], blocks.clone()];
     for (dn, held) in has.iter().enumerate() {
         w.dns[dn].acknowledged = Epoch(4);
@@ -386,7 +390,7 @@ fn excess_replicas_are_kept_when_needed_again_before_the_order_was_sent() {
     assert_eq!((w.live(a.id), w.m.stats().pending_deletion), (2, 1));
     w.set_replication(a.id, 3);
     assert_eq!((w.live(a.id), w.m.stats().pending_deletion), (3, 0));
-    // The same when the replicas that were to stay are lost.
+    // A deletion is also canceled if the replica that was supposed to remain is lost.
     w.set_replication(b.id, 1);
     let stays: usize = w.locations(b.id)[0][2..].parse().unwrap();
     w.deleted(stays, b);
@@ -540,7 +544,7 @@ fn counters_agree_with_a_recount_after_random_events() {
         let all: Vec<_> = w.m.missing(None, 10_000, 10_000).0;
         assert_eq!(all.len() as u64, stats.missing);
         for s in &stored {
-            // The map never orders the last good replica deleted.
+            // The block manager never schedules the last good replica for deletion.
             let located = w.m.locate(s.block.id, None).unwrap();
             assert!(
                 s.live > 0 || located.corrupt || located.locations.is_empty(),

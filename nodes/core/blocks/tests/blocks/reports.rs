@@ -1,4 +1,5 @@
-//! Full and incremental reports: their order, queues on a standby, and what they change.
+//! Tests for full and incremental reports, covering their ordering, queuing on a standby, and their
+//! effect on the map.
 
 use crate::world::{EPOCH, World, block, class, config};
 use bytes::Bytes;
@@ -50,7 +51,7 @@ fn a_report_adds_what_is_new_and_removes_what_is_missing() {
     );
 }
 
-/// Each piece on a thread of its own.
+/// Runs each work item on its own thread.
 #[derive(Debug)]
 struct Threads;
 
@@ -85,12 +86,12 @@ fn a_large_report_says_the_same_with_the_help_of_other_threads() {
         w.report(0, &blocks);
         w.report(1, &some(0));
         w.report(2, &some(1));
-        // These replicas have the wrong length, or no block.
+        // These replicas have the wrong length or belong to no block.
         let mut odd = some(2);
         odd.iter_mut().step_by(9).for_each(|b| b.length += 1);
         odd.extend((0..strangers).map(|n| block(gone + n, 1, 1)));
         w.report(0, &odd);
-        // Out of order: refused, and made good by the next one.
+        // An unsorted report is rejected, and the next report repairs the map.
         let mut reversed = World::packed(&blocks).to_vec();
         reversed[..48].rotate_left(24);
         let part = w.part(1, 0, 1, reversed.into());
@@ -158,7 +159,7 @@ fn malformed_reports_are_refused_and_leave_the_slot() {
     assert_eq!(w.safe().0, 50);
 }
 
-/// A refusal that looked like success would keep a DataNode from reporting for hours.
+/// A rejection that looked like success would keep a DataNode from reporting for hours.
 #[test]
 fn a_refused_report_is_an_error_and_a_slot_comes_by_heartbeat() {
     let one = BlockConfig {
@@ -181,7 +182,7 @@ fn a_refused_report_is_an_error_and_a_slot_comes_by_heartbeat() {
     w.report(0, &[]);
     assert_eq!(slot(&mut w, 1), Some(w.dns[1].storages[0]));
     w.report(1, &[]);
-    // A slot that is not used comes back.
+    // An unused slot expires and can be reassigned.
     assert_eq!(slot(&mut w, 0), Some(storage));
     w.advance(300_000);
     assert_eq!(slot(&mut w, 1), Some(w.dns[1].storages[0]));
@@ -220,7 +221,7 @@ fn a_repeated_report_is_processed_once_and_a_broken_off_one_in_full() {
         0,
         "an old copy of the call changes nothing"
     );
-    // The first part arrives, the rest is lost, the DataNode starts over.
+    // The first part arrives, the rest is lost, and the DataNode starts over.
     w.register(0);
     assert_eq!(w.m.stats().unreported_storages, 1);
     let part = w.part(0, 0, 2, packed.slice(..50 * 24));
@@ -272,7 +273,8 @@ fn a_report_does_not_undo_changes_that_are_newer_than_it() {
     w.report(0, &blocks[..40]);
     w.dns[0].wants = w.dns[0].storages.clone();
     w.heartbeat(0);
-    // Made now; meanwhile one replica goes and one comes.
+    // The report is generated now. Before it arrives, one replica is deleted and another is
+    // received.
     let packed = World::packed(&blocks[..40]);
     let first = w.part(0, 0, 2, packed.slice(..20 * 24));
     w.deleted(0, blocks[5]);
@@ -288,7 +290,7 @@ fn a_report_does_not_undo_changes_that_are_newer_than_it() {
         let there = (at < 40 && at != 5 && at != 6) || at == 50;
         assert_eq!(w.live(b.id), u16::from(there), "{at}");
     }
-    // Without a slot nobody remembered what came after it: make a new one.
+    // Without a slot, later changes are not recorded, so the report must be regenerated.
     let old = w.part(0, 0, 1, packed);
     w.received(0, blocks[51]);
     assert_eq!(class(w.call(0, old)), FaultClass::Retry);
@@ -307,7 +309,7 @@ fn unknown_replicas_are_deleted_by_an_active_only() {
     w.report(0, &[s]);
     w.received(1, s);
     assert_eq!((w.deletions(0), w.deletions(1)), (vec![s], vec![s]));
-    // In safe mode they are not, but not forgotten either.
+    // In safe mode, unknown replicas are not deleted, but they are not forgotten either.
     let mut w = World::active(config(), &[RACK]);
     let s = stray(&mut w);
     w.m.enter_safe_mode(w.now);
@@ -357,7 +359,7 @@ fn an_append_reported_before_its_edits_corrupts_nothing() {
         let mut w = standby(1);
         let b = w.create(1, 10);
         w.received(0, b);
-        // The append happens at the active; its edits come last.
+        // The append happens on the active, and its edits reach the standby last.
         let open = block(b.id.0, 2000, 10);
         let closed = block(b.id.0, 2000, 20);
         w.change_now(0, ChangeKind::Receiving, open);
@@ -397,20 +399,20 @@ fn content_stale_ends_only_with_a_report_made_under_the_new_epoch() {
     w.m.become_active(w.now, Epoch(8));
     w.run_due();
     assert_eq!(w.m.stats().content_stale_storages, 1);
-    // Made while the DataNode still followed epoch 3.
+    // This report was generated while the DataNode was still following epoch 3.
     w.report(0, &[]);
     assert_eq!(w.m.stats().content_stale_storages, 1);
-    // Begun before and ended after it followed.
+    // This report starts before the DataNode acknowledges the new epoch and ends afterward.
     let part = w.part(0, 0, 2, Bytes::new());
     w.call(0, part).unwrap();
     w.dns[0].acknowledged = Epoch(8);
     let part = w.part(0, 1, 2, Bytes::new());
     w.call(0, part).unwrap();
     assert_eq!(w.m.stats().content_stale_storages, 1);
-    // A report may come before the first heartbeat to this active.
+    // A report can arrive before the first heartbeat to this active.
     w.report(0, &[]);
     assert_eq!(w.m.stats().content_stale_storages, 0);
-    // And without one it is asked for a report, once.
+    // If no report arrives, the NameNode requests one exactly once.
     w.m.become_active(w.now, Epoch(9));
     w.run_due();
     assert_eq!(w.execute(0), []);
@@ -460,7 +462,7 @@ fn a_delete_that_comes_before_the_edit_it_follows_stays_in_order() {
 
 #[test]
 fn random_reports_match_a_model() {
-    // Whatever mixture of full and incremental reports arrives, the map shows what the DataNodes have.
+    // For any mix of full and incremental reports, the map matches what the DataNodes have.
     let mut seed = 1u64;
     let mut random = |bound: u64| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

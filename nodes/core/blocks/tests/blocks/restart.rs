@@ -1,5 +1,5 @@
-//! Restart: locations from an image are not used before the digest of their storage confirms them. That takes one small call
-//! per storage.
+//! Tests for NameNode restarts. Locations loaded from an image are not used until the storage's
+//! digest confirms them, which takes one small call per storage.
 
 use crate::digest::{Disk, Random, digest, map};
 use crate::world::{EPOCH, World, block, config};
@@ -9,13 +9,14 @@ use hadal_types::{Block, BlockId, DatanodeUuid, HaState, InodeId, ReplicaState, 
 
 const RACK: &str = "/default-rack";
 
-/// What an image holds of blocks: each with its replication and the places of its storages.
+/// The block data in an image. Each block has its replication factor and the indices of its
+/// storages.
 struct Image {
     storages: Vec<(DatanodeUuid, StorageUuid)>,
     blocks: Vec<(Block, u16, Vec<u32>)>,
 }
 
-/// What is saved of these blocks.
+/// Returns the image that would be saved for these blocks.
 fn saved(w: &World, blocks: &[(Block, u16)]) -> Image {
     let storages = w.m.storages();
     let place = |storage: u32| {
@@ -37,7 +38,8 @@ fn saved(w: &World, blocks: &[(Block, u16)]) -> Image {
     }
 }
 
-/// A NameNode that loaded the image, a standby, or active before anybody registered.
+/// Creates a NameNode that has loaded the image, either as a standby or as an active that no
+/// DataNode has registered with yet.
 fn loaded(old: &World, image: &Image, config: BlockConfig, remember: bool, active: bool) -> World {
     let mut w = World::new(config, &[]);
     w.dns = old.dns.clone();
@@ -62,7 +64,8 @@ fn loaded(old: &World, image: &Image, config: BlockConfig, remember: bool, activ
     w
 }
 
-/// Blocks with `replication` replicas each, and what the DataNodes have on disk.
+/// Creates blocks with `replication` replicas each, and returns them along with each DataNode's
+/// disk contents.
 fn stored(dns: usize, blocks: u64, replication: usize) -> (World, Vec<(Block, u16)>, Vec<Disk>) {
     let mut w = World::active(config(), &vec![RACK; dns]);
     let mut disks = vec![Disk::new(); dns];
@@ -78,7 +81,7 @@ fn stored(dns: usize, blocks: u64, replication: usize) -> (World, Vec<(Block, u1
     (w, all, disks)
 }
 
-/// One call of under 300 bytes per storage. Before it, nothing counts.
+/// Confirming a storage takes one call of under 300 bytes. None of its replicas count until then.
 #[test]
 fn one_small_call_confirms_a_storage_after_a_restart() {
     for active in [false, true] {
@@ -108,7 +111,7 @@ fn one_small_call_confirms_a_storage_after_a_restart() {
     }
 }
 
-/// More locations than an entry of the map holds itself are remembered like the others.
+/// Locations that do not fit inline in a map entry are remembered too.
 #[test]
 fn blocks_of_many_replicas_are_remembered() {
     let (old, blocks, disks) = stored(6, 300, 5);
@@ -121,7 +124,8 @@ fn blocks_of_many_replicas_are_remembered() {
     assert!(w.m.digests_hold());
 }
 
-/// What changed while the NameNode was down costs the leaves it is in; the rest is confirmed on the way there.
+/// Only the leaves that changed while the NameNode was down are transferred. The rest are confirmed
+/// while descending the digest tree.
 #[test]
 fn what_differs_costs_its_leaves_only() {
     let (old, blocks, mut disks) = stored(3, 6_000, 3);
@@ -147,7 +151,8 @@ fn what_differs_costs_its_leaves_only() {
     assert!(w.m.digests_hold());
 }
 
-/// Where everything differs a full report takes over, and what was remembered goes.
+/// If everything differs, the DataNode falls back to a full report and the remembered locations are
+/// dropped.
 #[test]
 fn a_full_report_replaces_what_is_remembered() {
     let (old, blocks, _) = stored(3, 5_000, 3);
@@ -156,7 +161,7 @@ fn a_full_report_replaces_what_is_remembered() {
     w.report(0, &[blocks[3].0]);
     assert_eq!(w.m.unconfirmed(), 10_000);
     assert_eq!((w.live(blocks[3].0.id), w.live(blocks[4].0.id)), (1, 0));
-    // Other disks under the same names.
+    // This node has different disks with the same storage IDs.
     w.register(1);
     let cost = digest(&mut w, 1, &Disk::new());
     assert_eq!(cost.rounds, ["Root", "Nodes", "Leaves", "Full"]);
@@ -165,7 +170,8 @@ fn a_full_report_replaces_what_is_remembered() {
     assert!(w.m.digests_hold());
 }
 
-/// Incremental reports that come first replace what is remembered of their blocks.
+/// An incremental report that arrives before the digest replaces the remembered locations of its
+/// blocks.
 #[test]
 fn changes_before_the_digest_are_believed() {
     let (old, blocks, mut disks) = stored(3, 500, 3);
@@ -183,7 +189,8 @@ fn changes_before_the_digest_are_believed() {
     assert!(w.m.digests_hold());
 }
 
-/// Blocks can be removed, or get another replication or stamp, after the image was written.
+/// After the image is written, blocks can be removed or get a new replication factor or generation
+/// stamp.
 #[test]
 fn edits_newer_than_the_image_apply() {
     let (old, blocks, mut disks) = stored(3, 500, 3);
@@ -193,7 +200,8 @@ fn edits_newer_than_the_image_apply() {
     for disk in &mut disks {
         disk.remove(&removed.id.0);
     }
-    // Appended to while the image was old: two of the DataNodes have the new stamp.
+    // The block was appended to after the image was written, and two DataNodes have the new
+    // generation stamp.
     let stamp = w.new_stamp();
     let txid = w.next_txid();
     w.m.reopened(txid, stamped);
@@ -214,7 +222,8 @@ fn edits_newer_than_the_image_apply() {
     assert!(w.m.digests_hold());
 }
 
-/// The locations of a storage that is lost or never registers are forgotten after a while, and never counted.
+/// If a storage is lost or never registers, its remembered locations are never counted and are
+/// eventually dropped.
 #[test]
 fn storages_that_never_register_are_given_up() {
     let (old, blocks, disks) = stored(3, 200, 3);
@@ -223,7 +232,7 @@ fn storages_that_never_register_are_given_up() {
     w.register(1);
     digest(&mut w, 0, &disks[0]);
     assert_eq!(w.m.unconfirmed(), 400);
-    // dn1 falls silent before it reported, dn2 never comes.
+    // dn1 goes silent before it reports, and dn2 never registers.
     for _ in 0..config().dead_interval_ms / 3_000 + 2 {
         w.advance(3_000);
         w.heartbeat(0);
@@ -236,8 +245,8 @@ fn storages_that_never_register_are_given_up() {
     assert!(blocks.iter().all(|(block, _)| w.live(block.id) == 2));
 }
 
-/// Locations in an image count only once their DataNode confirmed them. Otherwise readers would be sent to missing replicas, and
-/// safe mode would end too early.
+/// Locations from an image count only after their DataNode has confirmed them. Otherwise, readers
+/// would be sent to missing replicas and safe mode would end too early.
 #[test]
 fn remembered_locations_count_once_they_are_confirmed() {
     assert_eq!(known_at_registration(), (false, 0));
@@ -250,7 +259,8 @@ fn planted_a_namenode_that_trusts_its_image_is_noticed() {
     assert_eq!(known_at_registration(), (true, 50));
 }
 
-/// Whether a block has locations, and how many blocks count as safe, when the DataNode has registered but not reported.
+/// Returns whether a block has locations, and how many blocks count as safe, after the DataNode has
+/// registered but before it has reported.
 fn known_at_registration() -> (bool, u64) {
     let (old, blocks, _) = stored(1, 50, 1);
     let mut w = loaded(&old, &saved(&old, &blocks), config(), true, false);
@@ -258,8 +268,8 @@ fn known_at_registration() -> (bool, u64) {
     (!w.locations(blocks[0].0.id).is_empty(), w.safe().0)
 }
 
-/// Whatever happened to disks and blocks since the image: a NameNode with remembered locations and digest reports comes to the
-/// same map as one without them that gets full reports.
+/// No matter how disks and blocks have changed since the image, a NameNode that uses remembered
+/// locations and digest reports ends up with the same map as one that uses only full reports.
 #[test]
 fn a_restart_ends_where_full_reports_end() {
     let mut short = 0;
@@ -291,7 +301,8 @@ fn a_restart_ends_where_full_reports_end() {
         let active = random.one_in(2);
         let mut worlds = [true, false].map(|remember| {
             let mut w = loaded(&old, &image, config(), remember, active);
-            // In safe mode nothing is decided. Decisions may depend on the moment, but what is known must not.
+            // Stay in safe mode so that no decisions are made. Decisions can depend on timing, but
+            // the recorded state must not.
             w.m.enter_safe_mode(w.now);
             w
         });
@@ -353,7 +364,7 @@ fn a_restart_ends_where_full_reports_end() {
     );
 }
 
-/// Blocks that are asked about before the image is sorted have no location either.
+/// Blocks that are looked up before the image is sorted also have no locations.
 #[test]
 fn nothing_is_known_while_the_image_is_loaded() {
     let mut m = BlockManager::new(config(), crate::world::info(), 1);

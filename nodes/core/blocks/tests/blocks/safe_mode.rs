@@ -1,4 +1,4 @@
-//! Safe mode and its block counts.
+//! Tests for safe mode and its block counts.
 
 use crate::world::{EPOCH, World, block, config};
 use hadal_blocks::{BlockConfig, BlockEvent};
@@ -7,7 +7,8 @@ use hadal_types::{Block, BlockId, HaState, InodeId};
 
 const RACK: &str = "/default-rack";
 
-/// A standby restarted with `n` complete blocks in its image and one DataNode that has not reported.
+/// Creates a restarted standby with `n` complete blocks in its image and one DataNode that has not
+/// reported yet.
 fn restarted(n: u64) -> (World, Vec<Block>) {
     let mut w = World::new(BlockConfig::default(), &[RACK]);
     w.m.become_standby(w.now, HaState::Standby);
@@ -42,7 +43,7 @@ fn added_blocks_count_whether_the_edit_or_the_report_comes_first() {
 
 #[test]
 fn deleted_blocks_leave_the_counts_and_never_below_zero() {
-    // Deleted before anything was reported.
+    // The blocks are deleted before any replica is reported.
     let (mut w, blocks) = restarted(5);
     assert_eq!(w.safe(), (0, 5));
     let ids: Vec<BlockId> = blocks.iter().map(|b| b.id).collect();
@@ -50,7 +51,7 @@ fn deleted_blocks_leave_the_counts_and_never_below_zero() {
     assert_eq!(w.safe(), (0, 0));
     w.report(0, &blocks);
     assert_eq!(w.safe(), (0, 0));
-    // Reported, then deleted by edits, then reported as deleted.
+    // The replicas are reported, edits delete the blocks, and then the deletions are reported.
     let (mut w, blocks) = restarted(10);
     w.report(0, &blocks);
     assert_eq!(w.safe(), (10, 10));
@@ -60,7 +61,7 @@ fn deleted_blocks_leave_the_counts_and_never_below_zero() {
         w.deleted(0, *b);
     }
     assert_eq!(w.safe(), (0, 0));
-    // The other way round.
+    // A deletion is reported before the edit that removes the block.
     let (mut w, blocks) = restarted(2);
     w.report(0, &blocks);
     w.deleted(0, blocks[0]);

@@ -1,9 +1,9 @@
-//! DataNodes whose network or disks are much slower than those of the others.
+//! Tests for detecting DataNodes with unusually slow networks or disks.
 
 use crate::world::{World, config};
 use hadal_proto::datanode::RoundTrip;
 
-/// The DataNodes that count as slow, with the reasons.
+/// Returns the DataNodes that are considered slow, with the reasons.
 fn slow(w: &mut World) -> Vec<(String, String)> {
     for dn in 0..w.dns.len() {
         w.heartbeat(dn);
@@ -35,7 +35,7 @@ fn a_datanode_whose_network_is_slow_is_found_by_the_others() {
     assert_eq!(name, "dn2");
     assert!(reason.starts_with("network: "), "{reason}");
     assert!(reason.contains("70 ms"), "{reason}");
-    // Only one connection of it is slow now.
+    // Now only one of dn2's connections is slow.
     w.dns[3].round_trips = vec![to(2, 2)];
     assert!(slow(&mut w).is_empty());
 }

@@ -1,4 +1,4 @@
-//! What a reported replica makes of a block: its state, its good and corrupt replicas.
+//! Tests for how replica reports affect a block's state and its good and corrupt replicas.
 
 use crate::world::{World, block, config};
 use hadal_blocks::{BlockConfig, BlockEvent};
@@ -94,7 +94,8 @@ fn a_block_is_committed_until_minimal_replication_is_reported() {
             inode: InodeId(7)
         })
     );
-    // The block before a new one is made COMPLETE in any case. On a standby, any committed block is.
+    // The block that precedes a new one is always forced to COMPLETE. On a standby, so is any
+    // committed block.
     let other = w.allocate(2);
     let txid = w.next_txid();
     w.m.completed(txid, other);
@@ -131,8 +132,9 @@ fn a_new_stamp_drops_replicas_that_missed_it() {
     assert_eq!(w.locations(open.id), ["dn0", "dn1"]);
 }
 
-/// A DataNode restarts in the middle of a write, and the writer goes on without it. The DataNode reported what it has before the block got
-/// its new stamp, and the next report is hours away. While the old replica is there, it takes no copy.
+/// A DataNode restarts in the middle of a write, and the writer continues without it. The node
+/// reported its replica before the block got a new generation stamp, and its next report is hours
+/// away. It cannot receive a good replica while it holds the old one.
 #[test]
 fn a_replica_that_missed_the_new_stamp_is_deleted_and_replaced() {
     for state in [ReplicaState::Finalized, ReplicaState::Rwr] {
@@ -142,7 +144,7 @@ fn a_replica_that_missed_the_new_stamp_is_deleted_and_replaced() {
         for dn in 0..3 {
             w.change_now(dn, ChangeKind::Receiving, open);
         }
-        // The second one finished its replica, too, but stays in the pipeline.
+        // The second node also finalized its replica, but it stays in the pipeline.
         w.received(1, old);
         if state == ReplicaState::Finalized {
             w.report(2, &[old]);

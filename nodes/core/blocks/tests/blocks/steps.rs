@@ -1,11 +1,11 @@
-//! What concerns many blocks is done in steps, so that clients have their turn in between.
+//! Tests that work on many blocks runs in steps, so that clients can be served in between.
 
 use crate::world::{World, config};
 use hadal_types::BlockId;
 
 const RACKS: [&str; 2] = ["/default-rack"; 2];
 
-/// Does everything that is due now. Returns in how many steps.
+/// Runs all pending work and returns the number of steps that it took.
 fn steps(w: &mut World) -> usize {
     let mut steps = 0;
     while w.m.poll_timeout().is_some_and(|due| due <= w.now) {
@@ -39,7 +39,7 @@ fn the_replication_of_a_large_file_changes_in_steps_and_in_order() {
     let missing = |w: &World| w.m.stats().under_replicated;
     let txid = w.next_txid();
     w.m.replication_changed(txid, &ids, 3);
-    // Not overtaken by the edit before, although that takes longer.
+    // The earlier edit takes longer to process, but it must not overwrite this one.
     w.set_replication(ids[9_999], 2);
     assert!((1..9_999).contains(&missing(&w)), "{}", missing(&w));
     steps(&mut w);
@@ -49,7 +49,7 @@ fn the_replication_of_a_large_file_changes_in_steps_and_in_order() {
 #[test]
 fn a_round_of_copies_is_ordered_in_steps() {
     let mut w = World::active(config(), &RACKS);
-    // There is no DataNode for their third replica.
+    // There is no DataNode available for these blocks' third replicas.
     for _ in 0..1_000 {
         w.stored_on(3, &[0, 1]);
     }

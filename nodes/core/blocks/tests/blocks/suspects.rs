@@ -1,4 +1,4 @@
-//! Replicas that somebody calls corrupt.
+//! Tests for replicas that are suspected of being corrupt.
 
 use crate::world::{World, config};
 use hadal_proto::client::BadReplica;
@@ -15,14 +15,15 @@ fn bad(w: &World, block: Block, dn: usize) -> BadReplica {
     }
 }
 
-/// Nobody can have good replicas deleted by a lie: only its own DataNode says that a replica is corrupt, and it looks first.
+/// A false report cannot get good replicas deleted. Only the DataNode that holds a replica can mark
+/// it corrupt, and it verifies the replica first.
 #[test]
 fn a_replica_is_corrupt_only_if_its_datanode_says_so() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(3, &[0, 1, 2]);
     let reports = [bad(&w, b, 0), bad(&w, b, 1)];
     w.m.suspect_blocks(w.now, &reports);
-    // The same about another DataNode's replica.
+    // A DataNode's report about another DataNode's replica is also only a suspicion.
     let request = Request::ReportBadBlocks {
         blocks: vec![bad(&w, b, 0)],
     };
@@ -33,7 +34,7 @@ fn a_replica_is_corrupt_only_if_its_datanode_says_so() {
     assert_eq!(w.execute(1), verify);
     assert_eq!(w.execute(2), []);
     assert_eq!(w.execute(0), [], "once is enough");
-    // Of the two, dn1 finds that it is so.
+    // Of the two suspects, only dn1's replica turns out to be corrupt.
     let request = Request::ReportBadBlocks {
         blocks: vec![bad(&w, b, 1)],
     };
@@ -42,7 +43,7 @@ fn a_replica_is_corrupt_only_if_its_datanode_says_so() {
     assert_eq!(w.deletions(1), [b]);
 }
 
-/// DataNodes are not bothered with blocks that they do not have.
+/// DataNodes are not asked to verify blocks that they do not have.
 #[test]
 fn what_is_said_of_unknown_replicas_is_ignored() {
     let mut w = World::active(config(), &[RACK; 2]);

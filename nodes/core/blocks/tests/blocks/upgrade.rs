@@ -1,4 +1,4 @@
-//! What DataNodes keep while a rolling upgrade is open.
+//! Tests for which replicas DataNodes keep during a rolling upgrade.
 
 use crate::world::{EPOCH, World, config};
 use hadal_blocks::GivenUpMetadata;
@@ -8,7 +8,7 @@ use hadal_types::{BlockId, FormatVersion, GenerationStamp, TxId};
 
 const RACK: &str = "/default-rack";
 
-/// The edit that begins or ends an upgrade.
+/// Applies an edit that starts or ends an upgrade.
 fn set_upgrade(w: &mut World, upgrade: Option<OpenUpgrade>) {
     w.next_txid();
     w.applied();
@@ -47,7 +47,7 @@ fn deleted_replicas_are_kept_until_the_end_of_the_upgrade_is_committed() {
     assert_eq!(w.execute(0), [Action::EmptyTrash { upgrade }]);
 }
 
-/// Otherwise the balancer would fill the disks while an upgrade is open.
+/// Otherwise, the balancer would fill up the disks during an upgrade.
 #[test]
 fn spare_replicas_are_not_kept() {
     let mut w = World::active(config(), &[RACK, RACK]);
@@ -87,7 +87,7 @@ fn a_datanode_that_missed_rollbacks_registers_again() {
         ..GivenUpMetadata::default()
     });
     w.m.set_history(EPOCH, None, &given_up);
-    // What is kept for the first one is as valuable as that for the last.
+    // Replicas set aside for the first upgrade matter as much as those for the last.
     for back in &rolled_back {
         w.dns[0].set_aside = vec![back.upgrade];
         assert_eq!(w.execute(0), [Action::Register]);
@@ -98,7 +98,7 @@ fn a_datanode_that_missed_rollbacks_registers_again() {
         other => panic!("{other:?}"),
     };
     assert_eq!(told, rolled_back);
-    // It has brought them back.
+    // The DataNode has restored the replicas.
     w.dns[0].set_aside.clear();
     assert_eq!(w.execute(0), []);
 }

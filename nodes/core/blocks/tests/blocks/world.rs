@@ -1,4 +1,4 @@
-//! A block manager with simulated DataNodes that do what a test tells them.
+//! A test harness that connects a block manager to scripted DataNodes.
 
 use bytes::Bytes;
 use hadal_blocks::{BlockConfig, BlockManager, HostLists};
@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 pub(crate) const EPOCH: Epoch = Epoch(3);
 pub(crate) const GB: u64 = 1 << 30;
 
-/// A DataNode.
+/// A simulated DataNode.
 #[derive(Clone, Debug)]
 pub(crate) struct Dn {
     pub(crate) uuid: DatanodeUuid,
@@ -68,14 +68,15 @@ pub(crate) fn block(id: u64, stamp: u64, length: u64) -> Block {
 pub(crate) fn config() -> BlockConfig {
     BlockConfig {
         safe_mode_extension_ms: 0,
-        // The blocks of these tests are small. Each shall count as a whole transfer.
+        // These tests use small blocks, but each should count as a full transfer.
         whole_copy_bytes: 1,
         ..BlockConfig::default()
     }
 }
 
 impl World {
-    /// A manager still loading, with DataNodes `dn0`.. on the racks given, not registered.
+    /// Creates a manager that is still loading, with unregistered DataNodes `dn0`, `dn1` and so on
+    /// in the given racks.
     pub(crate) fn new(config: BlockConfig, racks: &[&str]) -> Self {
         let dns = racks
             .iter()
@@ -111,7 +112,8 @@ impl World {
         }
     }
 
-    /// An active out of safe mode, all DataNodes registered, fully reported, following it.
+    /// Creates an active NameNode that is out of safe mode. All DataNodes have registered, reported
+    /// and acknowledged its epoch.
     pub(crate) fn active(config: BlockConfig, racks: &[&str]) -> Self {
         let mut w = Self::new(config, racks);
         w.m.become_standby(w.now, HaState::Standby);
@@ -195,7 +197,7 @@ impl World {
         self.call(dn, Request::Heartbeat { heartbeat }).unwrap()
     }
 
-    /// A heartbeat; commands stay unexecuted.
+    /// Sends a heartbeat and returns the commands without executing them.
     pub(crate) fn heartbeat(&mut self, dn: usize) -> Vec<Command> {
         let Response::Heartbeat { commands, .. } = self.heartbeat_response(dn) else {
             panic!("no heartbeat response");
@@ -203,7 +205,7 @@ impl World {
         commands
     }
 
-    /// A heartbeat whose commands count as executed.
+    /// Sends a heartbeat and marks the returned commands as executed.
     pub(crate) fn execute(&mut self, dn: usize) -> Vec<Action> {
         let commands = self.heartbeat(dn);
         if let Some(last) = commands.last() {
@@ -212,7 +214,7 @@ impl World {
         commands.into_iter().map(|command| command.action).collect()
     }
 
-    /// Blocks a DataNode is told to delete.
+    /// Returns the blocks that a DataNode is told to delete.
     pub(crate) fn deletions(&mut self, dn: usize) -> Vec<Block> {
         self.execute(dn)
             .into_iter()
@@ -224,7 +226,7 @@ impl World {
             .collect()
     }
 
-    /// Copies a DataNode is told to make: block and target names.
+    /// Returns the transfers that a DataNode is told to make, as pairs of block and target names.
     pub(crate) fn transfers(&mut self, dn: usize) -> Vec<(Block, Vec<String>)> {
         self.execute(dn)
             .into_iter()
@@ -240,7 +242,8 @@ impl World {
             .collect()
     }
 
-    /// Rounds in which copies and deletions are made as ordered; returns how many copies.
+    /// Runs rounds in which DataNodes carry out their transfers and deletions. Returns the number
+    /// of new replicas.
     pub(crate) fn copies(&mut self, rounds: usize) -> usize {
         let mut made = 0;
         for _ in 0..rounds {
@@ -270,7 +273,7 @@ impl World {
         made
     }
 
-    /// What the report says of a DataNode.
+    /// Returns a DataNode's state as shown in the DataNode report.
     pub(crate) fn state(&self, dn: usize) -> String {
         let report = self.m.datanode_report(self.now);
         let name = &self.dns[dn].name;
@@ -308,7 +311,7 @@ impl World {
         }
     }
 
-    /// A full report of the first storage.
+    /// Sends a full report for the DataNode's first storage.
     pub(crate) fn report(&mut self, dn: usize, blocks: &[Block]) {
         self.report_with(dn, blocks, Vec::new());
     }
@@ -362,13 +365,13 @@ impl World {
         TxId(self.txid)
     }
 
-    /// Tells the block manager which ids and stamps the edits so far have handed out.
+    /// Tells the block manager which block IDs and generation stamps have been allocated so far.
     pub(crate) fn applied(&mut self) {
         let (txid, next) = (TxId(self.txid), BlockId(self.next_block));
         self.m.applied(txid, next, GenerationStamp(self.stamp));
     }
 
-    /// A block allocated by an edit.
+    /// Applies an edit that allocates a block.
     pub(crate) fn allocate(&mut self, replication: u16) -> Block {
         let txid = self.next_txid();
         self.stamp += 1;
@@ -379,7 +382,7 @@ impl World {
         new
     }
 
-    /// A block allocated and closed by edits.
+    /// Applies edits that allocate and close a block.
     pub(crate) fn create(&mut self, replication: u16, length: u64) -> Block {
         let new = self.allocate(replication);
         let done = block(new.id.0, new.generation_stamp.0, length);
@@ -389,7 +392,7 @@ impl World {
         done
     }
 
-    /// A closed block with replicas on these DataNodes.
+    /// Creates a closed block with replicas on the given DataNodes.
     pub(crate) fn stored_on(&mut self, replication: u16, dns: &[usize]) -> Block {
         let new = self.create(replication, 100);
         for dn in dns {
@@ -417,7 +420,7 @@ impl World {
         self.applied();
     }
 
-    /// Decommissions these DataNodes, and takes all others back into service.
+    /// Decommissions the named DataNodes and returns all others to service.
     pub(crate) fn exclude(&mut self, names: &[&str]) {
         let lists = HostLists {
             exclude: names.iter().map(|name| (*name).into()).collect(),
@@ -430,7 +433,7 @@ impl World {
         self.now = self.now.after_ms(ms);
     }
 
-    /// Everything that is due now.
+    /// Runs all work that is scheduled up to the current time.
     pub(crate) fn run_due(&mut self) {
         for _ in 0..100_000 {
             match self.m.poll_timeout() {
@@ -441,7 +444,7 @@ impl World {
         panic!("never settles");
     }
 
-    /// One round of replication work, after a heartbeat of every DataNode.
+    /// Sends a heartbeat from every DataNode, then runs one replication round.
     pub(crate) fn round(&mut self) {
         self.advance(3_000);
         for dn in 0..self.dns.len() {
