@@ -1,4 +1,4 @@
-//! Which blocks move in one iteration, and in which order (HDFS's `Dispatcher`).
+//! Chooses which blocks to move in an iteration, and in what order (HDFS's `Dispatcher`).
 
 use crate::levels::Levels;
 use crate::plan::{Plan, Task};
@@ -7,37 +7,37 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_types::{Block, BlockId, DatanodeUuid};
 
-/// After this many failed copies in a row a DataNode is left alone for the rest of the iteration.
+/// After this many consecutive failed moves, a DataNode is skipped for the rest of the iteration.
 const FAILURES_MAX: u32 = 5;
 
-/// How many copies run at once.
+/// Limits on the number of concurrent moves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// From or to one DataNode.
+    /// Maximum concurrent moves to or from one DataNode.
     pub moves_per_node: usize,
-    /// In all.
+    /// Maximum concurrent moves across the cluster.
     pub moves_max: usize,
 }
 
-/// A block on a source, with all DataNodes that have it.
+/// A block on a source DataNode, along with all of its locations.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Candidate {
-    /// Which.
+    /// The block that could be moved.
     pub block: Block,
-    /// The source among them.
+    /// The DataNodes that have a replica, including the source.
     pub holders: Vec<DatanodeUuid>,
 }
 
 /// One replica to move.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Move {
-    /// Which.
+    /// The block that the replica belongs to.
     pub block: Block,
-    /// The DataNode whose replica may be deleted afterwards.
+    /// The DataNode whose replica can be deleted after the move.
     pub source: DatanodeUuid,
-    /// The DataNode that copies: one with a replica, if possible on the target's rack.
+    /// The DataNode that sends the data. It has a replica and is on the target's rack if possible.
     pub proxy: DatanodeUuid,
-    /// The DataNode that gets the copy.
+    /// The DataNode that receives the new replica.
     pub target: DatanodeUuid,
 }
 
@@ -50,39 +50,42 @@ struct Source {
 }
 
 impl Source {
-    /// Whether nothing more can be moved from it.
+    /// Returns whether this source has nothing left to move.
     fn is_done(&self) -> bool {
         self.tasks.is_empty() || (self.candidates.is_empty() && self.exhausted)
     }
 }
 
-/// One iteration under way.
+/// The state of a running iteration.
 #[derive(Debug)]
 pub struct Dispatch {
     limits: Limits,
     racks: BTreeMap<DatanodeUuid, String>,
     sources: BTreeMap<DatanodeUuid, Source>,
-    /// Copies from and to each DataNode now.
+    /// The number of moves in progress to or from each DataNode.
     busy: BTreeMap<DatanodeUuid, usize>,
     failures: BTreeMap<DatanodeUuid, u32>,
     running: BTreeMap<BlockId, Move>,
-    /// Blocks that were moved in this iteration or the last. The NameNode's answer may not show their new locations yet.
+    /// Blocks moved in this iteration or the previous one. The NameNode may not report their new
+    /// locations yet.
     moved: BTreeSet<BlockId>,
-    /// Copies under way count as arrived.
+    /// DataNode utilization, with moves in progress counted as complete.
     levels: Levels,
     stopped: bool,
-    /// Bytes of the copies that arrived.
+    /// Total bytes in completed moves.
     pub bytes_moved: u64,
-    /// How many copies arrived.
+    /// The number of completed moves.
     pub moves: u64,
-    /// Copies that failed.
+    /// The number of failed moves.
     pub failed: u64,
-    /// Blocks left alone because they are larger than the difference between the DataNodes.
+    /// The number of blocks skipped because they are larger than the imbalance between the source
+    /// and the target.
     pub too_large: u64,
 }
 
 impl Dispatch {
-    /// Begins with a plan's tasks. `racks` has the rack of every DataNode; the blocks in `moved` are left alone.
+    /// Starts an iteration with the tasks in `plan`. `racks` maps every DataNode to its rack.
+    /// Blocks in `moved` are skipped.
     #[must_use]
     pub fn new(
         plan: &Plan,
@@ -114,7 +117,8 @@ impl Dispatch {
         }
     }
 
-    /// The next source whose blocks are needed; [`Self::handle_blocks`] takes them.
+    /// Returns the next source whose block list must be fetched. Pass the result to
+    /// [`Self::handle_blocks`].
     pub fn poll_source(&mut self) -> Option<DatanodeUuid> {
         if self.stopped {
             return None;
@@ -129,7 +133,7 @@ impl Dispatch {
         Some(*id)
     }
 
-    /// Takes blocks of a source. `more`: it has others after these.
+    /// Adds a page of blocks from `source`. `more` is true if more pages follow.
     pub fn handle_blocks(
         &mut self,
         source: DatanodeUuid,
@@ -143,7 +147,7 @@ impl Dispatch {
         }
     }
 
-    /// The next copy to start.
+    /// Returns the next move to start.
     pub fn poll_move(&mut self) -> Option<Move> {
         if self.stopped || self.running.len() >= self.limits.moves_max {
             return None;
@@ -160,10 +164,10 @@ impl Dispatch {
         Some(next)
     }
 
-    /// Takes the source's first block that can move now. Blocks that fit no task are dropped.
+    /// Takes the source's first block that can be moved now. Drops blocks that do not fit any task.
     fn next_of(&mut self, id: DatanodeUuid) -> Option<Move> {
         if let Some(source) = self.sources.get_mut(&id) {
-            // Drops tasks whose DataNodes are even by now.
+            // Drop tasks whose source and target are already balanced.
             let levels = &self.levels;
             source
                 .tasks
@@ -230,9 +234,11 @@ impl Dispatch {
         self.racks.get(&node).map(String::as_str)
     }
 
-    /// Whether a replica of a block may move from the source to the target. The target must have none, the block must be on at
-    /// least as many racks as before, and no more than two replicas may be on the target's rack, or as many as one rack had
-    /// before. Otherwise the NameNode would move the replica again, to restore its rack rule.
+    /// Returns whether a replica can move from the task's source to its target. The target must not
+    /// already have a replica, and the block must end up on at least as many racks as before. The
+    /// target's rack can hold two replicas, or as many as any one rack held before, whichever is
+    /// greater. Otherwise, the NameNode would move the replica again to satisfy its placement
+    /// policy.
     fn may_move(&self, holders: &[DatanodeUuid], task: &Task) -> bool {
         if holders.contains(&task.target) || self.failed_often(task.target) {
             return false;
@@ -254,7 +260,8 @@ impl Dispatch {
         after.len() >= before.len() && on_rack.is_some_and(|count| *count <= most)
     }
 
-    /// The DataNode that copies: on the target's rack, if one there is free; among several the least busy one.
+    /// Chooses the DataNode that sends the data. Prefers an available node on the target's rack,
+    /// then the least busy node.
     fn proxy(&self, holders: &[DatanodeUuid], target: DatanodeUuid) -> Option<DatanodeUuid> {
         let able = holders.iter().copied();
         able.filter(|node| self.is_free(*node) && !self.failed_often(*node))
@@ -264,7 +271,7 @@ impl Dispatch {
             })
     }
 
-    /// A copy has ended; `arrived`: the target has it.
+    /// Records the end of a move. `arrived` is true if the target received the replica.
     pub fn handle_done(&mut self, block: BlockId, arrived: bool) {
         let Some(done) = self.running.remove(&block) else {
             return;
@@ -289,25 +296,26 @@ impl Dispatch {
         }
     }
 
-    /// Starts no more copies.
+    /// Stops starting new moves.
     pub fn stop(&mut self) {
         self.stopped = true;
     }
 
-    /// How many copies are under way.
+    /// The number of moves in progress.
     #[must_use]
     pub fn running(&self) -> usize {
         self.running.len()
     }
 
-    /// Whether nothing is under way and nothing is left to start.
+    /// Returns whether no moves are in progress and none are left to start.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         let idle = self.running.is_empty();
         idle && (self.stopped || self.sources.values().all(Source::is_done))
     }
 
-    /// The blocks moved in this iteration and the last, for the next [`Self::new`].
+    /// Returns the blocks moved in this iteration and the previous one, to pass to the next
+    /// [`Self::new`].
     #[must_use]
     pub fn into_moved(self) -> BTreeSet<BlockId> {
         self.moved
@@ -381,7 +389,8 @@ mod tests {
             candidate(13, 100, &[2, 4]),
         ];
         dispatch.handle_blocks(id(1), blocks, false);
-        // 10 is there, 11 would be on /b twice, 13 is not the source's.
+        // Block 10 is already on the target, 11 would have both replicas on /b, and 13 is not on
+        // the source.
         let next = dispatch.poll_move().expect("12 may go");
         assert_eq!((next.block.id, next.target), (BlockId(12), id(3)));
         assert_eq!(dispatch.poll_move(), None);
@@ -446,7 +455,7 @@ mod tests {
         assert!(dispatch.into_moved().contains(&BlockId(1)));
     }
 
-    /// A cluster in memory: which DataNodes have which block.
+    /// An in-memory cluster that tracks which DataNodes have each block.
     struct World {
         nodes: Vec<NodeUsage>,
         blocks: BTreeMap<u64, (u64, BTreeSet<DatanodeUuid>)>,
@@ -508,7 +517,8 @@ mod tests {
         }
     }
 
-    /// Random clusters with some empty DataNodes come within the threshold. No block loses a replica or a rack meanwhile.
+    /// Random clusters with some empty DataNodes are balanced to within the threshold, and no block
+    /// loses a replica or a rack along the way.
     #[test]
     fn random_clusters_are_balanced_without_harm() {
         for seed in 0..20 {

@@ -1,10 +1,12 @@
-//! How full DataNodes are while blocks move, and whether another move makes them more even.
+//! Tracks DataNode utilization as blocks move, and decides whether another move would improve the
+//! balance.
 
 use alloc::collections::BTreeMap;
 use hadal_types::DatanodeUuid;
 
-/// A move may turn the difference between its two DataNodes around, but then to no more than this share of what it was. The
-/// reported numbers are never exact, and the next run would undo a move that gains next to nothing.
+/// A move can overshoot and leave the target fuller than the source, but only by this fraction of
+/// the original gap. Reported usage is never exact, so the next run would undo a move that gains
+/// almost nothing.
 const TURNED_MAX: f64 = 0.5;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -26,7 +28,7 @@ impl Level {
     }
 }
 
-/// How full each DataNode is, copies under way included.
+/// The utilization of each DataNode, including moves in progress.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Levels {
     average_percent: f64,
@@ -41,7 +43,7 @@ impl Levels {
         }
     }
 
-    /// Enters a DataNode; `capacity` is not 0.
+    /// Adds a DataNode. `capacity` must be nonzero.
     pub(crate) fn enter(&mut self, node: DatanodeUuid, used: u64, capacity: u64) {
         let level = Level {
             used: used as f64,
@@ -50,8 +52,8 @@ impl Levels {
         self.nodes.insert(node, level);
     }
 
-    /// Whether moving `bytes` from `source` to `target` makes the two more even, and brings the one that is farther from the
-    /// average nearer to it.
+    /// Returns whether moving `bytes` from `source` to `target` narrows the gap between them and
+    /// brings the one that is farther from the average closer to it.
     pub(crate) fn would_even_out(
         &self,
         source: DatanodeUuid,
@@ -95,7 +97,7 @@ mod tests {
         assert!(levels.would_even_out(a, b, 1) && levels.would_even_out(a, b, 150));
         assert!(!levels.would_even_out(a, b, 151), "almost the same, turned");
         assert!(!levels.would_even_out(b, a, 1), "uphill");
-        // The large one hardly fills, but the small one would be emptier than any.
+        // The large node barely fills up, but the small one would end up the emptiest of all.
         assert!(!levels.would_even_out(a, c, 299 + 101));
         levels.shift(a, b, 100);
         assert!(!levels.would_even_out(a, b, 1), "they are even");

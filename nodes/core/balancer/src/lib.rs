@@ -1,13 +1,15 @@
-//! Decides what the balancer moves: from which DataNodes to which, how much, and which blocks (HDFS's `Balancer` and
-//! `Dispatcher`). It is pure: `hadal balancer` carries the moves out.
+//! Decides which blocks the balancer moves, and between which DataNodes (HDFS's `Balancer` and
+//! `Dispatcher`). This is a pure crate: `hadal balancer` performs the moves.
 //!
-//! * [`plan`]: the tasks of one iteration, from how full the DataNodes are.
-//! * [`Dispatch`]: the blocks to move for those tasks, with a limit on moves at a time. No DataNode gets a second replica of a
-//!   block, no block is on fewer racks than before, and each move makes the DataNodes more even ([`Levels`]). So the balancer
-//!   ends, and a second run finds nothing to do.
+//! * [`plan`] computes the tasks for one iteration from DataNode utilization.
+//! * [`Dispatch`] picks the blocks for those tasks and limits the number of concurrent moves. No
+//!   DataNode gets a second replica of a block, no block ends up on fewer racks, and every move
+//!   improves the balance ([`Levels`]). As a result, the balancer always terminates, and a second
+//!   run finds nothing to do.
 //!
-//! Nothing here deletes a replica. A move is a copy with a hint which replica may go. Once the copy is reported, the NameNode
-//! deletes one replica. So a block never has fewer good replicas than before, whatever happens meanwhile.
+//! This crate never deletes a replica. A move is a copy plus a hint about which replica to remove,
+//! and the NameNode deletes a replica only after the new one is reported. A move therefore never
+//! reduces the number of good replicas, no matter what fails along the way.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

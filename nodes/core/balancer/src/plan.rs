@@ -1,4 +1,5 @@
-//! Which DataNodes give and which take, and how much (HDFS's `Balancer.init` and `chooseStorageGroups`).
+//! Chooses the source and target DataNodes and how many bytes to move between them (HDFS's
+//! `Balancer.init` and `chooseStorageGroups`).
 
 use crate::levels::Levels;
 use alloc::collections::BTreeSet;
@@ -6,83 +7,84 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_types::DatanodeUuid;
 
-/// What counts as used.
+/// How a DataNode's used space is measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Policy {
     /// Everything that Hadal stores on a DataNode.
     #[default]
     Datanode,
-    /// What this block pool stores there.
+    /// Only what this block pool stores on a DataNode.
     Blockpool,
 }
 
-/// How full one DataNode is; bytes.
+/// A DataNode's space usage, in bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeUsage {
-    /// Which.
+    /// The DataNode that these figures describe.
     pub datanode: DatanodeUuid,
-    /// Where it stands.
+    /// The DataNode's rack.
     pub rack: String,
-    /// Bytes it has for Hadal, used and free.
+    /// Total bytes available to Hadal, both used and free.
     pub capacity: u64,
     /// Bytes used.
     pub used: u64,
-    /// Of them by this block pool.
+    /// The part of `used` that belongs to this block pool.
     pub pool_used: u64,
     /// Bytes free.
     pub remaining: u64,
 }
 
-/// What the operator wants.
+/// The options chosen by the operator.
 #[derive(Clone, PartialEq, Debug)]
 pub struct PlanOptions {
-    /// How far a DataNode may be from the average, in per cent of its capacity.
+    /// How far a DataNode's usage can deviate from the average, as a percentage of its capacity.
     pub threshold_percent: f64,
-    /// What counts as used.
+    /// How used space is measured.
     pub policy: Policy,
-    /// Most bytes from or to one DataNode in one iteration.
+    /// Maximum bytes moved to or from one DataNode per iteration.
     pub max_bytes_per_node: u64,
-    /// Blocks are moved away from these DataNodes only; from all when empty.
+    /// The only DataNodes to move blocks from. If empty, any DataNode can be a source.
     pub sources: BTreeSet<DatanodeUuid>,
 }
 
 /// Bytes to move from one DataNode to another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Task {
-    /// Fuller than the average.
+    /// A DataNode with above-average utilization.
     pub source: DatanodeUuid,
-    /// Emptier than the average.
+    /// A DataNode with below-average utilization.
     pub target: DatanodeUuid,
-    /// How much.
+    /// The number of bytes to move.
     pub bytes: u64,
 }
 
-/// One iteration.
+/// The plan for one iteration.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Plan {
-    /// How full the DataNodes are together, in per cent.
+    /// Overall cluster utilization, as a percentage.
     pub average_percent: f64,
-    /// DataNodes above the threshold, those that may give.
+    /// Overutilized DataNodes that are allowed to be sources.
     pub over: Vec<DatanodeUuid>,
-    /// DataNodes below it.
+    /// Underutilized DataNodes.
     pub under: Vec<DatanodeUuid>,
-    /// Bytes that must move at least until all DataNodes are within the threshold. 0: the cluster is balanced.
+    /// The minimum number of bytes that must move to bring every DataNode within the threshold. 0
+    /// means that the cluster is balanced.
     pub bytes_left: u64,
-    /// What this iteration moves.
+    /// The tasks to run in this iteration.
     pub tasks: Vec<Task>,
-    /// How full the DataNodes are.
+    /// The utilization of each DataNode.
     pub levels: Levels,
 }
 
 impl Plan {
-    /// What this iteration moves, in bytes.
+    /// The total number of bytes that this iteration moves.
     #[must_use]
     pub fn bytes_planned(&self) -> u64 {
         self.tasks.iter().map(|task| task.bytes).sum()
     }
 }
 
-/// A DataNode, and how many bytes it may still give or take in this iteration.
+/// A DataNode and the number of bytes that it can still send or receive in this iteration.
 struct Side<'a> {
     node: &'a NodeUsage,
     room: u64,
@@ -96,10 +98,12 @@ fn bytes_of(percent: f64, whole: u64) -> u64 {
     (percent * whole as f64 / 100.0) as u64
 }
 
-/// Plans an iteration. DataNodes without capacity are ignored.
+/// Plans an iteration. DataNodes with no capacity are ignored.
 ///
-/// Those above the threshold give to those below it, then to others below the average; those below it take from others
-/// above the average: first within a rack, then across. None gives or takes more than its distance to the average.
+/// Overutilized nodes are paired with underutilized nodes first, then with other nodes below the
+/// average. Underutilized nodes are then paired with other nodes above the average. Pairing happens
+/// within each rack first, then across racks. No node sends or receives more than it takes to reach
+/// the average.
 #[must_use]
 pub fn plan(nodes: &[NodeUsage], options: &PlanOptions) -> Plan {
     let used = |node: &NodeUsage| match options.policy {
@@ -162,7 +166,7 @@ pub fn plan(nodes: &[NodeUsage], options: &PlanOptions) -> Plan {
     plan
 }
 
-/// Pairs sources with targets, on the same rack only or on any.
+/// Pairs sources with targets. If `same_rack` is set, pairs only nodes on the same rack.
 fn pair(
     sources: &mut [Side<'_>],
     targets: &mut [Side<'_>],
@@ -241,7 +245,7 @@ mod tests {
         assert_eq!(super::plan(&[], &options()), Plan::default());
     }
 
-    /// Capacity counts, not bytes: a small DataNode is full sooner.
+    /// Utilization is relative to capacity, so a small DataNode fills up sooner.
     #[test]
     fn a_new_datanode_takes_from_all_above_the_average() {
         let nodes = [
@@ -289,7 +293,7 @@ mod tests {
         }
         wanted.policy = Policy::Blockpool;
         assert_eq!(plan(&nodes, &wanted).bytes_left, 0);
-        // A target that is full of other things takes no more than it has room for.
+        // A target that is nearly full of other data receives only as much as it has room for.
         nodes[2].remaining = 7;
         let plan = plan(&nodes, &options());
         assert_eq!(plan.bytes_planned(), 7);

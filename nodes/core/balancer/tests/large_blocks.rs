@@ -1,5 +1,5 @@
-//! Blocks that are large compared with the difference between DataNodes: a run ends, makes the cluster more even, and a second
-//! one finds nothing to do.
+//! Tests with blocks that are large relative to the imbalance between DataNodes. The balancer must
+//! terminate and improve the balance, and a second run must find nothing to do.
 
 use hadal_balancer::{Candidate, Dispatch, Limits, NodeUsage, PlanOptions, Policy, plan};
 use hadal_types::{Block, BlockId, DatanodeUuid, GenerationStamp};
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const MB: u64 = 1 << 20;
 const CAPACITY: u64 = 1 << 30;
 
-/// Which DataNodes have which block. All blocks have 64 MB.
+/// Tracks which DataNodes have each block. Every block is 64 MB.
 #[derive(Clone, Debug)]
 struct World {
     nodes: u128,
@@ -31,7 +31,8 @@ impl World {
         used().max().unwrap() - used().min().unwrap()
     }
 
-    /// Runs the balancer as the command does, until an iteration moves nothing. Returns the bytes moved.
+    /// Runs the balancer the same way the command does, until an iteration moves nothing. Returns
+    /// the number of bytes moved.
     fn balance(&mut self) -> u64 {
         let options = PlanOptions {
             threshold_percent: 1.0,
@@ -90,7 +91,7 @@ fn it_ends_with_large_blocks_and_the_second_run_moves_nothing() {
     for nodes in 2..6 {
         for files in 1..9 {
             for replication in 1..nodes {
-                // All on the first DataNodes, as if the others were new.
+                // Put every replica on the first DataNodes, as if the others had just been added.
                 let holders: BTreeSet<_> = (0..replication).map(DatanodeUuid).collect();
                 let mut world = World {
                     nodes,

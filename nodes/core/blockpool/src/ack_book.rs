@@ -1,23 +1,25 @@
-//! What a pipeline node may acknowledge: only what it and every node downstream of it have done.
+//! Tracks which frames a pipeline node can acknowledge. A frame qualifies only after this node and
+//! every downstream node have processed it.
 
 use alloc::collections::VecDeque;
 use hadal_types::Tick;
 
-/// The frames that are not acknowledged upstream yet, and how far this node and the next one got. Frames are forwarded
-/// one to one, so a sequence number means the same frame along the whole pipeline.
+/// The frames not yet acknowledged upstream, and the progress of this node and the next one. Frames
+/// are forwarded one-to-one, so a sequence number identifies the same frame throughout the
+/// pipeline.
 #[derive(Clone, Debug)]
 pub(crate) struct AckBook {
-    /// (sequence, block offset at the end of the frame), in order.
+    /// Each frame's sequence number and end offset in the block, in order.
     open: VecDeque<(u64, u64)>,
-    /// Last sequence done on this node.
+    /// The last sequence number processed on this node.
     local: Option<u64>,
-    /// Last sequence the next node acknowledged.
+    /// The last sequence number acknowledged by the next node.
     downstream: Option<u64>,
     has_downstream: bool,
 }
 
 impl AckBook {
-    /// For a node with another one downstream, or for the last of the pipeline.
+    /// Creates an empty tracker. `has_downstream` is false for the last node in the pipeline.
     pub(crate) fn new(has_downstream: bool) -> Self {
         Self {
             open: VecDeque::new(),
@@ -27,12 +29,12 @@ impl AckBook {
         }
     }
 
-    /// Frames not yet acknowledged upstream.
+    /// The number of frames not yet acknowledged upstream.
     pub(crate) fn open_frames(&self) -> usize {
         self.open.len()
     }
 
-    /// A frame arrived that ends at `end` bytes of the block.
+    /// Records the arrival of a frame that ends at block offset `end`.
     pub(crate) fn handle_received(&mut self, sequence: u64, end: u64) {
         if let Some((last, _)) = self.open.back() {
             assert!(sequence > *last, "frames arrive in order");
@@ -40,37 +42,40 @@ impl AckBook {
         self.open.push_back((sequence, end));
     }
 
-    /// This node did what the frames up to `sequence` ask for: verified and written, flushed, synced or finalised.
+    /// Records that this node has processed all frames up to `sequence`, including any
+    /// verification, write, flush, sync or finalization that they require.
     pub(crate) fn handle_local(&mut self, sequence: u64) {
         self.local = self.local.max(Some(sequence));
     }
 
-    /// The next node acknowledged everything up to `sequence`.
+    /// Records that the next node has acknowledged all frames up to `sequence`.
     pub(crate) fn handle_downstream(&mut self, sequence: u64) {
         self.downstream = self.downstream.max(Some(sequence));
     }
 
-    /// Whether every node downstream has acknowledged everything up to `sequence`. A replica is finalised only then,
-    /// so that one finalised replica proves that all nodes of the pipeline have the bytes.
+    /// Returns whether every downstream node has acknowledged all frames up to `sequence`. A
+    /// replica is not finalized until they have, so a single finalized replica proves that every
+    /// node in the pipeline has the data.
     pub(crate) fn downstream_has(&self, sequence: u64) -> bool {
         !self.has_downstream || self.downstream >= Some(sequence)
     }
 
-    /// Whether every node downstream has acknowledged all that this node has done.
+    /// Returns whether every downstream node has acknowledged all the frames that this node has
+    /// processed.
     pub(crate) fn downstream_has_what_is_here(&self) -> bool {
         !self.has_downstream || self.downstream >= self.local
     }
 
-    /// Whether the nodes downstream have acknowledged everything that was received. If their stream ends now, that is no
-    /// failure.
+    /// Returns whether the downstream nodes have acknowledged every frame received so far. If so,
+    /// the end of their stream is not a failure.
     pub(crate) fn downstream_is_complete(&self) -> bool {
         self.open
             .back()
             .is_none_or(|(sequence, _)| self.downstream_has(*sequence))
     }
 
-    /// The acknowledgement to send upstream, if there is a new one: (sequence, bytes of the block that this node and all
-    /// downstream have).
+    /// Returns the next acknowledgment to send upstream, if any. It consists of the sequence number
+    /// and the number of block bytes that this node and all downstream nodes have.
     pub(crate) fn poll_ack(&mut self) -> Option<(u64, u64)> {
         let reach = if self.has_downstream {
             self.local.min(self.downstream)
@@ -89,30 +94,32 @@ impl AckBook {
     }
 }
 
-/// Times how long the next node takes to acknowledge. A writer may pause as long as it likes, so silence alone is no
-/// failure. The time runs only while a frame is unacknowledged: from when that frame was sent, or from the last
-/// acknowledgement if more are outstanding.
+/// Times the next node's acknowledgments. A writer can pause indefinitely, so silence alone is not
+/// a failure. The timer runs only while a frame is unacknowledged. It starts when that frame is
+/// sent, and restarts on each acknowledgment that leaves frames outstanding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct AckTimer {
     since: Option<Tick>,
 }
 
 impl AckTimer {
-    /// A frame went to the next node.
+    /// Records that a frame was sent to the next node.
     pub(crate) fn sent(self, now: Tick) -> Self {
         Self {
             since: self.since.or(Some(now)),
         }
     }
 
-    /// The next node acknowledged; `complete` when nothing is left to acknowledge.
+    /// Returns the timer's state after an acknowledgment. `complete` is true if no frames remain
+    /// outstanding.
     pub(crate) fn after_ack(now: Tick, complete: bool) -> Self {
         Self {
             since: (!complete).then_some(now),
         }
     }
 
-    /// When the next node counts as failed unless it acknowledges. While nothing is outstanding: when to check again.
+    /// Returns the time by which the next node must acknowledge to avoid being considered failed.
+    /// If nothing is outstanding, returns when to check again.
     pub(crate) fn deadline(self, now: Tick, timeout_ms: u64) -> Tick {
         self.since.unwrap_or(now).after_ms(timeout_ms)
     }

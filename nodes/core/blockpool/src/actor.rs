@@ -1,5 +1,6 @@
-//! What a DataNode says to one NameNode, and when: handshake, heartbeats, reports. The counterpart of HDFS's
-//! `BPServiceActor`. Each NameNode has an actor of its own, so that a slow or dead one delays nothing for the others.
+//! Decides what a DataNode sends to one NameNode, and when: the handshake, heartbeats and reports.
+//! This is the counterpart of HDFS's `BPServiceActor`. Each NameNode has its own actor, so a slow
+//! or dead NameNode does not delay the others.
 
 mod config;
 mod output;
@@ -20,26 +21,28 @@ use hadal_types::{Block, DatanodeUuid, Planted, Random, StorageUuid, Tick};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Phase {
-    /// Phase 1: asks for version and identity, at `at` unless a request is on its way.
+    /// Phase 1: requesting the NameNode's version and identity. The request is sent at `at` unless
+    /// one is already in flight.
     Handshake { at: Tick, in_flight: bool },
-    /// Phase 2: registers, at `at` unless a request is on its way.
+    /// Phase 2: registering. The request is sent at `at` unless one is already in flight.
     Register { at: Tick, in_flight: bool },
     /// Registered.
     Serving,
-    /// This NameNode refuses this DataNode. It is asked again at `at`.
+    /// The NameNode rejected this DataNode. The actor retries at `at`.
     Refused { at: Tick, reason: String },
 }
 
 /// Why a call failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure<'a> {
-    /// The NameNode answered with a fault.
+    /// The NameNode responded with a fault.
     Fault(&'a Fault),
-    /// The connection was lost before the answer came. The NameNode may have done what was asked.
+    /// The connection was lost before the response arrived. The NameNode may have processed the
+    /// request.
     Lost,
 }
 
-/// The state of a DataNode towards one NameNode.
+/// The state of a DataNode's communication with one NameNode.
 #[derive(Clone, Debug)]
 pub struct Actor {
     config: ActorConfig,
@@ -48,28 +51,28 @@ pub struct Actor {
     pending: PendingReports,
     error_reports: ErrorReports,
     storages: Vec<StorageUuid>,
-    /// Storages that must still be reported.
+    /// Storages that still need to be reported.
     due_reports: BTreeSet<StorageUuid>,
-    /// The NameNode admitted a report of this storage, which has not begun.
+    /// The storage that the NameNode has granted a report slot for, until that report starts.
     granted: Option<StorageUuid>,
-    /// What the NameNode wants in the next round of the digest report that it admitted.
+    /// What the NameNode requested for the next round of the current digest report.
     asked: Option<(StorageUuid, DigestAsk)>,
-    /// Storages whose next report must be a full one, because an operator asked for that.
+    /// Storages whose next report must be a full report because an operator requested one.
     full: BTreeSet<StorageUuid>,
     report_in_flight: bool,
     report_id: u64,
     heartbeat_in_flight: bool,
-    /// Nothing is sent before, except what the handshake needs.
+    /// Only handshake messages are sent before this time.
     pause_until: Tick,
-    /// If an error report failed, the next one is sent no sooner than this.
+    /// The earliest time to send the next error report after a failure.
     error_reports_after: Tick,
-    /// When pending deletions must be sent at the latest.
+    /// The deadline for reporting pending deletions.
     deletes_due: Tick,
     random: Random,
 }
 
 impl Actor {
-    /// An actor for a DataNode with these storages; `seed` randomises its report times.
+    /// Creates an actor for a DataNode with the given storages. `seed` randomizes the report times.
     #[must_use]
     pub fn new(config: ActorConfig, storages: Vec<StorageUuid>, seed: u64) -> Self {
         let schedule = ReportSchedule::new(config.heartbeat_interval_ms, config.report_interval_ms);
@@ -97,8 +100,9 @@ impl Actor {
         }
     }
 
-    /// Sets the storages in use: once the volumes are open, which is after the first handshake, and whenever one failed. Storages
-    /// that are not listed are no longer reported.
+    /// Sets the storages in use. Call this once the volumes are open, which happens after the first
+    /// handshake, and again whenever a volume fails. Storages that are not listed are no longer
+    /// reported.
     pub fn set_storages(&mut self, storages: Vec<StorageUuid>) {
         self.storages = storages;
         let storages = &self.storages;
@@ -111,19 +115,21 @@ impl Actor {
             .filter(|(storage, _)| storages.contains(storage));
     }
 
-    /// Whether the DataNode is registered with this NameNode.
+    /// Returns whether the DataNode is registered with this NameNode.
     #[must_use]
     pub fn is_registered(&self) -> bool {
         self.phase == Phase::Serving
     }
 
-    /// Whether the DataNode is registered and every block report that was due has arrived.
+    /// Returns whether the DataNode is registered and has delivered all of its pending block
+    /// reports.
     #[must_use]
     pub fn has_reported(&self) -> bool {
         self.is_registered() && self.due_reports.is_empty()
     }
 
-    /// Why this NameNode refuses this DataNode, and when it will be asked again. `None` if it does not refuse.
+    /// Returns the reason this NameNode rejected the DataNode and the time of the next retry, or
+    /// `None` if the DataNode is not currently rejected.
     #[must_use]
     pub fn refusal(&self) -> Option<(&str, Tick)> {
         match &self.phase {
@@ -132,10 +138,11 @@ impl Actor {
         }
     }
 
-    /// This NameNode and this DataNode cannot work together: they are of different clusters, namespaces or block pools, or of
-    /// incompatible versions, or the NameNode does not allow this DataNode. Other NameNodes are not affected.
+    /// Records that this NameNode and this DataNode cannot work together. Either their cluster,
+    /// namespace or block pool differs, their versions are incompatible, or the NameNode does not
+    /// allow this DataNode. Other NameNodes are not affected.
     pub fn handle_refused(&mut self, now: Tick, reason: impl Into<String>) {
-        // With jitter: a mistake on the NameNode affects all DataNodes at the same moment.
+        // Add jitter, because a misconfigured NameNode rejects all DataNodes at the same time.
         let wait = self.config.refused_retry_ms
             + self.random.next_u64() % self.config.refused_retry_ms.max(1);
         self.phase = Phase::Refused {
@@ -146,14 +153,15 @@ impl Actor {
         self.forget_report();
     }
 
-    /// Asks a NameNode that refuses this DataNode again at once, because the reason may be gone.
+    /// Immediately retries a NameNode that rejected this DataNode, in case the cause has been
+    /// fixed.
     pub fn retry_refused(&mut self, now: Tick) {
         if let Phase::Refused { at, .. } = &mut self.phase {
             *at = now;
         }
     }
 
-    /// Forgets a report that was admitted or begun. It stays due.
+    /// Abandons any granted or in-progress report. The storage still needs to be reported.
     fn forget_report(&mut self) {
         self.report_in_flight = false;
         self.granted = None;
@@ -166,7 +174,7 @@ impl Actor {
         &self.pending
     }
 
-    /// The connection to the NameNode is lost, and with it the answer to every call.
+    /// Handles a lost connection to the NameNode, which fails every outstanding call.
     pub fn handle_disconnected(&mut self, now: Tick) {
         match self.phase {
             Phase::Handshake {
@@ -183,7 +191,7 @@ impl Actor {
         self.forget_report();
     }
 
-    /// Version and identity were accepted.
+    /// Moves on to registration after the NameNode's version and identity have been accepted.
     pub fn handle_version(&mut self, now: Tick) {
         self.phase = Phase::Register {
             at: now,
@@ -191,10 +199,10 @@ impl Actor {
         };
     }
 
-    /// The version request failed. It is repeated after a while, for ever: in HDFS a DataNode that missed one handshake ignored
-    /// that NameNode until somebody restarted it.
+    /// Schedules a retry after a failed version request. Retries continue indefinitely. In HDFS, a
+    /// DataNode that missed one handshake ignored that NameNode until the DataNode was restarted.
     pub fn handle_version_failed(&mut self, now: Tick) {
-        // With jitter, so that all DataNodes of a cluster do not call at the same moment.
+        // Add jitter so that the cluster's DataNodes do not all retry at the same time.
         let wait = self.config.handshake_retry_ms * 3 / 4
             + self.random.next_u64() % (self.config.handshake_retry_ms / 2).max(1);
         self.phase = Phase::Handshake {
@@ -203,7 +211,8 @@ impl Actor {
         };
     }
 
-    /// The NameNode accepted the registration. A report of every storage follows, so pending changes are dropped.
+    /// Handles a successful registration. Pending changes are dropped because every storage is
+    /// about to be reported.
     pub fn handle_registered(&mut self, now: Tick) {
         self.phase = Phase::Serving;
         self.pending.clear();
@@ -216,7 +225,7 @@ impl Actor {
         self.due_reports = self.storages.iter().copied().collect();
     }
 
-    /// The registration failed: it is repeated after a while.
+    /// Schedules a retry after a failed registration.
     pub fn handle_register_failed(&mut self, now: Tick) {
         self.phase = Phase::Register {
             at: now.after_ms(self.config.register_retry_ms),
@@ -224,7 +233,8 @@ impl Actor {
         };
     }
 
-    /// The NameNode ordered REGISTER. The version is asked for again, too: the NameNode may have been upgraded.
+    /// Handles a REGISTER command. The version request is repeated as well, because the NameNode
+    /// may have been upgraded.
     pub fn handle_register_command(&mut self, now: Tick) {
         if Planted::IgnoreRegister.is_on() {
             return;
@@ -237,7 +247,8 @@ impl Actor {
         self.forget_report();
     }
 
-    /// A heartbeat was answered. The NameNode may have admitted the report of one storage.
+    /// Handles a heartbeat response. `slot` is the storage that the NameNode granted a report slot
+    /// for, if any.
     pub fn handle_heartbeat(&mut self, slot: Option<StorageUuid>) {
         self.heartbeat_in_flight = false;
         if let Some(storage) = slot.filter(|storage| self.due_reports.contains(storage)) {
@@ -245,7 +256,7 @@ impl Actor {
         }
     }
 
-    /// An incremental report was acknowledged.
+    /// Handles the acknowledgment of an incremental report.
     pub fn handle_incremental(&mut self, sequence: u64) {
         self.pending.handle_acknowledged(sequence);
         if !self.pending.has_unsent() {
@@ -253,7 +264,8 @@ impl Actor {
         }
     }
 
-    /// A round of a digest report was answered. If the NameNode asks for nothing more, the report is complete.
+    /// Handles the response to a round of a digest report. The report is complete if the NameNode
+    /// requests nothing more.
     pub fn handle_digest(&mut self, now: Tick, storage: StorageUuid, ask: Option<DigestAsk>) {
         match ask {
             None => self.handle_report_done(now, storage),
@@ -261,12 +273,12 @@ impl Actor {
                 self.report_in_flight = false;
                 self.asked = Some((storage, ask));
             }
-            // A late answer to a report that was forgotten meanwhile.
+            // This is a late response to a report that has since been abandoned.
             Some(_) => {}
         }
     }
 
-    /// A block report arrived completely.
+    /// Records that the NameNode received a complete block report.
     pub fn handle_report_done(&mut self, now: Tick, storage: StorageUuid) {
         self.report_in_flight = false;
         self.full.remove(&storage);
@@ -279,7 +291,8 @@ impl Actor {
         }
     }
 
-    /// A block report was refused or lost. It stays due, and the next heartbeat asks for permission again.
+    /// Handles a rejected or lost block report. The storage still needs to be reported, so the next
+    /// heartbeat requests another slot.
     pub fn handle_report_failed(&mut self, now: Tick, fault: Option<&Fault>) {
         self.report_in_flight = false;
         self.asked = None;
@@ -288,7 +301,7 @@ impl Actor {
         }
     }
 
-    /// A call was answered with a fault.
+    /// Handles a fault response to a call.
     pub fn handle_fault(&mut self, now: Tick, fault: &Fault) {
         self.heartbeat_in_flight = false;
         self.pending.handle_failed();
@@ -302,7 +315,8 @@ impl Actor {
         }
     }
 
-    /// Sends nothing for a while. If the fault answered a handshake or registration, that is repeated later.
+    /// Stops sending for `ms` milliseconds. If a handshake or registration was in flight, schedules
+    /// a retry.
     fn pause(&mut self, now: Tick, ms: u64) {
         match self.phase {
             Phase::Handshake {
@@ -316,7 +330,7 @@ impl Actor {
         self.pause_until = now.after_ms(ms);
     }
 
-    /// A replica changed. The caller tells every actor.
+    /// Queues a replica change. The caller must pass each change to every actor.
     pub fn push_change(&mut self, now: Tick, change: ReplicaChange) {
         if Planted::ForgetReceived.is_on() && change.kind == ChangeKind::Received {
             return;
@@ -329,34 +343,35 @@ impl Actor {
         self.deletes_due = self.deletes_due.min(due);
     }
 
-    /// A replica was found corrupt. It is reported once the DataNode is registered.
+    /// Queues a corrupt replica, to be reported once the DataNode is registered.
     pub fn push_bad(&mut self, bad: BadReplica) {
         self.error_reports.push_bad(bad);
     }
 
-    /// Something happened that operators should know of.
+    /// Queues an error message for operators.
     pub fn push_error(&mut self, message: String) {
         self.error_reports.push_error(message);
     }
 
-    /// A copy that this NameNode ordered failed. It is reported after corrupt replicas.
+    /// Queues a report that a transfer requested by this NameNode failed. It is sent after any
+    /// corrupt replica reports.
     pub fn push_failed_copy(&mut self, block: Block, target: DatanodeUuid) {
         self.error_reports.push_failed_copy(block, target);
     }
 
-    /// The report of a failed copy succeeded (`None`) or failed.
+    /// Handles the result of reporting a failed transfer. `None` means success.
     pub fn handle_transfer_failed(&mut self, now: Tick, failure: Option<&Failure<'_>>) {
         self.error_reports.handle_transfer_failed(failure);
         self.note_failure(now, failure);
     }
 
-    /// The report of corrupt replicas succeeded (`None`) or failed.
+    /// Handles the result of reporting corrupt replicas. `None` means success.
     pub fn handle_bad_blocks(&mut self, now: Tick, failure: Option<&Failure<'_>>) {
         self.error_reports.handle_bad_blocks(failure);
         self.note_failure(now, failure);
     }
 
-    /// An error report succeeded (`None`) or failed.
+    /// Handles the result of an error report. `None` means success.
     pub fn handle_error_report(&mut self, now: Tick, failure: Option<&Failure<'_>>) {
         self.error_reports.handle_error_report(failure);
         self.note_failure(now, failure);
@@ -373,8 +388,8 @@ impl Actor {
         }
     }
 
-    /// Whether an error report or a heartbeat that is due has not been answered. A DataNode that is about to stop waits for
-    /// them.
+    /// Returns whether an error report or heartbeat is still waiting to be sent or answered. A
+    /// DataNode waits for these before it shuts down.
     #[must_use]
     pub fn has_unanswered_reports(&self, now: Tick) -> bool {
         self.is_registered()
@@ -383,14 +398,14 @@ impl Actor {
                 || self.schedule.heartbeat_due(now))
     }
 
-    /// Sends a full report of every storage as soon as the NameNode admits it, whatever the digests say (`dfsadmin
-    /// -triggerBlockReport`).
+    /// Sends a full report for every storage as soon as the NameNode grants a slot, even if the
+    /// digests match (`dfsadmin -triggerBlockReport`).
     pub fn full_report_now(&mut self, now: Tick) {
         self.full = self.storages.iter().copied().collect();
         self.report_now(now);
     }
 
-    /// Reports every storage as soon as the NameNode admits it.
+    /// Reports every storage as soon as the NameNode grants a slot.
     pub fn report_now(&mut self, now: Tick) {
         let random = self.random.next_u64();
         self.schedule.schedule_report(now, 0, random);
@@ -403,7 +418,7 @@ impl Actor {
         self.schedule.heartbeat_now(now);
     }
 
-    /// What to send now; call until it returns `None`.
+    /// Returns the next message to send. Call this until it returns `None`.
     pub fn poll_output(&mut self, now: Tick) -> Option<ActorOutput> {
         if let Phase::Refused { at, .. } = self.phase
             && now >= at
@@ -433,8 +448,8 @@ impl Actor {
         {
             return Some(output);
         }
-        // All changes are sent before a block report. The NameNode compares the report with what it knows, and would take a
-        // change it has not heard of for a difference.
+        // Send all changes before a block report. The NameNode compares the report with its own
+        // records and would mistake an unreported change for a mismatch.
         if !self.pending.is_in_flight()
             && (self.pending.is_urgent()
                 || (self.pending.has_unsent() && (self.has_report() || now >= self.deletes_due)))
@@ -465,7 +480,7 @@ impl Actor {
         None
     }
 
-    /// Whether a block report, or the next round of one, may be sent.
+    /// Returns whether a block report, or its next round, can be sent.
     fn has_report(&self) -> bool {
         !self.report_in_flight && (self.granted.is_some() || self.asked.is_some())
     }
@@ -480,7 +495,8 @@ impl Actor {
             (None, storage) => (storage?, None),
         };
         self.report_in_flight = true;
-        // The rounds of a digest report share its number; a full report that follows them gets a new one.
+        // All rounds of a digest report share one report ID. A full report that follows them gets a
+        // new ID.
         if ask.is_none() || ask == Some(DigestAsk::Full) {
             self.report_id += 1;
         }
@@ -503,7 +519,8 @@ impl Actor {
         })
     }
 
-    /// When to call [`Actor::poll_output`] again if nothing happens before; `None` while only an answer can change something.
+    /// Returns when to call [`Actor::poll_output`] again if nothing else happens first, or `None`
+    /// if the actor is only waiting for a response.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Tick> {
         match self.phase {

@@ -1,21 +1,22 @@
-//! Who may read from a disk in the background, and when.
+//! Schedules background reads on a disk.
 //!
-//! Copies of lost replicas, copies for the balancer and scans can wait, and clients cannot. So while clients use the DataNode,
-//! all background work together gets a share of each disk's time, one read at a time. Without clients nobody waits.
+//! Re-replication, balancing and scans can wait, but clients cannot. While clients are using the
+//! DataNode, all background work shares a fixed fraction of each disk's time and runs one read at a
+//! time. When there are no clients, background work is not throttled.
 
 use alloc::collections::BTreeMap;
 use hadal_types::Tick;
 
-/// Clients have a disk to themselves for no longer than this between two background reads. Otherwise a disk that hung once would
-/// hold up copies of lost replicas for a long time.
+/// The longest pause between two background reads. Without this cap, a disk that hung once would
+/// delay re-replication for a long time.
 const PAUSE_MAX_NS: u64 = 1_000_000_000;
 
 /// A kind of background work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WorkClass {
-    /// Copies of blocks that lack replicas.
+    /// Transfers of under-replicated blocks.
     Rereplication,
-    /// Copies for the balancer.
+    /// Block moves for the balancer.
     Balancing,
     /// Block and directory scans.
     Scan,
@@ -24,8 +25,9 @@ pub enum WorkClass {
 impl WorkClass {
     const COUNT: usize = 3;
 
-    /// How much a nanosecond of reading counts. When all classes want to read, each gets time in inverse proportion. Lost replicas
-    /// get most, because until they are there again, the next failure may lose a block.
+    /// The cost charged per nanosecond of reading. When all classes want to read, each gets disk
+    /// time in inverse proportion to its weight. Re-replication gets the most, because another
+    /// failure could lose a block before its replicas are restored.
     const fn weight(self) -> u64 {
         match self {
             Self::Rereplication => 1,
@@ -34,37 +36,40 @@ impl WorkClass {
     }
 }
 
-/// A task that reads in the background, one part after the other.
+/// Identifies a background task that reads one chunk at a time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct TaskId(u64);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
-    /// It does something else, such as sending what it read.
+    /// The task is doing something else, such as sending the data it read.
     Away,
-    /// It wants to read.
+    /// The task is waiting to read.
     Waiting,
-    /// It has been reading since then.
+    /// The task has been reading since the given time.
     Reading(Tick),
 }
 
-/// Divides the time of one disk among background tasks.
+/// Divides one disk's time among background tasks.
 #[derive(Clone, Debug)]
 pub struct DiskTime {
-    /// The share of background work while clients are there, in percent. With 100 there is no limit.
+    /// The percentage of disk time that background work gets while clients are active. 100 means no
+    /// limit.
     percent: u64,
     tasks: BTreeMap<TaskId, (WorkClass, Phase)>,
     next_id: u64,
-    /// How long each class has read, weighted, in nanoseconds. The class with the lowest value is next.
+    /// The weighted read time of each class, in nanoseconds. The class with the lowest value reads
+    /// next.
     used: [u64; WorkClass::COUNT],
-    /// `used` of the class that read last. A class that wanted nothing for a while goes on from here: it has saved up no time.
+    /// The `used` value of the class that read most recently. A class that has been idle resumes
+    /// from this value, so it cannot accumulate credit.
     level: u64,
-    /// The next background read begins no sooner.
+    /// The earliest time that the next background read can start.
     free_from: Tick,
 }
 
 impl DiskTime {
-    /// With `percent` of the time for background work, from 1 to 100.
+    /// Creates a scheduler that gives background work `percent` of the disk's time, from 1 to 100.
     #[must_use]
     pub fn new(percent: u8) -> Self {
         Self {
@@ -85,13 +90,15 @@ impl DiskTime {
         id
     }
 
-    /// Removes a task, whatever it was doing.
+    /// Removes a task, regardless of its state.
     pub fn remove(&mut self, id: TaskId) {
         self.tasks.remove(&id);
     }
 
-    /// The task wants to read. `None`: it reads from now on, until [`Self::handle_read`]. Otherwise it must ask again at the
-    /// returned time, or as soon as [`Self::next_reader`] names it. Clients are there until `clients_until`.
+    /// Requests permission for a task to read. `None` means that the task can read now and must
+    /// call [`Self::handle_read`] when it is done. Otherwise, the task must poll again at the
+    /// returned time, or as soon as [`Self::next_reader`] returns its ID. Clients are considered
+    /// active until `clients_until`.
     pub fn poll_read(&mut self, id: TaskId, now: Tick, clients_until: Tick) -> Option<Tick> {
         let (class, _) = *self.tasks.get(&id)?;
         let is_busy =
@@ -114,7 +121,7 @@ impl DiskTime {
         None
     }
 
-    /// The task has read a part. Does nothing if it was not reading.
+    /// Records that the task finished reading a chunk. Does nothing if the task was not reading.
     pub fn handle_read(&mut self, id: TaskId, now: Tick) {
         let Some((class, phase)) = self.tasks.get_mut(&id) else {
             return;
@@ -123,7 +130,8 @@ impl DiskTime {
             return;
         };
         *phase = Phase::Away;
-        // Even a read that took no measurable time counts, or one class could keep the others out.
+        // Charge even for a read that took no measurable time, or one class could starve the
+        // others.
         let took = now.0.saturating_sub(since.0).max(1);
         let used = &mut self.used[*class as usize];
         *used = used.saturating_add(took.saturating_mul(class.weight()));
@@ -131,7 +139,8 @@ impl DiskTime {
         self.free_from = Tick(now.0.saturating_add(pause.min(PAUSE_MAX_NS)));
     }
 
-    /// The task that reads next while clients are there. `None` while one reads, or if none wants to.
+    /// Returns the task that reads next while clients are active, or `None` if a read is in
+    /// progress or no task is waiting.
     #[must_use]
     pub fn next_reader(&self) -> Option<TaskId> {
         let is_reading = |(_, phase): &(WorkClass, Phase)| matches!(phase, Phase::Reading(_));
@@ -140,7 +149,8 @@ impl DiskTime {
         }
         let tasks = self.tasks.iter();
         let waiting = tasks.filter(|(_, (_, phase))| *phase == Phase::Waiting);
-        // The oldest task of a class first: one copy is complete sooner than many halves.
+        // Within a class, prefer the oldest task, because one finished transfer is more useful than
+        // many partial ones.
         let next = waiting.min_by_key(|(id, (class, _))| (self.used[*class as usize], **id));
         next.map(|(id, _)| *id)
     }
@@ -155,8 +165,8 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
-    /// Lets tasks read parts that take `read_ms` each. All of them want to read all the time, and clients are there. Returns how
-    /// many milliseconds each task read.
+    /// Runs tasks whose reads take `read_ms` each. Every task always wants to read, and clients are
+    /// always active. Returns how many milliseconds each task spent reading.
     fn drive(
         time: &mut DiskTime,
         tasks: &[TaskId],
@@ -219,7 +229,7 @@ mod tests {
         assert_eq!(time.next_reader(), None);
         time.handle_read(first, Tick(3 * MS));
         assert_eq!(time.next_reader(), Some(second));
-        // The disk belongs to clients for as long as it was read.
+        // Clients now get the disk for as long as the background read took.
         assert_eq!(
             time.poll_read(second, Tick(3 * MS), clients),
             Some(Tick(6 * MS))
@@ -251,7 +261,8 @@ mod tests {
         let mut time = DiskTime::new(50);
         let copy = time.add(Rereplication);
         drive(&mut time, &[copy], 1, 0..60_000);
-        // A scan begins after a minute of copies. If it caught up, it would keep them out for long.
+        // A scan starts after a minute of transfers. If it were allowed to catch up, it would
+        // starve them for a long time.
         let scan = time.add(Scan);
         let read = drive(&mut time, &[copy, scan], 1, 60_000..61_400);
         assert!(read[0].abs_diff(600) < 20, "{read:?}");

@@ -1,4 +1,4 @@
-//! What one NameNode is told besides block reports: corrupt replicas, errors and failed copies.
+//! Reports to a NameNode other than block reports: corrupt replicas, errors and failed transfers.
 
 use crate::actor::{ActorOutput, Failure};
 use alloc::collections::VecDeque;
@@ -8,15 +8,17 @@ use hadal_proto::FaultClass;
 use hadal_proto::client::BadReplica;
 use hadal_types::{Block, DatanodeUuid};
 
-/// Corrupt replicas that wait for one NameNode. Further ones are dropped: the next reader or scan finds them again.
+/// Maximum number of corrupt replicas queued for one NameNode. Any more are dropped, since the next
+/// read or scan will find them again.
 const BAD_MAX: usize = 1_000;
-/// Failed copies that wait. Further ones are dropped: the NameNode notices them by its time-out.
+/// Maximum number of queued transfer failures. Any more are dropped, since the transfers will time
+/// out on the NameNode.
 const COPIES_MAX: usize = 1_000;
-/// Error reports that wait. Further ones are dropped: they are only for operators.
+/// Maximum number of queued error reports. Any more are dropped, since they only inform operators.
 const ERRORS_MAX: usize = 100;
 
-/// The queue for one NameNode. What is lost with the connection is sent again. What the NameNode refuses for good, for
-/// example because it is a standby, is dropped for that NameNode.
+/// The report queue for one NameNode. Reports lost with the connection are resent. Reports that the
+/// NameNode rejects permanently, for example because it is a standby, are dropped from its queue.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ErrorReports {
     bad: Vec<BadReplica>,
@@ -27,7 +29,7 @@ pub(crate) struct ErrorReports {
     copy_in_flight: Option<(Block, DatanodeUuid)>,
 }
 
-/// Whether the same report may succeed later.
+/// Returns whether the same report could succeed later.
 fn should_resend(failure: &Failure<'_>) -> bool {
     match failure {
         Failure::Lost => true,
@@ -61,8 +63,9 @@ impl ErrorReports {
         }
     }
 
-    /// Whether a failed copy can be sent now. Corrupt replicas go first: the copy may have failed because its source is corrupt,
-    /// and the NameNode would choose the same source again.
+    /// Returns whether a transfer failure can be reported now. Corrupt replicas are reported first,
+    /// because the transfer may have failed due to a corrupt source that the NameNode would
+    /// otherwise choose again.
     fn wants_copy(&self) -> bool {
         !self.copies.is_empty()
             && self.copy_in_flight.is_none()

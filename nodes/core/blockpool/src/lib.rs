@@ -1,5 +1,6 @@
-//! The decisions of a DataNode: which NameNode to obey, what to report to whom and when, and what may be acknowledged
-//! on a block stream. Pure: no clock, no socket, no file. `nodes/daemons/datanode/README.md` explains the rules.
+//! A DataNode's decision logic: which NameNode to obey, what to report to each NameNode and when,
+//! and what can be acknowledged on a block stream. This is a pure crate, with no clock, sockets or
+//! files. See `nodes/daemons/datanode/README.md` for the rules.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

@@ -1,22 +1,24 @@
-//! Whom a DataNode obeys, and the identity that all its NameNodes must share. The counterpart of HDFS's `BPOfferService`.
+//! Tracks which NameNode a DataNode obeys, and the identity that all of its NameNodes must share.
+//! This is the counterpart of HDFS's `BPOfferService`.
 //!
-//! A NameNode's claim to be active is ordered by the pair (epoch, committed txid), epoch first. HDFS compares the txid alone;
-//! then a deposed active whose uncommitted txids ran ahead would win over its successor.
+//! Claims to be active are ordered by epoch, then by committed txid. HDFS compares only the txid,
+//! which here would let a deposed active win over its successor if its uncommitted txids had run
+//! ahead.
 
 use alloc::string::{String, ToString};
 use hadal_proto::datanode::{Action, Claim, Command, Newest};
 use hadal_types::{Epoch, HaState, NamespaceInfo, TxId};
 use thiserror::Error;
 
-/// What a claim changed.
+/// The effect of a NameNode's claim.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClaimOutcome {
-    /// Nothing.
+    /// Nothing changed.
     Unchanged,
-    /// This NameNode is the acknowledged active now, or is so in a newer epoch. The epoch must be durable before one of its
-    /// commands runs: see [`OfferService::poll_persist`].
+    /// This NameNode has become the acknowledged active, or remains active in a newer epoch. The
+    /// epoch must be durable before any of its commands run; see [`OfferService::poll_persist`].
     Acknowledged {
-        /// Another NameNode was acknowledged before.
+        /// Whether it replaced another acknowledged active.
         taken_over: bool,
     },
     /// The claim is older than one already acknowledged.
@@ -25,51 +27,56 @@ pub enum ClaimOutcome {
     Lost,
 }
 
-/// What to do with a command.
+/// Whether to run a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Admission {
-    /// Run it.
+    /// Run the command.
     Run,
-    /// Do not run it, for this reason.
+    /// Reject the command for the given reason.
     Refuse(&'static str),
-    /// It ran before. This is normal: NameNodes repeat commands until they hear that they ran.
+    /// The command has already run. This is normal, because NameNodes resend commands until they
+    /// are acknowledged.
     Repeated,
 }
 
-/// A NameNode belongs to another cluster, namespace or block pool than the first one.
+/// A NameNode's cluster, namespace or block pool differs from that of the first NameNode.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error(
     "{what} mismatch: previously connected to {what} {known} but now connected to {what} {found}"
 )]
 pub struct IdentityError {
-    /// Which part of the identity.
+    /// The part of the identity that differs.
     pub what: &'static str,
-    /// What the first NameNode said.
+    /// The value that the first NameNode reported.
     pub known: String,
-    /// What this one says.
+    /// The value that this NameNode reported.
     pub found: String,
 }
 
-/// The state a DataNode keeps for one name service. The caller numbers the actors, one for each NameNode.
+/// The state that a DataNode keeps for one nameservice. The caller assigns an index to each
+/// NameNode's actor.
 #[derive(Clone, Debug, Default)]
 pub struct OfferService {
     info: Option<NamespaceInfo>,
     active: Option<usize>,
-    /// The newest claim that was acknowledged. It is kept when that NameNode steps down, so that no older one is obeyed.
+    /// The newest acknowledged claim. It is kept after that NameNode steps down, so that older
+    /// claims are still ignored.
     last_claim: Option<(Epoch, TxId)>,
-    /// Highest epoch that is durable on this DataNode. Without it, a restarted DataNode would obey a deposed NameNode again.
+    /// The highest epoch that is durable on this DataNode. Without it, a restarted DataNode could
+    /// obey a deposed NameNode again.
     durable_epoch: Epoch,
-    /// The highest txid that an active NameNode called committed, and the epoch it did so in. Unlike `last_claim`, it stays
-    /// when a newer epoch comes with a lower txid. That happens only when an operator put back old metadata, and NameNodes
-    /// find out by this value.
+    /// The highest txid that an active NameNode has reported as committed, and the epoch of that
+    /// report. Unlike `last_claim`, this does not change when a newer epoch arrives with a lower
+    /// txid. That happens only when an operator restores stale metadata, which NameNodes detect
+    /// from this value.
     committed: (TxId, Epoch),
-    /// Sequence of the last command that ran, in `executed_epoch`.
+    /// The sequence number of the last command that ran in `executed_epoch`.
     executed: u64,
     executed_epoch: Epoch,
 }
 
 impl OfferService {
-    /// Starts from the identity and the highest acknowledged epoch found on disk.
+    /// Creates the state from the identity and the highest acknowledged epoch stored on disk.
     #[must_use]
     pub fn new(info: Option<NamespaceInfo>, durable_epoch: Epoch) -> Self {
         let last_claim = (durable_epoch > Epoch(0)).then_some((durable_epoch, TxId(0)));
@@ -81,7 +88,7 @@ impl OfferService {
         }
     }
 
-    /// The identity, once the first NameNode answered.
+    /// The namespace identity, available once the first NameNode has responded.
     #[must_use]
     pub fn info(&self) -> Option<&NamespaceInfo> {
         self.info.as_ref()
@@ -93,7 +100,7 @@ impl OfferService {
         self.active
     }
 
-    /// The epoch acknowledged now; zero while there is no active.
+    /// The currently acknowledged epoch, or zero if there is no active.
     #[must_use]
     pub fn acknowledged(&self) -> Epoch {
         match (self.active, self.last_claim) {
@@ -102,7 +109,8 @@ impl OfferService {
         }
     }
 
-    /// The newest epoch and txid that NameNodes told of. The caller adds the newest block id and generation stamp.
+    /// Returns the newest epoch and txid that any NameNode has reported. The caller fills in the
+    /// newest block ID and generation stamp.
     #[must_use]
     pub fn newest(&self) -> Newest {
         let claimed = self.last_claim.map(|(epoch, _)| epoch).unwrap_or_default();
@@ -120,7 +128,7 @@ impl OfferService {
         self.committed = self.committed.max((claim.txid, claim.epoch));
     }
 
-    /// Sequence of the last command that ran in `epoch`; 0 if none did.
+    /// Returns the sequence number of the last command that ran in `epoch`, or 0 if none has.
     #[must_use]
     pub fn executed(&self, epoch: Epoch) -> u64 {
         if epoch == self.executed_epoch {
@@ -130,10 +138,11 @@ impl OfferService {
         }
     }
 
-    /// A NameNode told its identity. The first one fixes it, later ones must match. Returns whether this was the first.
+    /// Records the identity that a NameNode reported. The first NameNode sets the identity, and the
+    /// others must match it. Returns whether this NameNode was the first.
     ///
     /// # Errors
-    /// [`IdentityError`] naming the part that differs.
+    /// Returns an [`IdentityError`] that names the part that differs.
     pub fn handle_info(&mut self, found: &NamespaceInfo) -> Result<bool, IdentityError> {
         let Some(known) = &self.info else {
             self.info = Some(found.clone());
@@ -164,14 +173,14 @@ impl OfferService {
         Ok(false)
     }
 
-    /// A response carried this claim. Call it before the commands of the same response are admitted: the first heartbeat
-    /// of a new active may carry commands already.
+    /// Handles the claim in a NameNode's response. Call this before admitting the commands in the
+    /// same response, because a new active's first heartbeat response may already carry commands.
     pub fn handle_claim(&mut self, actor: usize, claim: &Claim) -> ClaimOutcome {
         let pair = (claim.epoch, claim.txid);
         let is_active = self.active == Some(actor);
         match (claim.state, is_active) {
             (HaState::Active, true) => {
-                // Replies can overtake each other, so a late one may carry a lower txid.
+                // Responses can be reordered, so a late one may carry a lower txid.
                 if Some(pair) > self.last_claim {
                     let newer_epoch = self.last_claim.is_none_or(|(epoch, _)| claim.epoch > epoch);
                     self.follow(claim);
@@ -182,8 +191,9 @@ impl OfferService {
                 ClaimOutcome::Unchanged
             }
             (HaState::Active, false) => {
-                // While nobody is active, the owner of the last epoch may return with the same claim. After a restart of this
-                // DataNode that is any txid, since only the epoch is on disk (`new` pairs it with txid 0).
+                // While there is no active, the owner of the last epoch can return with the same
+                // claim. After this DataNode restarts, any txid qualifies, because only the epoch
+                // is on disk (`new` pairs it with txid 0).
                 let newer = match self.last_claim {
                     None => true,
                     Some(last) if self.active.is_none() && claim.epoch == last.0 => pair >= last,
@@ -198,7 +208,8 @@ impl OfferService {
                 ClaimOutcome::Acknowledged { taken_over }
             }
             (_, true) => {
-                // `last_claim` stays: an older NameNode must not be obeyed because nobody else is active.
+                // Keep `last_claim`. An older NameNode must not be obeyed just because no other is
+                // active.
                 self.active = None;
                 ClaimOutcome::Lost
             }
@@ -206,27 +217,29 @@ impl OfferService {
         }
     }
 
-    /// This NameNode was removed from the configuration, or refuses this DataNode.
+    /// Handles a NameNode that was removed from the configuration or has rejected this DataNode.
     pub fn handle_actor_gone(&mut self, actor: usize) {
         if self.active == Some(actor) {
             self.active = None;
         }
     }
 
-    /// The acknowledged epoch, if it still has to be made durable. Until then none of its commands is admitted.
+    /// Returns the acknowledged epoch if it still needs to be persisted. No commands from that
+    /// epoch are admitted until it is.
     #[must_use]
     pub fn poll_persist(&self) -> Option<Epoch> {
         let epoch = self.acknowledged();
         (epoch > self.durable_epoch).then_some(epoch)
     }
 
-    /// This epoch is on disk.
+    /// Records that `epoch` is on disk.
     pub fn handle_persisted(&mut self, epoch: Epoch) {
         self.durable_epoch = self.durable_epoch.max(epoch);
     }
 
-    /// Whether a command from `actor` runs. REGISTER is taken from every NameNode. All others are taken from the acknowledged
-    /// active only, in its acknowledged and durable epoch, at most once and in order.
+    /// Decides whether to run a command from `actor`. REGISTER is accepted from any NameNode. Other
+    /// commands are accepted only from the acknowledged active, and only if their epoch is
+    /// acknowledged and durable. They run in order and at most once.
     pub fn admit(&mut self, actor: usize, command: &Command) -> Admission {
         match command.action {
             Action::Register => return Admission::Run,
@@ -365,8 +378,9 @@ mod tests {
         assert_eq!(service.admit(1, &register), Admission::Run, "from anyone");
     }
 
-    /// Within an epoch the NameNode never uses a number twice, also when this DataNode registers again. So a registration resets
-    /// nothing: repeated commands do not run twice, and new ones run.
+    /// A NameNode never reuses a sequence number within an epoch, even if the DataNode
+    /// re-registers. Registration therefore resets nothing: resent commands do not run twice, and
+    /// new commands still run.
     #[test]
     fn a_repeated_command_does_not_run_again_after_a_registration() {
         let mut service = OfferService::default();
@@ -375,7 +389,8 @@ mod tests {
         for sequence in 1..=3 {
             assert_eq!(service.admit(1, &command(1, sequence)), Admission::Run);
         }
-        // Registered again with the active and with a standby; the claims come with the answers.
+        // The DataNode re-registers with the active and a standby, whose responses carry these
+        // claims.
         service.handle_claim(1, &claim(HaState::Active, 1, 2));
         service.handle_claim(2, &claim(HaState::Standby, 0, 0));
         assert_eq!(service.executed(Epoch(1)), 3);
@@ -383,7 +398,8 @@ mod tests {
             assert_eq!(service.admit(1, &command(1, sequence)), Admission::Repeated);
         }
         assert_eq!(service.admit(1, &command(1, 4)), Admission::Run);
-        // Gaps are normal: a NameNode that forgot this DataNode continues above every number it ever used.
+        // Gaps are normal. A NameNode that has forgotten this DataNode resumes above every number
+        // it has used.
         assert_eq!(service.admit(1, &command(1, 40)), Admission::Run);
         assert_eq!(service.admit(1, &command(1, 5)), Admission::Repeated);
     }

@@ -1,32 +1,33 @@
-//! Decides which local reads go through the page cache: those of blocks that were opened before, not long ago.
+//! Decides which local reads go through the page cache. Only reads of recently opened blocks do.
 //!
-//! A scan reads a block once. Caching its bytes costs time and evicts bytes that are needed again. So the first reader of a
-//! block bypasses the page cache, and the next one uses it, unless more bytes were opened in between than the cache
-//! holds: then the block would be evicted before its next use.
+//! A scan reads each block once, so caching its data wastes time and evicts data that is still
+//! needed. The first reader of a block therefore bypasses the page cache. The next reader uses it,
+//! unless more bytes were opened in between than the cache can hold, in which case the block would
+//! be evicted before its next use.
 
 use alloc::collections::BTreeMap;
 
-/// Blocks remembered, however short they are.
+/// Maximum number of blocks to remember, regardless of their size.
 const BLOCKS_MAX: usize = 16_384;
 
-/// The blocks that were opened last, as many as fit into a number of bytes. `B` names a block on this DataNode: the same id may
-/// occur in several block pools.
+/// The most recently opened blocks, up to a total size. `B` must identify a block uniquely on this
+/// DataNode, because the same block ID can occur in several block pools.
 #[derive(Debug)]
 pub struct OpenedBlocks<B> {
     span_bytes: u64,
-    /// Sum of the lengths of all that are remembered.
+    /// The total length of all remembered blocks.
     bytes: u64,
-    /// Sequence number of the next opening.
+    /// The sequence number to assign to the next open.
     next: u64,
-    /// Sequence number of the last opening, and length in bytes.
+    /// The sequence number of each block's most recent open, and the block's length in bytes.
     blocks: BTreeMap<B, (u64, u64)>,
-    /// The same blocks by sequence number, the oldest opening first.
+    /// The same blocks keyed by sequence number, least recently opened first.
     order: BTreeMap<u64, B>,
 }
 
 impl<B: Copy + Ord> OpenedBlocks<B> {
-    /// Starts empty. Remembers the last openings of up to `span_bytes` in total, which should be about the size of the page
-    /// cache, and at most 16 384 blocks.
+    /// Creates an empty set that remembers up to 16,384 blocks totaling at most `span_bytes`, which
+    /// should be about the size of the page cache.
     #[must_use]
     pub fn new(span_bytes: u64) -> Self {
         Self {
@@ -38,8 +39,8 @@ impl<B: Copy + Ord> OpenedBlocks<B> {
         }
     }
 
-    /// A reader opens this block of `length` bytes. Returns whether it should read through the page cache, because the block
-    /// was opened recently.
+    /// Records that a reader opened a block of `length` bytes. Returns true if the block was opened
+    /// recently and should therefore be read through the page cache.
     #[must_use]
     pub fn handle_opened(&mut self, block: B, length: u64) -> bool {
         let before = self.forget(block);
@@ -87,7 +88,7 @@ mod tests {
         for block in [1, 2, 3] {
             assert!(!opened.handle_opened(BlockId(block), 10));
         }
-        // 2 is the oldest now.
+        // This makes block 2 the oldest.
         assert!(opened.handle_opened(BlockId(1), 10));
         assert!(!opened.handle_opened(BlockId(4), 10));
         assert!(opened.handle_opened(BlockId(1), 10));
@@ -104,7 +105,8 @@ mod tests {
                 assert!(!opened.handle_opened(BlockId(block), 10));
             }
         }
-        // One that is longer than all of the span is never known, and leaves room for the others.
+        // A block larger than the whole span is never remembered, and it leaves room for other
+        // blocks.
         assert!(!opened.handle_opened(BlockId(50), 101));
         assert!(!opened.handle_opened(BlockId(50), 101));
         assert!(!opened.handle_opened(BlockId(1), 10));

@@ -1,29 +1,32 @@
-//! Changes of replicas that one NameNode has not acknowledged: its incremental block reports.
+//! Queues the replica changes that a NameNode has not yet acknowledged, for incremental block
+//! reports.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use hadal_proto::datanode::{ChangeKind, ReplicaChange};
 use hadal_types::{BlockId, StorageUuid};
 
-/// The queue for one NameNode. Only the newest change of a block in a storage is kept. When the queue is full, everything
-/// is dropped and a block report must replace it: a NameNode that is away must not cost unbounded memory.
+/// The change queue for one NameNode. It keeps only the newest change for each block on each
+/// storage. When the queue fills up, all changes are dropped and a block report must replace them,
+/// so an unreachable NameNode cannot cause unbounded memory use.
 #[derive(Clone, Debug)]
 pub struct PendingReports {
     changes: BTreeMap<(StorageUuid, BlockId), (u64, ReplicaChange)>,
-    /// The last batch, until it is acknowledged.
+    /// The last batch, kept until it is acknowledged.
     in_flight: Vec<ReplicaChange>,
-    /// The last batch was sent and not answered yet. If this is `false` and `in_flight` is not empty, sending failed. The same
-    /// batch is then sent again under the same sequence, because the NameNode may have applied it already.
+    /// Whether the last batch has been sent and is awaiting a response. If this is `false` and
+    /// `in_flight` is not empty, the send failed. The batch is then resent with the same sequence
+    /// number, because the NameNode may already have applied it.
     sent: bool,
     next_order: u64,
     bound: usize,
-    /// One of `changes` should be sent at once.
+    /// Whether `changes` contains a change that should be sent immediately.
     urgent: bool,
     sequence: u64,
 }
 
 impl PendingReports {
-    /// An empty queue of at most `bound` changes.
+    /// Creates an empty queue that holds at most `bound` changes.
     #[must_use]
     pub fn new(bound: usize) -> Self {
         Self {
@@ -37,20 +40,21 @@ impl PendingReports {
         }
     }
 
-    /// Changes waiting or on their way.
+    /// The number of changes that are queued or in flight.
     #[must_use]
     pub fn len(&self) -> usize {
         self.changes.len() + self.in_flight.len()
     }
 
-    /// Nothing waits and nothing is on its way.
+    /// Returns whether no changes are queued or in flight.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Whether something must be sent at once. That is so for RECEIVING and RECEIVED, because clients wait for them. DELETED
-    /// waits for its interval, or goes with the next batch.
+    /// Returns whether a batch must be sent immediately. RECEIVING and RECEIVED changes are urgent
+    /// because clients are waiting on them. DELETED changes wait for their interval or go out with
+    /// the next batch.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         (self.urgent && !self.changes.is_empty()) || self.wants_resend()
@@ -60,26 +64,26 @@ impl PendingReports {
         !self.sent && !self.in_flight.is_empty()
     }
 
-    /// Whether anything waits to be sent.
+    /// Returns whether any changes are waiting to be sent.
     #[must_use]
     pub fn has_unsent(&self) -> bool {
         !self.changes.is_empty() || self.wants_resend()
     }
 
-    /// Whether a batch is on its way.
+    /// Returns whether a batch is in flight.
     #[must_use]
     pub fn is_in_flight(&self) -> bool {
         self.sent
     }
 
-    /// Sequence of the last batch handed out.
+    /// The sequence number of the last batch taken.
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    /// A replica changed. Returns `true` when the queue was full and everything was dropped, this change included: a block
-    /// report must follow.
+    /// Queues a replica change. Returns `true` if the queue was full, in which case all changes,
+    /// including this one, are dropped and a block report must follow.
     pub fn push(&mut self, change: ReplicaChange) -> bool {
         if self.len() >= self.bound {
             self.changes.clear();
@@ -100,7 +104,8 @@ impl PendingReports {
             .insert((change.storage, change.block.id), (order, change));
     }
 
-    /// The next batch with its sequence: at most `limit` changes, the oldest first. It is kept until it is acknowledged.
+    /// Returns the next batch and its sequence number. The batch has at most `limit` changes,
+    /// oldest first, and is kept until it is acknowledged.
     pub fn take_batch(&mut self, limit: usize) -> Option<(u64, Vec<ReplicaChange>)> {
         if self.wants_resend() {
             self.sent = true;
@@ -123,7 +128,8 @@ impl PendingReports {
         Some((self.sequence, self.in_flight.clone()))
     }
 
-    /// The NameNode acknowledged the batch. Changes that were added meanwhile stay.
+    /// Handles the NameNode's acknowledgment of a batch. Changes added since the batch was taken
+    /// stay queued.
     pub fn handle_acknowledged(&mut self, sequence: u64) {
         if sequence >= self.sequence {
             self.in_flight.clear();
@@ -131,12 +137,13 @@ impl PendingReports {
         }
     }
 
-    /// The batch failed, or its answer was lost: it is sent again before newer changes.
+    /// Handles a failed batch or a lost response. The batch is resent before any newer changes.
     pub fn handle_failed(&mut self) {
         self.sent = false;
     }
 
-    /// Registered again: a block report follows, so nothing pending is needed. Sequences start again.
+    /// Drops all pending changes and resets the sequence number. Call this after re-registering,
+    /// since a block report will follow.
     pub fn clear(&mut self) {
         *self = Self::new(self.bound);
     }

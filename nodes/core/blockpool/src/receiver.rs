@@ -1,5 +1,6 @@
-//! What a DataNode does with each frame of a block that it receives, when it acknowledges it, when it finalises the replica, and whom
-//! it blames when the pipeline breaks. `nodes/daemons/datanode/src/transfer/receive.rs` carries it out.
+//! Decides how a DataNode handles each frame of an incoming block, when it acknowledges the frame,
+//! when it finalizes the replica, and which node to blame when the pipeline breaks. The driver is
+//! `nodes/daemons/datanode/src/transfer/receive.rs`.
 
 use crate::ack_book::{AckBook, AckTimer};
 use alloc::format;
@@ -8,18 +9,19 @@ use hadal_proto::frame::{Ack, AppendFrame, FLAG_HFLUSH, FLAG_HSYNC, FrameKind};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, Planted, Tick};
 
-/// Why a pipeline broke. `bad_node` is the node to blame, if one is, counted from this one, which is 0. Each node on the way back to
-/// the client adds one, so the client learns which node to replace.
+/// A pipeline failure. `bad_node` is the position of the node at fault, if any, relative to this
+/// node, which is 0. Each node on the way back to the client adds one, so the client learns which
+/// node to replace.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PipelineError {
-    /// The node to blame.
+    /// The position of the node at fault, where 0 is this node.
     pub bad_node: Option<u8>,
     /// What went wrong.
     pub fault: Fault,
 }
 
 impl PipelineError {
-    /// This node is to blame.
+    /// Creates an error that blames this node.
     #[must_use]
     pub fn here(fault: Fault) -> Self {
         Self {
@@ -28,7 +30,7 @@ impl PipelineError {
         }
     }
 
-    /// The next node is to blame.
+    /// Creates an error that blames the next node.
     #[must_use]
     pub fn next(reason: impl Into<String>) -> Self {
         Self {
@@ -37,7 +39,8 @@ impl PipelineError {
         }
     }
 
-    /// The writer, or the node before this one, is gone. No node is to blame, and nobody is left to be told.
+    /// Creates an error for the loss of the writer or the previous node. It blames no node, since
+    /// there is nothing upstream to notify.
     #[must_use]
     pub fn upstream(reason: impl Into<String>) -> Self {
         Self {
@@ -46,7 +49,8 @@ impl PipelineError {
         }
     }
 
-    /// The fault in an acknowledgement of the next node, if it has one. If that node blames nobody, it is to blame itself.
+    /// Extracts the fault, if any, from the next node's acknowledgment. If the acknowledgment does
+    /// not name a bad node, the next node itself is blamed.
     #[must_use]
     pub fn from_ack(ack: &Ack) -> Option<Self> {
         let behind = ack.bad_node.unwrap_or(0);
@@ -57,53 +61,54 @@ impl PipelineError {
     }
 }
 
-/// The nodes downstream when the block begins.
+/// The state of the downstream nodes when the block starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Downstream {
-    /// There are none: this node is the last of the pipeline.
+    /// This node is the last in the pipeline.
     None,
-    /// They have not confirmed yet that all of them are set up.
+    /// The downstream nodes have not all confirmed that they are set up.
     Opening,
-    /// All of them are set up.
+    /// All downstream nodes are set up.
     Ready,
 }
 
-/// Where bytes must have got to before they are acknowledged.
+/// How durable data must be before it is acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Durability {
-    /// They were verified, and may be in the memory of the process.
+    /// The data has been verified but may still be in process memory.
     Received,
-    /// The kernel has them (`hflush`).
+    /// The data has been written to the kernel (`hflush`).
     Flushed,
-    /// The device has them (`hsync`).
+    /// The data has been synced to the device (`hsync`).
     Synced,
 }
 
-/// What to do with a frame after it was forwarded to the next node.
+/// What to do with a frame after forwarding it to the next node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Work {
-    /// Verify and write its data, then make everything so far as durable as this.
+    /// Verify and write the frame's data, then bring all data so far to the given durability.
     Write(Durability),
-    /// It has no data. Make everything so far as durable as this.
+    /// The frame has no data. Bring all data so far to the given durability.
     Flush(Durability),
-    /// It was the last frame. The replica is finalised once [`BlockReceiver::may_finalise`] says so.
+    /// This was the last frame. Finalize the replica once [`BlockReceiver::may_finalise`] returns
+    /// true.
     End,
-    /// Give up.
+    /// Abort the pipeline with this error.
     Fail(PipelineError),
 }
 
-/// How far the block is.
+/// The stage that the block has reached.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
-    /// Frames arrive.
+    /// Frames are still arriving.
     Open,
-    /// The last frame arrived, which has this sequence number. The replica is not finalised yet.
+    /// The last frame has arrived, with this sequence number. The replica is not finalized yet.
     Ending(u64),
-    /// The replica is finalised. The nodes downstream may still be about to finalise theirs.
+    /// The replica is finalized. Downstream nodes may still be finalizing theirs.
     Finalised,
 }
 
-/// Whether the writer knows that all nodes are set up.
+/// Whether all nodes are set up, and whether the writer has been notified.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum SetUp {
     Pending,
@@ -111,7 +116,7 @@ enum SetUp {
     Told,
 }
 
-/// Receives one block.
+/// The state machine for receiving one block.
 #[derive(Clone, Debug)]
 pub struct BlockReceiver {
     block: Block,
@@ -119,20 +124,22 @@ pub struct BlockReceiver {
     phase: Phase,
     set_up: SetUp,
     book: AckBook,
-    /// How long the next node has not acknowledged.
+    /// Tracks how long this node has been waiting for the next node's acknowledgment.
     ack_timer: AckTimer,
-    /// One bit for each node downstream that reports itself as slow. The lowest is that of the next node.
+    /// One bit for each downstream node, set if that node reports being slow. The lowest bit is the
+    /// next node.
     slow_behind: u64,
-    /// This node's last write or flush took too long.
+    /// Whether this node's last write or flush took too long.
     slow_here: bool,
-    /// The replica must be on the device before its end is acknowledged.
+    /// Whether the replica must be synced to the device before the last frame is acknowledged.
     sync_at_end: bool,
-    /// The writer paused, and the buffers of the replica were freed.
+    /// Whether the writer has paused and the replica's buffers have been freed.
     is_resting: bool,
 }
 
 impl BlockReceiver {
-    /// For this block. The node reports itself as slow when a write or flush takes `slow_ms` or longer; 0: never.
+    /// Creates a receiver for `block`. The node reports itself as slow when a write or flush takes
+    /// at least `slow_ms`. A value of 0 disables this.
     #[must_use]
     pub fn new(block: Block, downstream: Downstream, sync_at_end: bool, slow_ms: u64) -> Self {
         let waits = downstream != Downstream::None && !Planted::AckBeforeDownstream.is_on();
@@ -153,13 +160,14 @@ impl BlockReceiver {
         }
     }
 
-    // ---- frames of the writer
+    // ---- frames from the writer
 
-    /// A frame arrived. `length` is how many bytes of the block arrived before it. The frame is to be forwarded to the next node
-    /// first, so that all nodes write at the same time; then comes the returned work.
+    /// Handles an incoming frame. `length` is the number of block bytes received before it. The
+    /// caller must forward the frame to the next node before doing the returned work, so that all
+    /// nodes write at the same time.
     ///
     /// # Errors
-    /// For a frame that must not be forwarded.
+    /// Fails if the frame is invalid and must not be forwarded.
     pub fn handle_frame(
         &mut self,
         now: Tick,
@@ -202,30 +210,32 @@ impl BlockReceiver {
         })
     }
 
-    /// This node did its work for the frame with this sequence number, which took so long.
+    /// Records that this node finished the work for frame `sequence` in `took_ms` milliseconds.
     pub fn handle_done(&mut self, sequence: u64, took_ms: u64) {
         self.slow_here = self.slow_ms > 0 && took_ms >= self.slow_ms;
         self.book.handle_local(sequence);
     }
 
-    /// No frame came for a while. A program may pause for as long as it likes, and a dead one is noticed by its connection, so this is
-    /// no failure. Returns whether the buffers of the replica are to be freed for other streams; the next frame takes new ones.
+    /// Handles a period with no incoming frames. This is not a failure, because a writer can pause
+    /// indefinitely and a dead writer is detected through its connection. Returns whether the
+    /// caller should free the replica's buffers for other streams. The next frame allocates new
+    /// ones.
     pub fn handle_silence(&mut self) -> bool {
         !core::mem::replace(&mut self.is_resting, true)
     }
 
-    /// Whether the buffers were freed and nothing arrived since.
+    /// Returns whether the buffers have been freed and no frame has arrived since.
     #[must_use]
     pub fn is_resting(&self) -> bool {
         self.is_resting
     }
 
-    // ---- acknowledgements of the next node
+    // ---- acknowledgments from the next node
 
-    /// The next node acknowledged something.
+    /// Handles an acknowledgment from the next node.
     ///
     /// # Errors
-    /// When it reports a fault.
+    /// Fails if the acknowledgment reports a fault.
     pub fn handle_ack(&mut self, now: Tick, ack: &Ack) -> Result<(), PipelineError> {
         if let Some(broken) = PipelineError::from_ack(ack) {
             return Err(broken);
@@ -241,10 +251,10 @@ impl BlockReceiver {
         Ok(())
     }
 
-    /// The next node ended its acknowledgements.
+    /// Handles the end of the next node's acknowledgment stream.
     ///
     /// # Errors
-    /// When some are missing.
+    /// Fails if any frames are still unacknowledged.
     pub fn handle_end_of_acks(&self) -> Result<(), PipelineError> {
         if self.book.downstream_is_complete() {
             Ok(())
@@ -253,16 +263,18 @@ impl BlockReceiver {
         }
     }
 
-    /// When the next node counts as failed unless it acknowledges something. While nothing is outstanding: when to ask again.
+    /// Returns the time by which the next node must acknowledge to avoid being considered failed.
+    /// If nothing is outstanding, returns when to check again.
     #[must_use]
     pub fn ack_deadline(&self, now: Tick, timeout_ms: u64) -> Tick {
         self.ack_timer.deadline(now, timeout_ms)
     }
 
-    // ---- what follows
+    // ---- outputs
 
-    /// The acknowledgement to send to the writer, if one is due. If it has a sequence number, the bytes before its offset must become
-    /// visible to readers first: once a flush is acknowledged, every new reader must see them.
+    /// Returns the next acknowledgment to send to the writer, if any. If it has a sequence number,
+    /// the caller must first make all bytes before its offset visible to readers, because every new
+    /// reader must see data whose flush was acknowledged.
     pub fn poll_ack(&mut self) -> Option<Ack> {
         if self.set_up == SetUp::Confirmed {
             self.set_up = SetUp::Told;
@@ -275,26 +287,28 @@ impl BlockReceiver {
         })
     }
 
-    /// Whether the last frame arrived. No more are to be taken then.
+    /// Returns whether the last frame has arrived. After that, the caller must not accept more
+    /// frames.
     #[must_use]
     pub fn has_all_frames(&self) -> bool {
         self.phase != Phase::Open
     }
 
-    /// Whether the replica is to be finalised now: all frames arrived, and every node downstream has the bytes. So one finalised
-    /// replica proves that all nodes of the pipeline have them.
+    /// Returns whether the replica can be finalized, which requires that all frames have arrived
+    /// and every downstream node has the data. A single finalized replica therefore proves that
+    /// every node in the pipeline has the data.
     #[must_use]
     pub fn may_finalise(&self) -> bool {
         matches!(self.phase, Phase::Ending(_)) && self.book.downstream_has_what_is_here()
     }
 
-    /// Whether the replica must be on the device when it is finalised.
+    /// Returns whether the replica must be synced to the device when it is finalized.
     #[must_use]
     pub fn syncs_at_end(&self) -> bool {
         self.sync_at_end && !Planted::SkipSync.is_on()
     }
 
-    /// The replica is finalised.
+    /// Records that the replica has been finalized.
     pub fn handle_finalised(&mut self) {
         if let Phase::Ending(sequence) = self.phase {
             self.phase = Phase::Finalised;
@@ -302,14 +316,14 @@ impl BlockReceiver {
         }
     }
 
-    /// Whether everything was acknowledged to the writer.
+    /// Returns whether every frame has been acknowledged to the writer.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.phase == Phase::Finalised && self.book.open_frames() == 0
     }
 }
 
-/// What the flags of a frame ask for.
+/// Returns the durability that a frame's flags request.
 fn durability(flags: u8) -> Durability {
     let syncs = !Planted::SkipSync.is_on() && !Planted::SkipHsync.is_on();
     if flags & FLAG_HSYNC != 0 && syncs {

@@ -1,16 +1,17 @@
-//! The mean of durations that were measured lately.
+//! A moving average of recently measured durations.
 
 use core::time::Duration;
 use hadal_types::Tick;
 
-/// The mean is over about so many durations: older ones count less and less.
+/// The approximate number of samples that the average covers. Older samples carry progressively
+/// less weight.
 const SPAN: u64 = 64;
-/// With fewer durations there is no mean.
+/// The minimum number of samples needed to report a mean.
 const COUNT_MIN: u64 = 8;
-/// When nothing was measured for this long, the mean is forgotten.
+/// The mean is discarded after this long without a sample.
 const VALID_MS: u64 = 600_000;
 
-/// The mean of the last durations.
+/// A moving average of recent durations.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RecentMean {
     mean_us: u64,
@@ -19,7 +20,7 @@ pub struct RecentMean {
 }
 
 impl RecentMean {
-    /// Adds a duration that was measured now.
+    /// Adds a sample measured at `now`.
     pub fn add(&mut self, now: Tick, duration: Duration) {
         if now.ms_since(self.last) >= VALID_MS {
             *self = Self::default();
@@ -30,7 +31,8 @@ impl RecentMean {
         self.last = now;
     }
 
-    /// The mean in microseconds, at least 1. `None` if too little was measured lately.
+    /// Returns the mean in microseconds (at least 1), or `None` if there are too few recent
+    /// samples.
     #[must_use]
     pub fn get(&self, now: Tick) -> Option<u32> {
         let is_known = self.count >= COUNT_MIN && now.ms_since(self.last) < VALID_MS;

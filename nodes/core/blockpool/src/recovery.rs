@@ -1,7 +1,9 @@
-//! Block recovery as its primary DataNode sees it: which replicas take part, and how long the block will be.
+//! The primary DataNode's side of block recovery, which decides the participating replicas and the
+//! block's final length.
 //!
-//! The primary asks every location for its replica ([`Answer`]), decides ([`plan`]), updates the participants and
-//! sums up ([`conclude`]). The result goes to the active NameNode.
+//! The primary queries every location for its replica ([`Answer`]), chooses a length ([`plan`]),
+//! updates the participants and combines the results ([`conclude`]). It then sends the outcome to
+//! the active NameNode.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -12,31 +14,32 @@ use hadal_proto::transfer::ReplicaInfo;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, StorageUuid};
 use thiserror::Error;
 
-/// What one location answered to InitReplicaRecovery.
+/// One location's response to InitReplicaRecovery.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
-    /// Its replica. No writer can change it any more.
+    /// The location has this replica, which writers can no longer modify.
     Replica(ReplicaInfo),
-    /// It has none.
+    /// The location has no replica.
     Absent,
-    /// A recovery with this or a higher id runs there.
+    /// The location is already running a recovery with the same or a higher ID.
     Preempted,
-    /// It refused, for this reason: it has no usable replica.
+    /// The location rejected the request for the given reason. It has no usable replica.
     Failed(String),
-    /// It did not answer, or asked to be called later, for this reason. It may have a replica.
+    /// The location did not respond, or asked for a retry, for the given reason. It may have a
+    /// replica.
     Silent(String),
 }
 
-/// A replica that takes part.
+/// A replica that participates in the recovery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Participant {
     /// Index into the locations of the [`RecoveryWork`].
     pub location: usize,
-    /// Length of its replica in bytes.
+    /// The replica's length before recovery, in bytes.
     pub old_length: u64,
 }
 
-/// What the primary decided.
+/// The primary's decision on how to recover the block.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Plan {
     /// New length of the block in bytes.
@@ -45,81 +48,82 @@ pub struct Plan {
     pub participants: Vec<Participant>,
 }
 
-/// What the active NameNode is told (CommitBlockSynchronization).
+/// The result to send to the active NameNode (CommitBlockSynchronization).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Synchronization {
     /// New length of the block in bytes.
     pub length: u64,
-    /// Replicas that are FINALIZED with that length and the recovery's stamp.
+    /// Replicas that are now FINALIZED with the new length and the recovery's generation stamp.
     pub nodes: Vec<ReplicaTarget>,
-    /// No replica has a byte: the NameNode removes the block from the file.
+    /// Whether the NameNode should remove the block from the file because no replica has any data.
     pub delete: bool,
 }
 
-/// Why a recovery failed. The NameNode starts another one after a while.
+/// Why a recovery failed. The NameNode starts another recovery later.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum RecoveryError {
-    /// Another recovery replaced this one. That is normal when the NameNode retries.
+    /// Another recovery superseded this one. This is normal when the NameNode retries.
     #[error("recovery {recovery_id} of {id} ends: another one with the same or a higher id runs")]
     Preempted {
-        /// The block.
+        /// The block being recovered.
         id: BlockId,
-        /// This recovery.
+        /// The ID of the preempted recovery.
         recovery_id: GenerationStamp,
     },
-    /// No location gave a useful answer.
+    /// No location returned a usable response.
     #[error("all datanodes failed: {block}: {reasons}")]
     AllFailed {
-        /// The block.
+        /// The block being recovered.
         block: Block,
-        /// The reason of each location.
+        /// Why each location failed.
         reasons: String,
     },
-    /// The locations that answered have no data, but one that did not answer may have some.
+    /// The locations that responded have no data, but one that did not respond might.
     #[error(
         "cannot recover {block} yet: the datanodes that answered have no data of it, and others did not answer: {reasons}"
     )]
     Unknown {
-        /// The block.
+        /// The block being recovered.
         block: Block,
-        /// Why the others did not answer.
+        /// Why the other locations did not respond.
         reasons: String,
     },
-    /// All replicas that answered wait since a restart (RWR), and may have lost flushed bytes. A location that did not
-    /// answer may still have them.
+    /// The only replicas found are waiting to be recovered after a restart (RWR) and may have lost
+    /// flushed data. A location that did not respond may still have that data.
     #[error(
         "cannot recover {block} yet: only datanodes that restarted since (RWR) have data of it, and others did not answer: {reasons}"
     )]
     OnlyRestarted {
-        /// The block.
+        /// The block being recovered.
         block: Block,
-        /// Why the others did not answer.
+        /// Why the other locations did not respond.
         reasons: String,
     },
-    /// FINALIZED replicas of one generation stamp have different lengths, which cannot happen.
+    /// FINALIZED replicas with the same generation stamp have different lengths. This should never
+    /// happen.
     #[error("inconsistent size of finalized replicas of {block}: {one} and {other} bytes")]
     Inconsistent {
-        /// The block.
+        /// The block being recovered.
         block: Block,
-        /// One length.
+        /// The shortest length found, in bytes.
         one: u64,
-        /// Another.
+        /// The longest length found, in bytes.
         other: u64,
     },
-    /// A truncation to more bytes than any replica has.
+    /// The requested truncation length exceeds the length of every replica.
     #[error("{block} cannot be truncated to {wanted} bytes: no replica is that long")]
     TooShort {
-        /// The block.
+        /// The block being truncated.
         block: Block,
-        /// Bytes wanted.
+        /// The requested length, in bytes.
         wanted: u64,
     },
-    /// No participant accepted the new length and stamp.
+    /// No participant accepted the new length and generation stamp.
     #[error("cannot recover {block}, the following datanodes failed: {reasons}")]
     UpdatesFailed {
-        /// The block.
+        /// The block being recovered.
         block: Block,
-        /// The reason of each location.
+        /// Why each location failed.
         reasons: String,
     },
 }
@@ -137,26 +141,32 @@ fn join<'a>(work: &RecoveryWork, reasons: impl Iterator<Item = (usize, &'a str)>
     text
 }
 
-/// Decides from the answers of all locations, in the order of `work.locations`.
+/// Plans the recovery from the locations' responses, which must be in the same order as
+/// `work.locations`.
 ///
-/// A replica is a candidate if its stamp is not below the block's, it has at least one byte, and it was FINALIZED, RBW or
-/// RWR before the recovery. The best state among the candidates decides:
+/// A replica is a candidate if its generation stamp is at least the block's, it is not empty, and
+/// it was FINALIZED, RBW or RWR before the recovery. The best state among the candidates determines
+/// the outcome:
 ///
-/// * FINALIZED: the block keeps their length, which must be the same for all. RBW replicas of that length take part, too.
-/// * RBW: the shortest RBW replica gives the length. Acknowledged bytes are on every node of the pipeline, so also on that one.
-///   RWR replicas are left out: they may lack flushed bytes.
-/// * RWR: the shortest of them gives the length, but only if every location answered. One that is silent may have bytes
-///   that the restarted ones lost. HDFS does not wait for it. Here the recovery fails until that location answers, or the
-///   NameNode counts it as dead and leaves it out.
+/// * FINALIZED: The block keeps the length of the finalized replicas, which must all agree. RBW
+///   replicas of that length also participate.
+/// * RBW: The shortest RBW replica sets the length. This is safe because acknowledged data is on
+///   every node in the pipeline. RWR replicas are excluded because they may be missing flushed
+///   data.
+/// * RWR: The shortest RWR replica sets the length, but only if every location responded. An
+///   unresponsive location may have data that the restarted ones lost. Unlike in HDFS, the recovery
+///   fails until that location responds or the NameNode declares it dead and excludes it.
 ///
-/// A truncation has its length given: all replicas of the best state that are long enough take part. Their lengths may
-/// differ, because an earlier attempt may have cut some of them.
+/// For a truncation, the length is given, and every replica in the best state that is long enough
+/// participates. Their lengths can differ, because an earlier attempt may have truncated some of
+/// them.
 ///
-/// Without a candidate the block is deleted, but only if that is certain: an RBW or FINALIZED replica is empty, or every
-/// location answered. An empty RWR replica proves nothing: the pipeline may have continued without its node.
+/// If there are no candidates, the block is deleted, but only if it is certain to be empty. That
+/// requires an empty RBW or FINALIZED replica, or a response from every location. An empty RWR
+/// replica proves nothing, because the pipeline may have continued without that node.
 ///
 /// # Errors
-/// Every [`RecoveryError`] except [`RecoveryError::UpdatesFailed`].
+/// Can return any [`RecoveryError`] except [`RecoveryError::UpdatesFailed`].
 pub fn plan(work: &RecoveryWork, answers: &[Answer]) -> Result<Plan, RecoveryError> {
     let block = work.block;
     if answers.contains(&Answer::Preempted) {
@@ -230,7 +240,8 @@ pub fn plan(work: &RecoveryWork, answers: &[Answer]) -> Result<Plan, RecoveryErr
     })
 }
 
-/// The replicas that were not outdated, and could be read or written, before the recovery. Each with its location.
+/// Returns the replicas that were up to date and readable or writable before the recovery, each
+/// with its location index.
 fn usable_replicas(block: Block, answers: &[Answer]) -> Vec<(usize, &ReplicaInfo)> {
     let replicas = answers.iter().enumerate();
     let replicas = replicas.filter_map(|(index, answer)| match answer {
@@ -272,11 +283,13 @@ fn participant((location, info): &(usize, &ReplicaInfo)) -> Participant {
     }
 }
 
-/// What to commit after the participants were updated. `results` has one entry for each participant, in their order: the
-/// storage of its replica, or why it failed. Those that failed keep their old stamp, and so become stale.
+/// Returns what to commit after the participants have been updated. `results` has one entry per
+/// participant, in order, with either the replica's storage or the reason the update failed.
+/// Replicas that failed keep their old generation stamp and so become stale.
 ///
 /// # Errors
-/// [`RecoveryError::UpdatesFailed`] when every update failed: nothing may be committed.
+/// Returns [`RecoveryError::UpdatesFailed`] if every update failed, in which case nothing can be
+/// committed.
 pub fn conclude(
     work: &RecoveryWork,
     plan: &Plan,
@@ -382,7 +395,7 @@ mod tests {
         Answer::Failed("gone".into())
     }
 
-    /// Length and the locations that take part.
+    /// Returns the planned length and the participating locations.
     fn decide(answers: &[Answer]) -> Result<(u64, Vec<usize>), RecoveryError> {
         let plan = plan(&work(answers.len(), None), answers)?;
         let locations = plan.participants.iter().map(|p| p.location).collect();
@@ -430,7 +443,8 @@ mod tests {
         }
     }
 
-    /// A silent location may have all that was flushed. One that refuses has no usable replica, so nobody waits for it.
+    /// An unresponsive location may have all the flushed data. A location that rejects the request
+    /// has no usable replica, so the recovery does not wait for it.
     #[test]
     fn restarted_replicas_wait_for_silent_locations() {
         let silent = || Answer::Silent("cut off".into());

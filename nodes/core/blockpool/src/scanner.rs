@@ -1,25 +1,28 @@
-//! The decisions of the block scanner, one per storage: which replica is read next, how fast, and what a failed check
-//! means. The counterpart of HDFS's `VolumeScanner`.
+//! The block scanner's decision logic: which replica to read next, how fast to read, and how to
+//! handle a failed check. Each storage has one scanner. This is the counterpart of HDFS's
+//! `VolumeScanner`.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use hadal_types::{BlockId, Planted, Tick, mix};
 
-/// Suspects that wait. Further ones are checked when their ordinary turn comes.
+/// Maximum number of queued suspects. Any more are checked during the regular scan.
 const SUSPECTS_MAX: usize = 1024;
 
-/// How replicas are scanned. The defaults are HDFS's.
+/// Scanner settings. The defaults match HDFS.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ScannerConfig {
-    /// Bytes per second that the block scanner reads from a volume; 0: it reads only suspects
+    /// The block scanner's read rate per volume, in bytes per second. If 0, only suspects are read
     /// (HDFS `dfs.block.scanner.volume.bytes.per.second`).
     pub bytes_per_second: u64,
-    /// Every replica is read once in this time, if the rate allows (HDFS `dfs.datanode.scan.period.hours`).
+    /// Every replica is read once per period, if the rate allows (HDFS
+    /// `dfs.datanode.scan.period.hours`).
     pub period_ms: u64,
-    /// How often the cursor is made durable (HDFS `dfs.block.scanner.cursor.save.interval.ms`).
+    /// How often the cursor is saved (HDFS `dfs.block.scanner.cursor.save.interval.ms`).
     pub save_interval_ms: u64,
-    /// A suspect is not read again within this time (HDFS: 10 minutes).
+    /// Minimum time before the same suspect is scanned again (HDFS: 10 minutes).
     pub suspect_hold_ms: u64,
-    /// Between two comparisons of directories and replica map; 0: never (HDFS `dfs.datanode.directoryscan.interval`).
+    /// How often the directories are compared with the replica map. 0 disables the comparison (HDFS
+    /// `dfs.datanode.directoryscan.interval`).
     pub directory_interval_ms: u64,
 }
 
@@ -35,24 +38,26 @@ impl Default for ScannerConfig {
     }
 }
 
-/// How far the scanner got in its round over all replicas. They are read in the order of `mix(block id)`, in which the
-/// replica map is sorted.
+/// The scanner's position in its current round over all replicas. Replicas are read in
+/// `mix(block id)` order, which is the sort order of the replica map.
 ///
-/// Durable form, 17 bytes: start of the round in wall milliseconds (`u64`, little-endian), whether a replica was read
-/// (`u8`, 0 or 1), key of the last replica read (`u64`, little-endian; 0 without).
+/// The on-disk format is 17 bytes: the round's start time in wall-clock milliseconds (`u64`,
+/// little-endian), whether any replica has been read (`u8`, 0 or 1), and the key of the last
+/// replica read (`u64`, little-endian; 0 if none).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Cursor {
-    /// When this round began, or when it may begin, in milliseconds of wall-clock time: it must survive a restart.
+    /// When this round started or is allowed to start, in milliseconds. This is wall-clock time
+    /// because it must survive a restart.
     pub round_ms: u64,
     /// Key of the last replica read in this round.
     pub after: Option<u64>,
 }
 
 impl Cursor {
-    /// Length of the durable form.
+    /// The length of the on-disk format, in bytes.
     pub const LEN: usize = 17;
 
-    /// The durable form.
+    /// Encodes the cursor in its on-disk format.
     #[must_use]
     pub fn encode(&self) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];
@@ -62,7 +67,7 @@ impl Cursor {
         bytes
     }
 
-    /// From the durable form; `None` for anything else.
+    /// Decodes a cursor from its on-disk format, or returns `None` if the bytes are malformed.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; Self::LEN] = bytes.try_into().ok()?;
@@ -87,49 +92,52 @@ impl Cursor {
 /// What to do next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ScanStep {
-    /// Read this replica at once: reading it failed for somebody.
+    /// Read this replica immediately, because an earlier read of it failed.
     Suspect(BlockId),
-    /// Read the first replica with a key above this, or call [`BlockScanner::handle_end`].
+    /// Read the first replica whose key is greater than this one. If there is none, call
+    /// [`BlockScanner::handle_end`].
     After(Option<u64>),
-    /// Nothing before this moment, unless a suspect comes.
+    /// Wait until this time, or until a suspect is reported.
     Wait(Tick),
 }
 
-/// What one reading of a replica showed.
+/// The result of checking a replica once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reading {
-    /// All of it matches its checksums.
+    /// All of the data matches its checksums.
     Sound,
-    /// Some of it does not, or cannot be read.
+    /// Some of the data is corrupt or unreadable.
     Bad,
-    /// It was deleted or changed meanwhile, or could not be checked for another reason. Its turn comes again.
+    /// The replica was deleted or modified during the check, or could not be checked for another
+    /// reason. It will be scanned again later.
     Unknown,
 }
 
-/// What follows from a reading.
+/// What to do after a check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// On to the next.
+    /// Move on to the next replica.
     Next,
-    /// Read it once more: a single failure may come from memory or the bus, and not from the disk.
+    /// Read the replica again, because a single failure may come from memory or the bus rather than
+    /// the disk.
     ReadAgain,
-    /// Report it to every NameNode as corrupt.
+    /// Report the replica to every NameNode as corrupt.
     Report,
 }
 
-/// The scanner of one storage.
+/// The block scanner for one storage.
 #[derive(Clone, Debug)]
 pub struct BlockScanner {
     config: ScannerConfig,
     cursor: Cursor,
-    /// The rate allows the next read from here on.
+    /// The earliest time at which the rate limit allows the next read.
     allowed_from: Tick,
-    /// What rounding left out of `allowed_from`, in thousandths of a byte.
+    /// The remainder left over from rounding `allowed_from`, in thousandths of a byte.
     rest: u64,
     suspects: VecDeque<BlockId>,
-    /// Recent suspects, and until when they are not accepted again.
+    /// Recent suspects, each with the time at which it can be queued again.
     recent: BTreeMap<BlockId, Tick>,
-    /// How often the current replica was found bad, in a row.
+    /// The number of consecutive failed checks of the current replica.
     bad: u32,
     unsaved: bool,
     save_at: Tick,
@@ -137,14 +145,16 @@ pub struct BlockScanner {
 }
 
 impl BlockScanner {
-    /// Continues at the saved cursor. Without one, a round begins now.
+    /// Creates a scanner that resumes from the saved cursor, or starts a new round now if there is
+    /// none.
     #[must_use]
     pub fn new(config: ScannerConfig, saved: Option<Cursor>, now: Tick, wall_ms: u64) -> Self {
         let mut cursor = saved.unwrap_or(Cursor {
             round_ms: wall_ms,
             after: None,
         });
-        // If the wall clock was set back, the round may seem to begin far in the future. Never wait longer than a period.
+        // If the wall clock jumped backward, the round may appear to start far in the future. Never
+        // wait longer than one period.
         if cursor.round_ms > wall_ms.saturating_add(config.period_ms) {
             cursor.round_ms = wall_ms;
         }
@@ -162,7 +172,7 @@ impl BlockScanner {
         }
     }
 
-    /// How far the scanner got.
+    /// The scanner's current position.
     #[must_use]
     pub fn cursor(&self) -> Cursor {
         self.cursor
@@ -174,8 +184,8 @@ impl BlockScanner {
         self.rounds
     }
 
-    /// Reading this replica failed for somebody: it is checked next. Returns `false` when it was a suspect recently, or when too
-    /// many wait.
+    /// Queues a replica for a priority check because a read of it failed. Returns `false` if it was
+    /// recently a suspect or the queue is full.
     pub fn suspect(&mut self, now: Tick, id: BlockId) -> bool {
         if self.recent.get(&id).is_some_and(|until| now < *until) {
             return false;
@@ -195,7 +205,8 @@ impl BlockScanner {
         true
     }
 
-    /// What to do now. A suspect is handed out once. `now` and `wall_ms` are the same moment on both clocks.
+    /// Returns the next step. Each suspect is returned only once. `now` and `wall_ms` must
+    /// represent the same instant.
     pub fn poll_step(&mut self, now: Tick, wall_ms: u64) -> ScanStep {
         self.bad = 0;
         if let Some(id) = self.suspects.pop_front() {
@@ -214,7 +225,8 @@ impl BlockScanner {
         ScanStep::After(self.cursor.after)
     }
 
-    /// Bytes were read. Returns when the rate allows the next read. Suspects need not wait for it, but their bytes count.
+    /// Records that `bytes` were read, and returns when the rate limit allows the next read.
+    /// Suspects do not wait for the limit, but their bytes count against it.
     pub fn handle_read(&mut self, now: Tick, bytes: u64) -> Tick {
         let rate = self.config.bytes_per_second;
         if rate == 0 {
@@ -226,7 +238,7 @@ impl BlockScanner {
         self.allowed_from
     }
 
-    /// A replica was checked.
+    /// Handles the result of checking a replica.
     pub fn handle_reading(&mut self, reading: Reading) -> Verdict {
         match reading {
             Reading::Sound | Reading::Unknown => Verdict::Next,
@@ -239,17 +251,18 @@ impl BlockScanner {
         }
     }
 
-    /// The replica that [`ScanStep::After`] asked for is done: the cursor moves behind it.
+    /// Advances the cursor past the replica that was read for [`ScanStep::After`].
     pub fn handle_done(&mut self, id: BlockId) {
         self.cursor.after = Some(mix(id));
         self.unsaved = true;
     }
 
-    /// No replica has a higher key: the round is complete. Returns by how many milliseconds it took longer than the period,
-    /// if it did.
+    /// Completes the round when no replica has a higher key. If the round overran its period,
+    /// returns the overrun in milliseconds.
     pub fn handle_end(&mut self, wall_ms: u64) -> Option<u64> {
         let due = self.cursor.round_ms.saturating_add(self.config.period_ms);
-        // The next round never begins in the past. Otherwise a scanner that fell behind would start round after round at once.
+        // Never start the next round in the past, or a scanner that fell behind would run rounds
+        // back to back.
         self.cursor = Cursor {
             round_ms: due.max(wall_ms),
             after: None,
@@ -259,7 +272,7 @@ impl BlockScanner {
         wall_ms.checked_sub(due).filter(|late| *late > 0)
     }
 
-    /// The cursor, if it is time to make it durable.
+    /// Returns the cursor if it is time to save it.
     pub fn poll_save(&mut self, now: Tick) -> Option<Cursor> {
         if now < self.save_at {
             return None;
@@ -268,7 +281,7 @@ impl BlockScanner {
         core::mem::take(&mut self.unsaved).then_some(self.cursor)
     }
 
-    /// When the cursor has to be made durable next.
+    /// Returns when the cursor next needs to be saved.
     #[must_use]
     pub fn poll_timeout(&self) -> Tick {
         if self.unsaved {
@@ -296,7 +309,7 @@ mod tests {
         }
     }
 
-    /// Scans these replicas until `until`. Returns which were read, and when.
+    /// Scans the given replicas up to time `until`. Returns each replica that was read and when.
     fn drive(
         scanner: &mut BlockScanner,
         replicas: &[(BlockId, u64)],
@@ -333,7 +346,7 @@ mod tests {
         (1..=20).map(|id| (BlockId(id), 1000 + id)).collect()
     }
 
-    /// And the next round begins no sooner than the period ends.
+    /// Also checks that the next round does not start before the period ends.
     #[test]
     fn every_replica_is_read_once_a_period_within_the_rate() {
         let start = Tick(0);
@@ -352,7 +365,7 @@ mod tests {
         assert_eq!(scanner.rounds(), 2);
     }
 
-    /// The time at which the round began is kept, too.
+    /// The round's start time also survives the restart.
     #[test]
     fn a_restart_continues_behind_the_saved_cursor() {
         let start = Tick(0);
@@ -370,7 +383,7 @@ mod tests {
             rest.iter()
                 .all(|(id, _)| first.iter().all(|(other, _)| other != id))
         );
-        // The next round keeps to the grid of the first.
+        // The next round stays on the original schedule.
         let next = drive(
             &mut scanner,
             &replicas(),
@@ -380,7 +393,8 @@ mod tests {
         assert_eq!(next.len(), 1);
     }
 
-    /// They ignore the rate, and each is accepted once in a while only.
+    /// Suspects bypass the rate limit, but the same suspect is not accepted again until its hold
+    /// time expires.
     #[test]
     fn suspects_come_first_and_are_bounded() {
         let now = Tick(0);
@@ -411,8 +425,8 @@ mod tests {
         }
     }
 
-    /// With rate 0 suspects are still read; a round that took longer than its period is followed at once; a clock that was set
-    /// back does not delay the next round.
+    /// Suspects are still read when the rate is 0. After a round that overran its period, the next
+    /// one starts immediately. A clock that jumped backward does not delay the next round.
     #[test]
     fn odd_settings_and_clocks_do_not_stop_the_scanner() {
         let now = Tick(0);
@@ -453,7 +467,7 @@ mod tests {
         assert_eq!(Cursor::decode(&bytes[1..]), None);
     }
 
-    /// Random bytes either decode to a cursor that encodes to the same bytes, or are refused.
+    /// Random bytes are either rejected or decode to a cursor that encodes back to the same bytes.
     #[test]
     fn every_cursor_has_one_encoding() {
         let mut random = 88_172_645_463_325_252u64;

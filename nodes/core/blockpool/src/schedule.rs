@@ -1,21 +1,22 @@
-//! When the next heartbeat and the next block report are due.
+//! Schedules heartbeats and block reports.
 
 use hadal_types::Tick;
 
-/// The schedule of one actor. `random` values are uniform 64-bit numbers drawn by the caller.
+/// The schedule for one actor. The caller supplies the `random` arguments, which must be uniformly
+/// distributed 64-bit values.
 #[derive(Clone, Debug)]
 pub struct ReportSchedule {
     heartbeat_interval_ms: u64,
     report_interval_ms: u64,
     next_heartbeat: Tick,
     next_report: Tick,
-    /// The report after the next one comes at a random time within one interval, so that DataNodes that started together
-    /// drift apart.
+    /// Whether to schedule the report after the next one at a random time within one interval, so
+    /// that DataNodes that started together drift apart.
     reset_next: bool,
 }
 
 impl ReportSchedule {
-    /// Nothing is due before the first [`ReportSchedule::start`].
+    /// Creates an idle schedule. Nothing is scheduled until [`ReportSchedule::start`] is called.
     #[must_use]
     pub fn new(heartbeat_interval_ms: u64, report_interval_ms: u64) -> Self {
         assert!(
@@ -31,21 +32,23 @@ impl ReportSchedule {
         }
     }
 
-    /// After a registration: a heartbeat at once, and the first report at a random time in `[now, now + delay)`, or
-    /// with the next heartbeat when the delay is 0.
+    /// Starts the schedule after registration. The first heartbeat is sent immediately. The first
+    /// report is sent at a random time in `[now, now + delay)`, or with the next heartbeat if the
+    /// delay is 0.
     pub fn start(&mut self, now: Tick, initial_delay_ms: u64, random: u64) {
         self.next_heartbeat = now;
         self.schedule_report(now, initial_delay_ms, random);
     }
 
-    /// Next report at a random time in `[now, now + delay)`; the one after it is randomised again.
+    /// Schedules the next report at a random time in `[now, now + delay)`. The report after that is
+    /// randomized again.
     pub fn schedule_report(&mut self, now: Tick, delay_ms: u64, random: u64) {
         let wait = if delay_ms == 0 { 0 } else { random % delay_ms };
         self.next_report = now.after_ms(wait);
         self.reset_next = true;
     }
 
-    /// A heartbeat goes out at the next opportunity.
+    /// Schedules a heartbeat as soon as possible.
     pub fn heartbeat_now(&mut self, now: Tick) {
         self.next_heartbeat = self.next_heartbeat.min(now);
     }
@@ -62,25 +65,27 @@ impl ReportSchedule {
         self.next_report
     }
 
-    /// Whether a heartbeat is due.
+    /// Returns whether it is time to send a heartbeat.
     #[must_use]
     pub fn heartbeat_due(&self, now: Tick) -> bool {
         now >= self.next_heartbeat
     }
 
-    /// Whether a full report is due.
+    /// Returns whether it is time to send a full report.
     #[must_use]
     pub fn report_due(&self, now: Tick) -> bool {
         now >= self.next_report
     }
 
-    /// A heartbeat was sent. The interval counts from now, so a late heartbeat is not followed by a burst.
+    /// Records that a heartbeat was sent. The interval restarts from `now`, so a late heartbeat is
+    /// not followed by a burst.
     pub fn handle_heartbeat_sent(&mut self, now: Tick) {
         self.next_heartbeat = now.after_ms(self.heartbeat_interval_ms);
     }
 
-    /// Every storage was reported. The second report comes at a random time within one interval. Later ones keep to that
-    /// grid, however late one of them was, so that DataNodes stay spread over the interval.
+    /// Records that every storage has been reported. The second report is scheduled at a random
+    /// time within one interval. Later reports follow at fixed intervals from that time, even if
+    /// one is late, so that DataNodes stay spread across the interval.
     pub fn handle_report_sent(&mut self, now: Tick, random: u64) {
         if self.reset_next {
             self.next_report = now.after_ms(random % self.report_interval_ms);

@@ -1,84 +1,93 @@
-//! The steps of `haadmin -failover`: demote the active NameNode, or fence it if it does not answer and fencing is required, and
-//! only then promote the other. If fencing fails, nobody is promoted.
+//! The steps of `haadmin -failover`. The active NameNode is demoted first, or fenced if it does not
+//! respond and fencing is required. Only then is the other NameNode promoted. If fencing fails, no
+//! NameNode is promoted.
 //!
-//! If both NameNodes answer, the demotion is a complete hand-over, the promotion only confirms it, and nothing is fenced. With a
-//! quorum journal fencing is never needed for safety: the lease keeps an unreachable old active from serving, and the epoch keeps
-//! it from writing. With a shared directory fencing is the only protection.
+//! If both NameNodes respond, the demotion performs a complete handover, the promotion merely
+//! confirms it, and nothing is fenced. With a quorum journal, fencing is never needed for safety,
+//! because the lease stops an unreachable old active from serving and the epoch stops it from
+//! writing. With a shared directory, fencing is the only protection.
 
 use alloc::string::String;
 use thiserror::Error;
 
-/// How a fencing command ended.
+/// The result of a fencing command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FenceOutcome {
-    /// It exited with 0: the fenced NameNode can neither reach the shared edits nor serve any more.
+    /// The command exited with 0, so the fenced NameNode can no longer access the shared edits or
+    /// serve requests.
     Fenced,
-    /// It exited with another code, could not be started, or ran out of `fence.timeout` and was killed.
+    /// The command exited with a nonzero code, could not be started, or was killed after exceeding
+    /// `fence.timeout`.
     Failed {
-        /// What happened.
+        /// Why the command failed.
         reason: String,
     },
 }
 
-/// Settings and flags of one failover.
+/// The settings and flags for one failover.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FailoverPlan {
     /// The NameNode to demote.
     pub from: String,
     /// The NameNode to promote.
     pub to: String,
-    /// `fence.required`, or a shared-directory journal: `to` is promoted only if `from` confirmed that it is standby or was fenced.
+    /// Set by `fence.required` or by using a shared-directory journal. If true, `to` is promoted
+    /// only after `from` has confirmed that it is a standby or has been fenced.
     pub fence_required: bool,
-    /// `fence.command` is set.
+    /// Whether `fence.command` is set.
     pub fence_configured: bool,
-    /// `--forcefence`: fence even when `from` gives up by itself.
+    /// Fence `from` even if it steps down voluntarily (`--forcefence`).
     pub force_fence: bool,
-    /// `--forceactive`: promote `to` even if it says that it is not ready.
+    /// Promote `to` even if it reports that it is not ready (`--forceactive`).
     pub force_active: bool,
 }
 
-/// The next step. Its outcome goes to the method named in each variant.
+/// The next step of a failover. Each variant names the method that takes its outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Ask `to` whether it is ready: [`Failover::handle_ready`].
+    /// Ask `to` whether it is ready, then call [`Failover::handle_ready`].
     CheckTarget,
-    /// Ask `from` to become standby: [`Failover::handle_demoted`].
+    /// Ask `from` to become a standby, then call [`Failover::handle_demoted`].
     Demote,
-    /// Run `fence.command` against `from`, see [`fence_environment`]: [`Failover::handle_fenced`].
+    /// Run `fence.command` against `from` (see [`fence_environment`]), then call
+    /// [`Failover::handle_fenced`].
     Fence,
-    /// Ask `to` to become active: [`Failover::handle_promoted`].
+    /// Ask `to` to become active, then call [`Failover::handle_promoted`].
     Promote,
-    /// `to` did not become active in time, but might still. Ask it to become standby: [`Failover::handle_withdrawn`].
+    /// `to` did not become active in time but still might. Ask it to become a standby, then call
+    /// [`Failover::handle_withdrawn`].
     Withdraw,
-    /// `to` did not confirm that it is standby. Run `fence.command` against it: [`Failover::handle_target_fenced`].
+    /// `to` did not confirm that it is a standby. Run `fence.command` against it, then call
+    /// [`Failover::handle_target_fenced`].
     FenceTarget,
-    /// Ask `from` to become active again: [`Failover::handle_restored`].
+    /// Ask `from` to become active again, then call [`Failover::handle_restored`].
     Restore,
-    /// The failover has ended.
+    /// The failover has finished.
     Done(Result<FailedOver, FailoverError>),
 }
 
 /// How the old active NameNode was stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FailedOver {
-    /// The fencing command ran.
+    /// Whether the fencing command ran.
     pub fenced: bool,
-    /// It did not answer and was not fenced: it stops when its lease runs out.
+    /// Whether the old active was unresponsive and not fenced, in which case it stops when its
+    /// lease expires.
     pub left_to_lease: bool,
 }
 
-/// Why a failover ended without the target active.
+/// Why a failover finished without making the target active.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum FailoverError {
-    /// Source and target are the same.
+    /// The source and the target are the same NameNode.
     #[error("{from} and {to} are the same NameNode")]
     Same {
-        /// The source.
+        /// The NameNode to demote.
         from: String,
-        /// The target.
+        /// The NameNode to promote.
         to: String,
     },
-    /// There is no fencing command although one is needed. Refused before anything was done.
+    /// A fencing command is needed but none is configured. Nothing was changed.
     #[error(
         "fencing is required (fence.required) or was asked for (--forcefence), but fence.command is not set"
     )]
@@ -86,41 +95,42 @@ pub enum FailoverError {
     /// The target is not ready. Nothing was changed.
     #[error("{to} is not ready to become active: {reason}")]
     NotReady {
-        /// Who.
+        /// The NameNode to promote.
         to: String,
-        /// Why.
+        /// Why it is not ready.
         reason: String,
     },
-    /// The active NameNode answered that it did not hand over. It is still active.
+    /// The active NameNode reported that it did not hand over. It is still active.
     #[error("{from} did not hand over to {to}: {reason}")]
     Refused {
-        /// Who.
+        /// The active NameNode.
         from: String,
-        /// Who was to follow.
+        /// The intended successor.
         to: String,
-        /// What it answered.
+        /// The reason that the active NameNode gave.
         reason: String,
     },
-    /// The old active may still serve, so nobody was promoted.
+    /// The old active may still be serving, so the target was not promoted.
     #[error("{from} could not be fenced, so {to} was not made active: {reason}")]
     FenceFailed {
-        /// Who.
+        /// The NameNode that could not be fenced.
         from: String,
-        /// Who was to follow.
+        /// The intended successor.
         to: String,
-        /// What the command said.
+        /// Why the fencing command failed.
         reason: String,
     },
-    /// The target did not become active. The old active is active again, unless `restored` says otherwise.
+    /// The target did not become active. The old active has been restored, unless `restored` holds
+    /// an error.
     #[error("{to} did not become active: {reason}; {}", back_at(.from, .restored.as_deref()))]
     PromotionFailed {
         /// The old active.
         from: String,
-        /// Who was to follow.
+        /// The intended successor.
         to: String,
-        /// What it said.
+        /// Why the promotion failed.
         reason: String,
-        /// Why the old one is not active again, when it is not.
+        /// Why the old active could not be restored, or `None` if it was.
         restored: Option<String>,
     },
 }
@@ -143,7 +153,7 @@ pub struct Failover {
 }
 
 impl Failover {
-    /// Begins a failover. If the plan is impossible, the first step is [`Step::Done`] with the error.
+    /// Starts a failover. If the plan is invalid, the first step is [`Step::Done`] with the error.
     #[must_use]
     pub fn new(plan: FailoverPlan) -> Self {
         let refused = if plan.from == plan.to {
@@ -168,13 +178,14 @@ impl Failover {
         }
     }
 
-    /// The step to carry out now.
+    /// The step to perform next.
     #[must_use]
     pub fn step(&self) -> &Step {
         &self.step
     }
 
-    /// Whether the target is ready. An error also when it did not answer.
+    /// Handles the target's readiness check. Pass an error if the target is not ready or did not
+    /// respond.
     pub fn handle_ready(&mut self, outcome: Result<(), String>) {
         assert_eq!(self.step, Step::CheckTarget, "the outcome of another step");
         let to = self.plan.to.clone();
@@ -184,14 +195,16 @@ impl Failover {
         };
     }
 
-    /// `from` answered that it is still active, or active again. A NameNode that answers is not fenced.
+    /// Handles a response from `from` saying that it is still active or has become active again. A
+    /// NameNode that responds is not fenced.
     pub fn handle_refused(&mut self, reason: String) {
         assert_eq!(self.step, Step::Demote, "the outcome of another step");
         let (from, to) = (self.plan.from.clone(), self.plan.to.clone());
         self.step = Step::Done(Err(FailoverError::Refused { from, to, reason }));
     }
 
-    /// Whether `from` is standby now; `Ok` also when it was not active before. An error when it did not answer.
+    /// Handles the result of demoting `from`. Pass `Ok` if it is now a standby, even if it was not
+    /// active before, or an error if it did not respond.
     pub fn handle_demoted(&mut self, outcome: Result<(), String>) {
         assert_eq!(self.step, Step::Demote, "the outcome of another step");
         self.step = match outcome {
@@ -204,7 +217,7 @@ impl Failover {
         };
     }
 
-    /// How the fencing command ended.
+    /// Handles the result of fencing the old active.
     pub fn handle_fenced(&mut self, outcome: FenceOutcome) {
         assert_eq!(self.step, Step::Fence, "the outcome of another step");
         self.step = match outcome {
@@ -219,7 +232,7 @@ impl Failover {
         };
     }
 
-    /// Whether the target became active.
+    /// Handles the result of promoting the target.
     pub fn handle_promoted(&mut self, outcome: Result<(), String>) {
         assert_eq!(self.step, Step::Promote, "the outcome of another step");
         self.step = match outcome {
@@ -234,8 +247,8 @@ impl Failover {
             }
             Err(reason) => {
                 self.promotion_failed = reason;
-                // With a shared directory there is no lease. `to` may still become active late, so it must be stopped for certain
-                // before `from` becomes active again.
+                // With a shared directory, there is no lease. `to` could still become active late,
+                // so make sure that it has stopped before reactivating `from`.
                 if self.plan.fence_required {
                     Step::Withdraw
                 } else {
@@ -245,7 +258,7 @@ impl Failover {
         };
     }
 
-    /// Whether the target confirmed that it is standby.
+    /// Handles the result of asking the target to return to standby.
     pub fn handle_withdrawn(&mut self, outcome: Result<(), String>) {
         assert_eq!(self.step, Step::Withdraw, "the outcome of another step");
         self.step = match outcome {
@@ -254,7 +267,8 @@ impl Failover {
         };
     }
 
-    /// How fencing the target ended. If it failed, nobody is made active, because the target may be.
+    /// Handles the result of fencing the target. If fencing failed, the old active is not restored,
+    /// because the target might be active.
     pub fn handle_target_fenced(&mut self, outcome: FenceOutcome) {
         assert_eq!(self.step, Step::FenceTarget, "the outcome of another step");
         self.step = match outcome {
@@ -269,7 +283,7 @@ impl Failover {
         };
     }
 
-    /// Whether the old active became active again.
+    /// Handles the result of restoring the old active.
     pub fn handle_restored(&mut self, outcome: Result<(), String>) {
         assert_eq!(self.step, Step::Restore, "the outcome of another step");
         self.step = self.failed(outcome.err());
@@ -285,7 +299,8 @@ impl Failover {
     }
 }
 
-/// The environment of a fencing command: the id, host and port of the NameNode to fence.
+/// Returns the environment variables for a fencing command, which give the ID, host and port of the
+/// NameNode to fence.
 #[must_use]
 pub fn fence_environment(id: &str, host: &str, port: u16) -> [(&'static str, String); 3] {
     [

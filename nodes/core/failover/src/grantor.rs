@@ -7,27 +7,31 @@ use hadal_proto::election::{ActiveView, Call, LeaseRequest, Refusal, Request, Re
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Epoch, Planted, Principal, Role, Tick};
 
-/// Most NameNodes whose message order is remembered. Names come from certificates, so a client cannot fill this up.
+/// Maximum number of NameNodes whose message order is tracked. Names come from certificates, so
+/// clients cannot fill the table.
 const HOLDERS_CAP: usize = 16;
 
-/// Settings of a [`Grantor`].
+/// Settings for a [`Grantor`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GrantorConfig {
-    /// Node id of the JournalNode, for messages.
+    /// The JournalNode's node ID, used in messages.
     pub name: String,
-    /// How long a lease or a reservation lasts, in milliseconds, and how long nothing is granted after the start. A NameNode must
-    /// not count on more than this: raise it on all JournalNodes before the NameNodes, lower it on the NameNodes first.
+    /// The duration of a lease or reservation, in milliseconds. This is also the length of the
+    /// quiet period after startup, during which nothing is granted. A NameNode must never assume a
+    /// longer duration, so raise this on the JournalNodes first and lower it on the NameNodes
+    /// first.
     pub ttl_ms: u32,
 }
 
-/// State of the journal's acceptor in the same process, passed with each request.
+/// The state of the journal acceptor in the same process, passed in with each request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Voter {
-    /// `NamespaceInfo::namespace_id`; `None`: unformatted.
+    /// The value of `NamespaceInfo::namespace_id`, or `None` if the node is unformatted.
     pub namespace_id: Option<u64>,
-    /// Whether it votes. A node that may have lost its promises does not vote, and grants no lease either.
+    /// Whether the node votes. A node that may have lost its promises neither votes nor grants
+    /// leases.
     pub votes: bool,
-    /// Highest epoch promised.
+    /// The highest epoch that the node has promised.
     pub promised: Epoch,
 }
 
@@ -46,24 +50,24 @@ struct Reservation {
     expires: Tick,
 }
 
-/// The JournalNode's side of the lease. Its state is in memory only. After a restart it may have forgotten a lease, so it grants
-/// nothing until any lease it granted before has ended.
+/// The JournalNode's side of the lease. The state is kept only in memory. A restarted node may have
+/// forgotten a lease, so it grants nothing until any earlier lease has expired.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Grantor {
     config: GrantorConfig,
-    /// Nothing is granted before.
+    /// No lease is granted before this time.
     silent_until: Tick,
-    /// From `silent_until` to this time, only the NameNode that claimed the last epoch gets the lease. So an outage of the
-    /// JournalNodes does not change which NameNode is active.
+    /// Between `silent_until` and this time, only the NameNode that claimed the last epoch can get
+    /// the lease. This keeps a JournalNode outage from changing which NameNode is active.
     owner_until: Tick,
     lease: Option<Lease>,
     reservation: Option<Reservation>,
-    /// Highest (term, seq) seen per NameNode.
+    /// The highest (term, seq) pair seen from each NameNode.
     newest: BTreeMap<String, (u64, u64)>,
 }
 
 impl Grantor {
-    /// A grantor in a process that starts now.
+    /// Creates a grantor for a process that is starting at `now`.
     #[must_use]
     pub fn new(config: GrantorConfig, now: Tick) -> Self {
         let ttl = u64::from(config.ttl_ms);
@@ -82,11 +86,11 @@ impl Grantor {
         }
     }
 
-    /// Answers a request of `from`. `now` is the JournalNode's own monotonic clock. Nothing has to be durable before the answer is
-    /// sent.
+    /// Handles a request from `from`. `now` comes from the JournalNode's own monotonic clock.
+    /// Nothing needs to be persisted before the response is sent.
     ///
     /// # Errors
-    /// The fault to answer with. The request had no effect.
+    /// Returns the fault to respond with. A failed request has no effect.
     pub fn handle_request(
         &mut self,
         now: Tick,
@@ -126,8 +130,8 @@ impl Grantor {
         }
     }
 
-    /// What this JournalNode knows about the active NameNode, and when the caller could get the lease. Only a hint: what counts is
-    /// a majority of grants.
+    /// Returns this JournalNode's view of the active NameNode, and when the caller could get the
+    /// lease. This is only a hint, since only a majority of grants is authoritative.
     #[must_use]
     pub fn view(&self, now: Tick, caller: &Principal, promised: Epoch) -> ActiveView {
         let lease = self.lease.as_ref().filter(|lease| lease.expires > now);
@@ -152,8 +156,8 @@ impl Grantor {
         }
     }
 
-    /// Refuses calls that change something from other roles than NameNodes, for another namespace, or while this node may not
-    /// vote.
+    /// Rejects a state-changing call if the caller is not a NameNode, the namespace does not match,
+    /// or this node is not voting.
     fn admit(&self, from: &Principal, request: &Request, voter: Voter) -> Result<(), Fault> {
         let name = &self.config.name;
         if from.role != Role::Namenode {
@@ -191,7 +195,8 @@ impl Grantor {
         Ok(())
     }
 
-    /// A NameNode that counts on a longer lease than was granted would go on serving after it ended.
+    /// Returns the fault for a lease request that is too long. A NameNode that assumed a longer
+    /// lease than it was granted would keep serving after the lease expired.
     fn longer_lease(&self, asked: u32) -> Fault {
         let (name, ttl) = (&self.config.name, self.config.ttl_ms);
         Fault::new(
@@ -203,8 +208,9 @@ impl Grantor {
         .with_value(u64::from(ttl))
     }
 
-    /// Accepts a message only if it is newer than all others of its sender. Otherwise a late renewal could take a released lease
-    /// back, and a late release could end a new lease.
+    /// Accepts a message only if it is newer than every other message from the same sender.
+    /// Otherwise, a late renewal could revive a released lease, and a late release could end a new
+    /// one.
     fn in_order(&mut self, from: &str, number: (u64, u64)) -> Result<(), Refusal> {
         if Planted::IgnoreOrder.is_on() {
             return Ok(());
@@ -238,8 +244,9 @@ impl Grantor {
         if now < self.silent_until {
             return Some(Refusal::Silence);
         }
-        // A renewal below the promise comes from a NameNode that another one has replaced. A candidate asks with epoch 0 and is not
-        // refused here: it learns its epoch only after it has the lease.
+        // A renewal with an epoch below the promised one comes from a deposed NameNode. A candidate
+        // sends epoch 0 and is not rejected here, because it learns its epoch only after acquiring
+        // the lease.
         if asked.epoch > Epoch(0) && asked.epoch < promised && !Planted::AcceptOldRenewals.is_on() {
             return Some(Refusal::BelowPromise);
         }
@@ -251,7 +258,8 @@ impl Grantor {
                 return Some(Refusal::Reserved);
             }
         }
-        // A reservation names its NameNode, so it replaces the rule that the last owner asks first.
+        // A reservation names a specific NameNode, so it overrides the rule that the last owner
+        // goes first.
         let owner = asked.last_epoch.max(asked.epoch) >= promised;
         let reserved = self.reservation.is_some();
         if now < self.owner_until && !owner && !reserved {
@@ -268,7 +276,7 @@ impl Grantor {
         None
     }
 
-    /// Ends the lease of `from`, and reserves the next one for `to` if given.
+    /// Ends the lease held by `from`, and reserves the next lease for `to` if given.
     fn release(&mut self, now: Tick, from: &str, number: (u64, u64), to: Option<&String>) {
         if self.in_order(from, number).is_err() {
             return;
@@ -292,7 +300,7 @@ impl Grantor {
     }
 }
 
-/// Whole milliseconds until `then`, rounded up.
+/// Returns the number of milliseconds until `then`, rounded up.
 fn ms_until(now: Tick, then: Tick) -> u32 {
     let nanos = then.0.saturating_sub(now.0);
     u32::try_from(nanos.div_ceil(1_000_000)).unwrap_or(u32::MAX)

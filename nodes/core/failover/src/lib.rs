@@ -1,11 +1,14 @@
-//! Decides which NameNode is active. Pure state machines: no clock, no disk, no network. `README.md` explains the protocol.
+//! Decides which NameNode is active. This crate consists of pure state machines, with no clock,
+//! disk or network access. See `README.md` for the protocol.
 //!
-//! * [`Grantor`]: the JournalNode's side. It grants the lease, and grants nothing for a while after its start.
-//! * [`controller`]: the NameNode's side: election, renewal, hand-over, health, operators' commands.
-//! * [`fence`]: the steps of `haadmin -failover`.
+//! * [`Grantor`] is the JournalNode's side. It grants the lease, except during a quiet period after
+//!   startup.
+//! * [`controller`] is the NameNode's side. It handles elections, renewals, handovers, health
+//!   checks and operator commands.
+//! * [`fence`] implements the steps of `haadmin -failover`.
 //!
-//! The lease keeps two NameNodes from serving at the same time. The epoch of the quorum journal keeps two from writing, even if
-//! the lease failed. Neither replaces the other.
+//! The lease prevents two NameNodes from serving at the same time. The quorum journal's epoch
+//! prevents two from writing, even if the lease fails. Both mechanisms are needed.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

@@ -1,14 +1,17 @@
-//! The quorum journal: what a JournalNode and a NameNode decide, without a clock, a disk or a network. `README.md` in
-//! this crate explains the protocol.
+//! The quorum journal protocol for JournalNodes and NameNodes, implemented without clocks, disks or
+//! networking. This crate's `README.md` explains the protocol.
 //!
-//! * [`acceptor`]: a JournalNode: promises, batches in order, recovery.
-//! * [`writer`]: a NameNode: claim an epoch, recover, write, roll, purge.
-//! * [`reader`]: which records to read from which JournalNode.
-//! * [`tail`]: how a standby follows committed edits.
-//! * [`recovery`]: which content of an unfinished segment survives.
+//! * [`acceptor`]: the JournalNode side, which makes promises, appends batches in order and takes
+//!   part in recovery.
+//! * [`writer`]: the NameNode side, which claims an epoch, recovers the log, and then writes, rolls
+//!   and purges it.
+//! * [`reader`]: chooses which records to read from which JournalNode.
+//! * [`tail`]: lets a standby follow committed edits.
+//! * [`recovery`]: decides which content of an in-progress segment survives.
 //!
-//! All of them work alike. `handle_*` reports that something arrived. `poll_output` returns what the driver must do
-//! next. `poll_timeout` says when to call `handle_timeout`.
+//! The state machines all follow the same pattern. The `handle_*` methods deliver inputs,
+//! `poll_output` returns the driver's next action, and `poll_timeout` returns when to call
+//! `handle_timeout`.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
@@ -19,19 +22,19 @@ pub mod recovery;
 pub mod tail;
 pub mod writer;
 
-/// Verifies framed records and computes the running digest. Takes the digest before them, the txid of the first one
-/// and the records; returns the last txid and the digest there, or `None` when a checksum, a length or the order of
-/// txids is wrong.
+/// Verifies framed records and computes the running digest. The arguments are the digest before the
+/// records, the first txid, and the records. Returns the last txid and the digest at that point, or
+/// `None` if a checksum, length or txid is wrong.
 ///
-/// All nodes of a cluster must use the same function. The driver supplies it (the edit store has one), so this crate
-/// needs no checksum code.
+/// All nodes in a cluster must use the same function. The driver supplies it (the edit store
+/// provides one), so this crate needs no checksum code.
 pub type DigestFn = fn(
     hadal_proto::qjournal::LogDigest,
     hadal_types::TxId,
     &bytes::Bytes,
 ) -> Option<(hadal_types::TxId, hadal_proto::qjournal::LogDigest)>;
 
-/// How many of `nodes` are a majority.
+/// Returns the size of a majority of `nodes`.
 #[must_use]
 pub const fn majority(nodes: usize) -> usize {
     nodes / 2 + 1

@@ -1,13 +1,15 @@
-//! Reading the log from several JournalNodes, none of which needs to have all of it.
+//! Reads the log from several JournalNodes, none of which has to hold all of it.
 //!
-//! One [`Reader`] is one pass. It asks all nodes what they have, and then fetches run after run from any node that has
-//! the next txid. Every run is verified and must continue the digest of the run before. So a node with another log or
-//! with damaged records is detected and skipped. A pass ends at the last edit that may be read, or with an error that
-//! names what is missing. It never stops early without an error.
+//! A [`Reader`] makes a single pass. It requests a manifest from every node, and then fetches
+//! successive runs of records from any node that has the next txid. Every run is verified and must
+//! continue the previous run's digest, so a node with a divergent log or corrupt records is
+//! detected and skipped. A pass ends either at the last readable edit or with an error that says
+//! what is missing. It never stops early without an error.
 //!
-//! Only a majority can tell where the committed log ends. When the caller gives the end ([`Until::End`]), no majority
-//! is needed. Then only finalised segments are read: their content is decided, and recovery has finalised everything
-//! up to that end on a majority.
+//! Finding the end of the committed log requires a majority. If the caller specifies the end
+//! ([`Until::End`]), no majority is needed. In that case, the reader uses only finalized segments,
+//! because their content is fixed and recovery has finalized everything up to that end on a
+//! majority.
 
 use crate::{DigestFn, majority};
 use alloc::collections::VecDeque;
@@ -24,66 +26,67 @@ use thiserror::Error;
 /// How far a pass reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Until {
-    /// To the highest edit known to be committed: what a standby may apply.
+    /// Up to the highest edit known to be committed, which is what a standby may apply.
     Committed,
-    /// Exactly to this end, as recovery decided it: what a new active applies.
+    /// Exactly up to the end chosen by recovery, which is what a new active NameNode applies.
     End(CommitMark),
-    /// To the last edit that any answering node holds. For tools: an edit that is not committed may still be dropped.
+    /// Up to the last edit held by any responding node. This is meant for tools, since uncommitted
+    /// edits may still be discarded.
     Held,
 }
 
-/// One thing to do for a pass.
+/// An action for the reader's driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Output {
-    /// Call a JournalNode and hand the outcome to [`Reader::handle_reply`].
+    /// Call a JournalNode and pass the outcome to [`Reader::handle_reply`].
     Call {
-        /// Index in the list of nodes.
+        /// The JournalNode's index in the node list.
         jn: usize,
-        /// What.
+        /// The request to send.
         request: Request,
     },
-    /// The next records, verified, in order, each txid once.
+    /// The next run of verified records. Each txid is delivered once, in order.
     Edits(Edits),
-    /// The pass is over; the log was read up to here (txid, digest).
+    /// The pass finished at this txid and digest.
     Done(CommitMark),
-    /// The pass failed. What was handed out before is good.
+    /// The pass failed. Records that were already delivered remain valid.
     Failed(ReadError),
 }
 
-/// Why a pass failed.
+/// The reason a pass failed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ReadError {
-    /// Too few nodes answered.
+    /// Too few nodes responded.
     #[error("no majority of JournalNodes answers: {}", .reasons.join("; "))]
     NoMajority {
-        /// Node and what it said.
+        /// Each node's name and the reason it could not be used.
         reasons: Vec<String>,
     },
-    /// Edits that must exist could not be had from anybody.
+    /// No node could provide edits that are known to exist.
     #[error("edits {from} to {upto} are missing; asked {}", .asked.join("; "))]
     Missing {
-        /// First missing txid.
+        /// The first missing txid.
         from: TxId,
-        /// Last one wanted.
+        /// The last txid requested.
         upto: TxId,
-        /// Node and what it said.
+        /// Each node's name and the reason it could not provide the edits.
         asked: Vec<String>,
     },
-    /// The log read is not the one that was to be read.
+    /// The log that was read differs from the expected one.
     #[error("the log up to {at} has another digest than it must have")]
     DigestDiffers {
-        /// Where they were compared.
+        /// The txid at which the digests were compared.
         at: TxId,
     },
 }
 
 #[derive(Clone, Debug)]
 enum Node {
-    /// Asked for its manifest.
+    /// The manifest request is in flight.
     Asked,
-    /// What it has.
+    /// The node returned this manifest.
     Has(Manifest),
-    /// It refused, or could not be reached.
+    /// The node rejected the request or was unreachable.
     Out(String),
 }
 
@@ -94,15 +97,17 @@ pub struct Reader {
     namespace_id: u64,
     digest: DigestFn,
     until: Until,
-    /// Read so far.
+    /// The position read so far.
     at: CommitMark,
-    /// `at.digest` is known; false at first when reading starts at a txid whose digest the caller lacks.
+    /// Whether `at.digest` is known. Initially false if the caller does not have the digest at the
+    /// starting txid.
     digest_known: bool,
     nodes: Vec<Node>,
-    /// Node asked for the next run.
+    /// The node that the next run was requested from.
     reading: Option<usize>,
-    /// Why a node was skipped, for nodes that could not serve a run. When no other node can serve and there was
-    /// progress since, they are asked again. So a silent node costs one time-out and not one for every run.
+    /// The reason for skipping each node that could not serve a run. Skipped nodes are retried only
+    /// if no other node can serve and the pass has made progress since. An unresponsive node
+    /// therefore costs one timeout rather than one per run.
     skipped: Vec<Option<String>>,
     progressed: bool,
     outputs: VecDeque<Output>,
@@ -110,8 +115,9 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// A pass that starts behind `after`, the txid of the last edit the caller has; 0 for none. `digest` is the
-    /// running digest there. With `None` the first run is trusted to continue it. `verify` checks the records.
+    /// Starts a pass that reads the edits following `after`, which is the caller's last txid (0 if
+    /// it has none). `digest` is the running digest at that txid. If it is `None`, the first run's
+    /// starting digest is trusted. `verify` checks the records.
     #[must_use]
     pub fn new(
         names: Vec<String>,
@@ -142,7 +148,7 @@ impl Reader {
         if let Until::End(end) = until
             && after >= end.txid
         {
-            // Nothing to read, so no node needs to answer.
+            // There is nothing to read, so no node needs to respond.
             reader.end_reached();
             return reader;
         }
@@ -156,8 +162,8 @@ impl Reader {
         reader
     }
 
-    /// The outcome of a call, at most one per node at a time; a node that cannot be reached, or does not answer in time, is
-    /// a fault.
+    /// Handles the outcome of a call. Each node has at most one call in flight. Report an
+    /// unreachable node or a timeout as a fault.
     pub fn handle_reply(&mut self, jn: usize, outcome: Result<Response, Fault>) {
         if self.over {
             return;
@@ -179,12 +185,12 @@ impl Reader {
         self.advance();
     }
 
-    /// The next thing to do.
+    /// Returns the next action for the driver, if any.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// Read so far: txid and digest of the last edit handed out.
+    /// Returns the txid and digest of the last edit delivered.
     #[must_use]
     pub fn position(&self) -> CommitMark {
         self.at
@@ -213,7 +219,7 @@ impl Reader {
             })
     }
 
-    /// The last txid this pass is to read, as far as is known yet.
+    /// Returns the last txid that this pass should read, based on the manifests received so far.
     fn limit(&self) -> TxId {
         let known = match self.until {
             Until::End(end) => return end.txid,
@@ -293,8 +299,8 @@ impl Reader {
         self.finish(output);
     }
 
-    /// The node to read `next` from, and the first txid of its segment. Finalised segments come first, then newer
-    /// epochs, then longer segments.
+    /// Chooses the node to read `next` from, and returns it with the first txid of its segment.
+    /// Prefers finalized segments, then newer epochs, then longer segments.
     fn choose(&self, next: TxId) -> Option<(usize, TxId)> {
         let rank = |segment: &SegmentState| {
             let SegmentState {
@@ -339,7 +345,8 @@ impl Reader {
         if let Until::End(end) = self.until
             && (last > end.txid || (last == end.txid && edits.digest_end != end.digest))
         {
-            // The decided log ends exactly at `end`. A segment that is longer or ends differently has another content.
+            // The recovered log ends exactly at `end`, so a segment that is longer or has another
+            // final digest holds different content.
             self.skip(jn, "it holds another log".to_string());
             return;
         }

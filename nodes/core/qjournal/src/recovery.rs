@@ -1,40 +1,48 @@
-//! Which content of an unfinished segment survives.
+//! Decides which content of an in-progress segment survives recovery.
 //!
-//! Each answer counts with an epoch: that of the recovery its node accepted, else that of the writer that started the
-//! segment. A finalised segment wins over everything. Then the highest epoch wins, and within one epoch the longest
-//! log.
+//! Each response is ranked by an epoch: the epoch of the recovery that its node accepted, or
+//! otherwise the epoch of the writer that started the segment. A finalized segment always wins.
+//! Failing that, the highest epoch wins, and within an epoch, the longest log.
 //!
-//! A record that cannot be read may have been acknowledged. It, and everything behind it, is given up only when a
-//! majority definitely lacks it, or when every node has answered and none can read it.
+//! An unreadable record may have been acknowledged. That record and all later ones are discarded
+//! only if a majority definitely does not have it, or if every node has responded and none can read
+//! it.
 //!
-//! # How far a doubt goes
+//! # Bounding the doubt
 //!
-//! A node with a torn or rotten record also says where its bytes end (`doubtful_bytes`): no record that it ever had
-//! durable begins there or further on. This bound matters when another node is a learner, because a learner never
-//! answers and recovery would wait for ever. The rule: **when no node is left to ask (each has answered or is a
-//! learner) and the longest log of the same epoch reaches the bound, the doubtful node counts as one that lacks
-//! everything behind that log.** It is safe for these reasons:
+//! A node with a torn or corrupt record also reports where its data ends (`doubtful_bytes`). No
+//! record that was ever durable on that node starts at or after this offset. The bound matters when
+//! another node is a learner, because a learner never responds and recovery would otherwise wait
+//! forever. The rule is: **if no node is left to ask (each has responded or is a learner) and the
+//! longest log of the same epoch reaches the bound, the doubtful node is treated as having nothing
+//! beyond that log.** This is safe for the following reasons:
 //!
-//! 1. *Within one epoch there is one log.* Two answers have the same epoch when both nodes took the segment from one
-//!    writer, which sends one record per txid, or when both accepted one recovery, which decides one content. The two
-//!    cases never meet in one epoch: a writer that recovers a segment starts its own segment behind it. So both logs
-//!    are beginnings of the same log. Records stand back to back, so a record begins at the same byte in both.
-//! 2. *Everything the doubtful node acknowledged begins before the bound.* A record is on the disk before its ack
-//!    leaves. Its head is never all zeros, because epoch and txid are at least 1. The bound lies behind the last byte
-//!    of the file that is not zero, readable or not.
-//! 3. The longest log ends between two records, at the bound or behind it. So it contains every record that begins
-//!    before the bound, and with them all that the doubtful node may have acknowledged.
+//! 1. *Each epoch has only one log.* Two responses have the same epoch if both nodes received the
+//!    segment from the same writer, which sends one record per txid, or if both accepted the same
+//!    recovery, which chooses one content. The two cases never occur in the same epoch, because a
+//!    writer that recovers a segment starts its own segment after it. Both logs are therefore
+//!    prefixes of the same log. Records are stored contiguously, so each record starts at the same
+//!    offset in both.
+//! 2. *Every record that the doubtful node acknowledged starts before the bound.* A record is on
+//!    disk before its ack is sent. Its header is never all zeros, because the epoch and txid are at
+//!    least 1. The bound is past the last nonzero byte in the file, whether or not that byte is
+//!    part of a readable record.
+//! 3. The longest log ends on a record boundary at or after the bound. It therefore contains every
+//!    record that starts before the bound, including all those that the doubtful node may have
+//!    acknowledged.
 //!
-//! The sectors of an interrupted write may reach the disk in any order. One that arrived raises the bound, so recovery
-//! waits more. One that did not held nothing acknowledged. Old bytes of a recycled file and misdirected writes raise
-//! the bound, too. A flipped bit cannot lower it below the head of a record.
+//! The sectors of an interrupted write may reach the disk in any order. A sector that was written
+//! raises the bound, which only makes recovery more cautious. A sector that was not written held no
+//! acknowledged data. Stale bytes in a recycled file and misdirected writes also raise the bound. A
+//! flipped bit cannot lower the bound below a record's header.
 //!
-//! Only a disk that lost a write after it had synced it can make the bound too low: then there are zeros where
-//! acknowledged records were. So the bound is not used while a node that may have those records is merely away; that
-//! node is asked. If all others are learners, one more disk has failed than the journal tolerates.
+//! The bound can be too low only if a disk loses a write after syncing it, leaving zeros where
+//! acknowledged records were. For that reason, recovery does not use the bound while a node that
+//! may have those records is merely unreachable, and waits for that node instead. If all the other
+//! nodes are learners, such a loss is one more disk failure than the journal tolerates.
 //!
-//! There is no bound when the length of the file is in doubt, or when the header is lost, because the epoch is a guess
-//! then.
+//! There is no bound if the file's length is in doubt, or if the segment header is lost, in which
+//! case the epoch is only a guess.
 
 use crate::majority;
 use alloc::format;
@@ -43,41 +51,42 @@ use alloc::vec::Vec;
 use hadal_proto::qjournal::{LogDigest, Prepared, SegmentState};
 use hadal_types::{Epoch, Planted, TxId};
 
-/// The decision over the answers so far.
+/// The decision based on the responses received so far.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Decision {
-    /// The log ends with this content of the segment; the nodes listed hold it.
+    /// The log ends with this version of the segment.
     Keep {
-        /// What every node must hold.
+        /// The content that every node must hold.
         segment: SegmentState,
-        /// Who can be copied from.
+        /// The nodes that hold this content and can be copied from.
         sources: Vec<usize>,
     },
-    /// No record of the segment survives: the log ends before it.
+    /// None of the segment's records survive, so the log ends before the segment.
     Drop {
-        /// Running digest there.
+        /// The running digest at the end of the log.
         digest_before: LogDigest,
     },
-    /// More nodes must answer first.
+    /// More nodes must respond first.
     Wait(Doubt),
-    /// The answers cannot all be true.
+    /// The responses are mutually inconsistent.
     Contradiction(String),
 }
 
-/// Why a decision has to wait for more answers.
+/// The reason a decision needs more responses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Doubt {
-    /// Fewer than a majority answered.
+    /// Fewer than a majority of nodes have responded.
     NoMajority,
-    /// This txid is there but unreadable on a node that may have acknowledged it.
+    /// This txid is present but unreadable on a node that may have acknowledged it.
     Doubtful(TxId),
-    /// Nobody who answered knows the digest before the segment.
+    /// None of the responding nodes knows the digest before the segment.
     DigestUnknown,
-    /// A commit mark says the log goes on to this txid, and nobody who answered has it.
+    /// A commit mark shows that the log extends to this txid, but none of the responding nodes has
+    /// it.
     CommittedMissing(TxId),
 }
 
-/// The epoch an answer counts with; `None` without a segment.
+/// Returns the epoch used to rank a response, or `None` if the node does not have the segment.
 fn seen_epoch(prepared: &Prepared) -> Option<Epoch> {
     prepared
         .segment
@@ -85,9 +94,9 @@ fn seen_epoch(prepared: &Prepared) -> Option<Epoch> {
         .map(|segment| segment.epoch.max(prepared.accepted_in))
 }
 
-/// Decides the segment that starts at `first`. `nodes` is the number of JournalNodes, `answers` holds (node, answer),
-/// at most one per node. `learners` counts those without an answer that are known to be learners: they will never
-/// answer.
+/// Decides the content of the segment that starts at `first`. `nodes` is the number of
+/// JournalNodes, and `answers` holds at most one (node, response) pair per node. `learners` is the
+/// number of remaining nodes that are known to be learners and will never respond.
 #[must_use]
 pub fn decide(
     first: TxId,
@@ -166,9 +175,9 @@ fn in_progress(
     let mut epochs: Vec<Epoch> = answers.iter().filter_map(|(_, p)| epoch_of(p)).collect();
     epochs.sort_unstable();
     epochs.dedup();
-    // From the highest epoch down. If all records of one epoch are given up, the next lower epoch counts. Its records
-    // were not committed either, or the writer of the higher epoch would have kept them. Keeping them is allowed, not
-    // required.
+    // Try epochs from highest to lowest. If all records from one epoch are discarded, fall back to
+    // the next lower epoch. That epoch's records were not committed either, or the writer of the
+    // higher epoch would have kept them. Keeping them is allowed but not required.
     for epoch in epochs.into_iter().rev() {
         let of_epoch = || {
             answers.iter().filter_map(move |(jn, prepared)| {
@@ -224,7 +233,8 @@ fn in_progress(
     }
 }
 
-/// Whether a node may have acknowledged records that are not in `longest`, a log of the same epoch.
+/// Returns whether a node may have acknowledged records that are missing from `longest`, a log from
+/// the same epoch.
 fn is_in_doubt(segment: &SegmentState, longest: &SegmentState) -> bool {
     let Some(from) = segment.doubtful_from else {
         return false;
@@ -257,7 +267,7 @@ mod tests {
     use alloc::vec;
     use hadal_proto::qjournal::{CommitMark, Incarnation};
 
-    /// Bytes of each record.
+    /// The size of each record in bytes.
     const RECORD: u64 = 100;
 
     fn digest(n: u8) -> LogDigest {
@@ -305,7 +315,7 @@ mod tests {
         prepared
     }
 
-    /// Doubtful, with nothing but zeros from this byte on.
+    /// Builds a doubtful response whose file contains only zeros from offset `bytes` onward.
     fn bounded(last: u64, epoch: u64, bytes: u64) -> Prepared {
         let mut prepared = doubtful(last, epoch);
         prepared.segment.as_mut().unwrap().doubtful_bytes = Some(bytes);
@@ -323,7 +333,7 @@ mod tests {
         run_beside(answers, 0)
     }
 
-    /// With this many learners among the nodes that did not answer.
+    /// Runs the decision with `learners` of the non-responding nodes known to be learners.
     fn run_beside(answers: &[Prepared], learners: usize) -> Decision {
         let list: Vec<_> = answers.iter().enumerate().collect();
         decide(TxId(1), 3, &list, learners)
@@ -388,7 +398,7 @@ mod tests {
         );
     }
 
-    /// Doubt about a record is doubt about everything behind it.
+    /// Doubt about one record extends to all the records after it.
     #[test]
     fn doubt_covers_everything_behind() {
         let mut rotted = answer(0, 1);
@@ -400,8 +410,9 @@ mod tests {
         assert_eq!(end(&[rotted, answer(1, 1), answer(2, 1)]), 2);
     }
 
-    /// The third node is a learner and never answers. A log of the same epoch that reaches the end of the torn node's
-    /// bytes holds all that the two can have acknowledged. A log that is one byte shorter may lack a record.
+    /// The third node is a learner and never responds. A log from the same epoch that reaches the
+    /// end of the torn node's data contains everything the two nodes could have acknowledged. A log
+    /// that is one byte shorter may be missing a record.
     #[test]
     fn a_doubt_ends_where_the_bytes_end() {
         let waits = |answers: &[Prepared]| {
@@ -409,25 +420,25 @@ mod tests {
             assert!(matches!(decision, Decision::Wait(Doubt::Doubtful(_))));
         };
         let end = |answers: &[Prepared]| end_of(run_beside(answers, 1));
-        // Edit 2 is torn: its bytes end within it, or with it.
+        // Edit 2 is torn, and the data ends inside it or exactly at its end.
         for bytes in [RECORD + 1, RECORD + 24, 2 * RECORD] {
             assert_eq!(end(&[bounded(1, 1, bytes), answer(2, 1)]), 2);
             assert_eq!(end(&[bounded(1, 1, bytes), answer(3, 1)]), 3);
             waits(&[bounded(1, 1, bytes), answer(1, 1)]);
         }
-        // Something of edit 3 is there: it may have been acknowledged.
+        // Part of edit 3 is present, so it may have been acknowledged.
         waits(&[bounded(1, 1, 2 * RECORD + 1), answer(2, 1)]);
         assert_eq!(end(&[bounded(1, 1, 2 * RECORD + 1), answer(3, 1)]), 3);
-        // The third node is merely away: it is waited for, whatever the bound.
+        // The third node is merely unreachable, so recovery waits for it regardless of the bound.
         let away = run(&[bounded(1, 1, RECORD + 1), answer(3, 1)]);
         assert!(matches!(away, Decision::Wait(Doubt::Doubtful(_))));
-        // Nobody knows how far the doubt goes.
+        // The doubt has no known bound.
         waits(&[doubtful(1, 1), answer(9, 1)]);
-        // The log of another epoch is another log, and no log bounds nothing.
+        // Neither a log from another epoch nor a missing log can resolve the doubt.
         waits(&[bounded(0, 3, 1), answer(9, 1)]);
         waits(&[bounded(0, 1, 1), absent()]);
         waits(&[bounded(1, 1, 2 * RECORD), bounded(0, 1, RECORD)]);
-        // Its own readable records bound another node's doubt, not its own.
+        // A node's readable records can resolve another node's doubt, but not its own.
         waits(&[bounded(2, 1, 3 * RECORD), bounded(0, 1, RECORD)]);
         let mut kept = None;
         if let Decision::Keep { segment, sources } =
@@ -438,9 +449,9 @@ mod tests {
         assert_eq!(kept, Some((None, None, vec![1])));
     }
 
-    /// All logs of one writer, all torn or rotten copies of them, and all logs of the other node. With the torn node's
-    /// bound, recovery never ends below what the torn node had durable. It waits only when the other node's log does
-    /// not reach the bound.
+    /// Tries every log from one writer, every torn or corrupt copy of it, and every log on the
+    /// other node. Given the torn node's bound, recovery never discards a record that was durable
+    /// on the torn node. It waits only if the other node's log does not reach the bound.
     #[test]
     fn no_bound_loses_what_was_durable() {
         let lengths = [40, 24, 513];
@@ -455,7 +466,7 @@ mod tests {
         let (mut kept, mut waited) = (0, 0);
         for durable in 0..=3_usize {
             for readable in 0..=durable {
-                // A head shows something within its first 24 bytes.
+                // A record header has a nonzero byte within its first 24 bytes.
                 let least = durable.checked_sub(1).map_or(1, |last| at(last) + 1);
                 for bound in least.max(at(readable) + 1)..=at(3) + 1 {
                     for other in 0..=3 {
@@ -521,8 +532,8 @@ mod tests {
         );
     }
 
-    /// Every combination of answers of three nodes gives a decision or a contradiction. It never waits once all have
-    /// answered, and never panics.
+    /// Every combination of responses from three nodes yields a decision or a contradiction. Once
+    /// all nodes have responded, the decision never waits or panics.
     #[test]
     fn every_combination_of_answers_has_one_outcome() {
         let mut kinds = vec![absent()];

@@ -1,34 +1,36 @@
-//! How a standby follows the log: committed edits, in order, as soon as some JournalNode knows that they are
-//! committed.
+//! Lets a standby follow the log. Edits are delivered in order, as soon as any JournalNode knows
+//! that they are committed.
 //!
-//! A [`Tail`] keeps one [`Call::AwaitCommitted`] open, at one JournalNode, which answers as soon as it has something
-//! new. Every run of edits must continue the digest of the one before, and its records are verified. So a node with
-//! another log is detected and skipped. A node that refuses, is silent, or lags behind what was already read is
-//! skipped for a while, and the next one is asked. The next one is also asked when there is nothing new for
-//! [`TailConfig::wait_ms`]: a node cut off from the writer cannot hide what the others have.
+//! A [`Tail`] keeps a single [`Call::AwaitCommitted`] open on one JournalNode, which responds as
+//! soon as it has new edits. Every run of edits is verified and must continue the previous run's
+//! digest, so a node with a divergent log is detected and skipped. If a node rejects the call,
+//! times out, or lags behind what has already been read, the tail skips it for a while and tries
+//! the next one. The tail also moves on after [`TailConfig::wait_ms`] without new edits, so that a
+//! node cut off from the writer cannot hide edits that the others have.
 //!
-//! # How a driver uses it
+//! # Driving the tail
 //!
 //! ```text
-//! let mut tail = Tail::new(TailConfig::new(names, namespace_id, digest_fn), position);   // position: applied txid, digest there
+//! // `position` is the last applied txid and the digest at that txid.
+//! let mut tail = Tail::new(TailConfig::new(names, namespace_id, digest_fn), position);
 //! loop {
 //!     while let Some(output) = tail.poll_output() {
 //!         match output {
-//!             Output::Call { jn, id, request } => spawn: ask(jn, request).await, then tail.handle_reply(now, id, outcome),
-//!             Output::Edits(edits) => for record in Records::new(edits.records) { apply record.op as record.txid },
-//!             Output::Missing { .. } => the log begins later on every node: load a newer image and make a new Tail,
+//!             Output::Call { jn, id, request } => send it, then tail.handle_reply(now, id, outcome),
+//!             Output::Edits(edits) => apply each record in Records::new(edits.records),
+//!             Output::Missing { .. } => load a newer image and create a new Tail,
 //!         }
 //!     }
-//!     wait for a reply or for tail.poll_timeout(); in the latter case tail.handle_timeout(now)
+//!     wait for a reply, or until tail.poll_timeout() and then call tail.handle_timeout(now)
 //! }
 //! ```
 //!
-//! Edits are handed out before the next call is, so a driver that applies them at once never holds more than one
-//! answer. If the connection fails, report a fault of class `Retry` at once. A call that hangs is given up by the tail
-//! itself, and its late answer is ignored.
+//! Edits are emitted before the next call, so a driver that applies them immediately never buffers
+//! more than one response. If the connection fails, report a `Retry` fault right away. The tail
+//! times out hung calls itself and ignores their late responses.
 //!
-//! Drop the tail before this NameNode claims the journal. A [`crate::reader::Reader`] reads the rest, from
-//! [`Tail::position`] to the recovered end.
+//! Drop the tail before this NameNode claims the journal. A [`crate::reader::Reader`] then reads
+//! the rest, from [`Tail::position`] to the recovered end.
 
 use crate::DigestFn;
 use alloc::collections::VecDeque;
@@ -40,29 +42,30 @@ use hadal_proto::qjournal::{AWAIT_CAP_MS, Call, CommitMark, Edits, READ_CAP, Req
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Tick, TxId};
 
-/// Settings of a [`Tail`].
+/// Settings for a [`Tail`].
 #[derive(Clone, Debug)]
 pub struct TailConfig {
-    /// Node ids of the JournalNodes. Not empty.
+    /// The IDs of the JournalNodes. Must not be empty.
     pub journalnodes: Vec<String>,
-    /// `NamespaceInfo::namespace_id`.
+    /// The value of `NamespaceInfo::namespace_id`.
     pub namespace_id: u64,
-    /// How records are verified.
+    /// The function used to verify records.
     pub digest: DigestFn,
-    /// How long a JournalNode waits for new edits before it answers "none"; then the next one is asked.
+    /// How long a JournalNode waits for new edits before returning an empty response. The tail then
+    /// tries the next node.
     pub wait_ms: u64,
-    /// How much longer than that an answer may take before the JournalNode is skipped.
+    /// How much longer than `wait_ms` a response may take before the JournalNode is skipped.
     pub grace_ms: u64,
-    /// A skipped JournalNode is not asked again for this long. The time doubles whenever it is skipped again, up to
-    /// [`RETRY_DOUBLINGS`] times, while another one serves.
+    /// How long to wait before retrying a skipped JournalNode. As long as another node is serving,
+    /// the delay doubles on each consecutive failure, up to [`RETRY_DOUBLINGS`] times.
     pub retry_ms: u64,
 }
 
-/// How often [`TailConfig::retry_ms`] doubles.
+/// Maximum number of times [`TailConfig::retry_ms`] doubles.
 pub const RETRY_DOUBLINGS: u32 = 3;
 
 impl TailConfig {
-    /// Defaults for these JournalNodes.
+    /// Creates a configuration with default timeouts.
     #[must_use]
     pub fn new(journalnodes: Vec<String>, namespace_id: u64, digest: DigestFn) -> Self {
         Self {
@@ -76,64 +79,65 @@ impl TailConfig {
     }
 }
 
-/// Pairs a call of a tail with its outcome. Never reused by one tail.
+/// Matches a tail's call with its outcome. A tail never reuses an ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TailCallId(pub u64);
 
-/// One thing to do for a tail.
+/// An action for the tail's driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Output {
-    /// Call a JournalNode and hand the outcome to [`Tail::handle_reply`].
+    /// Call a JournalNode and pass the outcome to [`Tail::handle_reply`].
     Call {
-        /// Index in the list of nodes.
+        /// The JournalNode's index in the node list.
         jn: usize,
-        /// Under which id.
+        /// The ID to use when reporting the outcome.
         id: TailCallId,
-        /// What.
+        /// The request to send.
         request: Request,
     },
-    /// The next records, verified, in order, each txid once. They are committed.
+    /// The next run of verified, committed records. Each txid is delivered once, in order.
     Edits(Edits),
-    /// No JournalNode can serve `from`, and on at least one that answered the log begins later. These edits were
-    /// purged, or the nodes that have them are away. Reported once, until there is progress. The tail goes on asking.
-    /// The driver should load a newer image, if there is one, and make a new tail.
+    /// No JournalNode can serve `from`, and at least one responding node has a log that starts
+    /// later. Either the edits were purged, or the nodes that have them are down. This is reported
+    /// only once until the tail makes progress, but the tail keeps retrying. The driver should load
+    /// a newer image, if there is one, and create a new tail.
     Missing {
-        /// The txid that is wanted.
+        /// The txid that the tail needs next.
         from: TxId,
-        /// Node and what it said.
+        /// Each node's name and the reason it could not provide the edits.
         asked: Vec<String>,
     },
 }
 
-/// What is known of one JournalNode.
+/// The tail's state for one JournalNode.
 #[derive(Clone, Debug, Default)]
 struct Node {
-    /// Not to be asked before.
+    /// The earliest time at which the node may be queried again.
     not_before: Option<Tick>,
-    /// How often in a row it was skipped.
+    /// Number of consecutive times the node was skipped.
     failures: u32,
-    /// Why it was skipped, since the last progress.
+    /// The reason the node was skipped. Cleared whenever the tail makes progress.
     why: Option<String>,
-    /// Its log begins behind the wanted txid.
+    /// Whether the node's log starts after the txid that the tail needs.
     begins_later: bool,
 }
 
-/// A live tail of the committed log. See the module's page.
+/// A live tail of the committed log. See the module documentation.
 #[derive(Clone, Debug)]
 pub struct Tail {
     config: TailConfig,
     nodes: Vec<Node>,
     at: CommitMark,
-    /// Highest mark any answer carried.
+    /// The highest commit mark in any response.
     committed: CommitMark,
-    /// The end of each node's log when it first answered: what was committed by then is not behind it. Lower if a
-    /// recovery shortened the log.
+    /// The end of each node's log as of its first response, which is an upper bound on the edits
+    /// committed by then. Lowered if a recovery shortens the log.
     ends: Vec<Option<TxId>>,
-    /// Per node: all of that was handed out.
+    /// For each node, whether all edits up to that end have been delivered.
     at_end: Vec<bool>,
-    /// The call under way: its name, whom, and when it is given up.
+    /// The ID, target node and deadline of the call in flight.
     asked: Option<(TailCallId, usize, Tick)>,
-    /// Whom to ask next.
+    /// The node to query next.
     turn: usize,
     next_id: u64,
     missing_told: bool,
@@ -141,11 +145,12 @@ pub struct Tail {
 }
 
 impl Tail {
-    /// A tail behind `at`: the last edit applied and the running digest there (zeros for none). The first call leaves
-    /// with the first [`Tail::handle_timeout`], which is due at once.
+    /// Creates a tail that starts after `at`, the last applied txid and its running digest (zeros
+    /// if there is none). The first call is sent by the first [`Tail::handle_timeout`], which
+    /// should run immediately.
     ///
     /// # Panics
-    /// When no JournalNode is named.
+    /// Panics if no JournalNodes are configured.
     #[must_use]
     pub fn new(config: TailConfig, at: CommitMark) -> Self {
         assert!(!config.journalnodes.is_empty(), "no JournalNode is named");
@@ -166,8 +171,8 @@ impl Tail {
         }
     }
 
-    /// The outcome of a call; a JournalNode that cannot be reached is a fault. Outcomes of calls that were given up are
-    /// ignored.
+    /// Handles the outcome of a call. Report an unreachable JournalNode as a fault. Outcomes of
+    /// calls that have timed out are ignored.
     pub fn handle_reply(&mut self, now: Tick, id: TailCallId, outcome: Result<Response, Fault>) {
         let Some((expected, jn, _)) = self.asked else {
             return;
@@ -193,7 +198,7 @@ impl Tail {
         self.ask(now);
     }
 
-    /// Time has passed.
+    /// Times out the call in flight if its deadline has passed, and sends the next call.
     pub fn handle_timeout(&mut self, now: Tick) {
         if let Some((_, jn, deadline)) = self.asked {
             if deadline > now {
@@ -205,12 +210,13 @@ impl Tail {
         self.ask(now);
     }
 
-    /// When [`Tail::handle_timeout`] must be called.
+    /// Returns when [`Tail::handle_timeout`] must be called next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Tick> {
         match self.asked {
             Some((_, _, deadline)) => Some(deadline),
-            // No call is open: at the start, or when all nodes were skipped.
+            // No call is in flight, either because the tail just started or because all nodes were
+            // skipped.
             None => Some(
                 self.nodes
                     .iter()
@@ -221,26 +227,28 @@ impl Tail {
         }
     }
 
-    /// The next thing to do.
+    /// Returns the next action for the driver, if any.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// The last edit handed out, with the running digest there.
+    /// Returns the txid and running digest of the last edit delivered.
     #[must_use]
     pub fn position(&self) -> CommitMark {
         self.at
     }
 
-    /// The highest edit known to be committed: its distance from [`Tail::position`] is the lag in txids.
+    /// Returns the highest txid known to be committed. Its distance from [`Tail::position`] is the
+    /// lag in txids.
     #[must_use]
     pub fn committed(&self) -> TxId {
         self.committed.txid.max(self.at.txid)
     }
 
-    /// Whether everything that was committed when this tail began has been handed out: a majority of JournalNodes had
-    /// nothing behind it. If all JournalNodes were restarted, this usually stays false until the journal has a writer:
-    /// they do not know whether their last edits are committed.
+    /// Returns whether every edit committed before this tail started has been delivered, meaning
+    /// that a majority of JournalNodes had no later edits. After all JournalNodes restart, this
+    /// usually stays false until the journal has a writer, because they do not know whether their
+    /// last edits are committed.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
         let heard = self.at_end.iter().filter(|at_end| **at_end).count();
@@ -268,7 +276,7 @@ impl Tail {
                 return self.skip(now, jn, why);
             }
             self.note_end(jn, edits.committed, edits.held);
-            // Nothing new here. Another node may have more.
+            // This node has nothing new, but another one may.
             self.nodes[jn] = Node::default();
             self.turn = (jn + 1) % self.nodes.len();
             return;
@@ -307,7 +315,7 @@ impl Tail {
         if self.nodes.iter().any(|node| node.why.is_none()) {
             return;
         }
-        // No node serves. Ask all of them soon, to find the first one that comes back.
+        // No node is serving. Retry all of them soon, to find the first one that comes back.
         let soon = now.after_ms(retry_ms);
         for node in &mut self.nodes {
             node.not_before = node.not_before.map(|at| at.min(soon));
@@ -325,7 +333,7 @@ impl Tail {
         }
     }
 
-    /// Asks the next node in turn that may be asked.
+    /// Sends a call to the next node, in round-robin order, that is not backing off.
     fn ask(&mut self, now: Tick) {
         if self.asked.is_some() {
             return;

@@ -1,28 +1,31 @@
-//! Settings of an actor.
+//! Actor settings.
 
-/// Periods and limits of an actor. The defaults are HDFS's.
+/// Intervals and limits for an actor. The defaults match HDFS.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ActorConfig {
-    /// Between heartbeats.
+    /// Interval between heartbeats.
     pub heartbeat_interval_ms: u64,
-    /// Between block reports.
+    /// Interval between block reports.
     pub report_interval_ms: u64,
-    /// The first block report comes within this time after the registration.
+    /// Maximum delay between registration and the first block report.
     pub report_initial_delay_ms: u64,
-    /// Deletions are reported after this time at the latest.
+    /// Maximum delay before a deletion is reported.
     pub delete_report_interval_ms: u64,
-    /// Before a failed version request is repeated, give or take a quarter.
+    /// Delay before retrying a failed version request, with 25% jitter in either direction.
     pub handshake_retry_ms: u64,
-    /// Before a failed registration is repeated.
+    /// Delay before retrying a failed registration.
     pub register_retry_ms: u64,
-    /// Before a NameNode that refused this DataNode is asked again: this time to twice as long. An operator may have fixed the
-    /// cause there, and should not have to restart DataNodes then.
+    /// Minimum delay before retrying a NameNode that rejected this DataNode. Jitter can up to
+    /// double the delay. Retrying lets an operator fix the cause on the NameNode without restarting
+    /// the DataNodes.
     pub refused_retry_ms: u64,
-    /// Unacknowledged changes that are kept for one NameNode; with more, a block report replaces them.
+    /// Maximum number of unacknowledged changes kept for one NameNode. Beyond this limit, a block
+    /// report replaces them.
     pub pending_max: usize,
-    /// Changes in one incremental report.
+    /// Maximum number of changes per incremental report.
     pub batch_max: usize,
-    /// Block reports begin with a digest of the storage. Otherwise each is a full report.
+    /// Whether block reports start with a digest of the storage. If false, every report is a full
+    /// report.
     pub digest_reports: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What an actor asks of its driver.
+//! The requests that an actor makes to its driver.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -6,61 +6,64 @@ use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::{DigestAsk, ReplicaChange};
 use hadal_types::{Block, DatanodeUuid, StorageUuid};
 
-/// What the driver must do for an actor.
+/// An action that the driver must perform for an actor.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ActorOutput {
-    /// Ask for version and identity.
+    /// Request the NameNode's version and identity.
     SendVersionRequest,
-    /// Register.
+    /// Register with the NameNode.
     SendRegister,
-    /// Send a heartbeat. It asks for permission to report these storages: a NameNode admits few reports at a time.
+    /// Send a heartbeat. The heartbeat also requests report slots, because a NameNode accepts only
+    /// a few block reports at a time.
     SendHeartbeat {
-        /// Storages whose block report is due.
+        /// Storages that need to send a block report.
         wants_report: Vec<StorageUuid>,
     },
-    /// Send this incremental report.
+    /// Send an incremental block report.
     SendIncremental {
-        /// Its number. A report that is sent again keeps it.
+        /// The report's sequence number, which stays the same if the report is resent.
         sequence: u64,
-        /// What changed.
+        /// The replica changes, oldest first.
         changes: Vec<ReplicaChange>,
     },
-    /// Send a full report of this storage.
+    /// Send a full block report for a storage.
     SendReport {
-        /// The storage.
+        /// The storage to report.
         storage: StorageUuid,
-        /// Number of the report.
+        /// Identifies this report.
         report_id: u64,
-        /// The last incremental report whose changes are part of this one.
+        /// The sequence number of the last incremental report that this report includes.
         includes: u64,
     },
-    /// Send a round of a digest report of this storage. The caller must read the digests before it does anything else: all
-    /// earlier changes were sent, and a later one would look like a difference.
+    /// Send one round of a digest report for a storage. The caller must read the digests before
+    /// doing anything else. All earlier changes have been sent, and a later change would look like
+    /// a mismatch.
     SendDigest {
-        /// The storage.
+        /// The storage to report.
         storage: StorageUuid,
-        /// Number of the report.
+        /// Identifies this report. All rounds use the same ID.
         report_id: u64,
-        /// The last incremental report whose changes are part of this one.
+        /// The sequence number of the last incremental report that this report includes.
         includes: u64,
-        /// What the NameNode asked for in the last round; `None` for the first round, which sends the root.
+        /// What the NameNode requested in the previous round, or `None` for the first round, which
+        /// sends the root digest.
         ask: Option<DigestAsk>,
     },
-    /// Report these corrupt replicas.
+    /// Report corrupt replicas.
     SendBadBlocks {
-        /// The replicas.
+        /// The replicas that were found to be corrupt.
         blocks: Vec<BadReplica>,
     },
-    /// Report an error that operators should know of.
+    /// Report an error for operators to see.
     SendErrorReport {
-        /// What happened, in words.
+        /// A human-readable description of the error.
         message: String,
     },
-    /// Report that a copy this NameNode ordered failed.
+    /// Report that a transfer requested by this NameNode failed.
     SendTransferFailed {
-        /// The replica that was to be copied.
+        /// The block that was being transferred.
         block: Block,
-        /// The target that failed; zero if this DataNode did.
+        /// The target that failed, or zero if the failure was on this DataNode.
         target: DatanodeUuid,
     },
 }

@@ -1,4 +1,4 @@
-//! One actor against one NameNode, call by call.
+//! Tests that step a single actor through its calls to one NameNode.
 
 use super::*;
 use hadal_types::{BlockId, GenerationStamp};
@@ -48,7 +48,7 @@ fn the_handshake_is_repeated_for_ever() {
         );
         actor.handle_version_failed(now);
         assert_eq!(actor.poll_output(now), None);
-        // Every 5 s, give or take a quarter.
+        // Retries happen every 5 s, plus or minus 25%.
         let next = actor.poll_timeout().unwrap();
         assert!((3_750..6_250).contains(&next.ms_since(now)), "{next:?}");
         now = next;
@@ -59,8 +59,8 @@ fn the_handshake_is_repeated_for_ever() {
     assert_eq!(actor.poll_timeout(), Some(now.after_ms(1000)));
 }
 
-/// Whatever happens, the DataNode registers only after version and identity were accepted, and sends nothing else before it is
-/// registered.
+/// Under any sequence of events, the DataNode registers only after the version and identity are
+/// accepted, and it sends nothing else until it is registered.
 #[test]
 fn version_and_identity_come_before_the_registration() {
     for seed in 0..200 {
@@ -99,7 +99,8 @@ fn version_and_identity_come_before_the_registration() {
     }
 }
 
-/// With an initial delay of 0 the first heartbeat asks for permission already. `has_reported` waits for every storage.
+/// With an initial delay of 0, the very first heartbeat requests a report slot. `has_reported`
+/// waits for every storage.
 #[test]
 fn each_storage_is_reported_once_after_registration_when_admitted() {
     let mut actor = registered();
@@ -164,7 +165,8 @@ fn digests_are_sent_after_every_change_and_answer_what_is_asked() {
     };
     assert_eq!(actor.poll_output(Tick(0)), digest(1, 1, None));
     assert_eq!(actor.poll_output(Tick(0)), None, "one report at a time");
-    // The last batch is not acknowledged, and another replica changed: the next round waits for both.
+    // The last batch is still unacknowledged and another replica has changed, so the next round
+    // waits for both.
     actor.push_change(Tick(1), received(8));
     actor.handle_digest(Tick(1), first, Some(DigestAsk::Nodes));
     assert_eq!(actor.poll_output(Tick(1)), None);
@@ -189,7 +191,7 @@ fn digests_are_sent_after_every_change_and_answer_what_is_asked() {
     );
     actor.handle_report_done(Tick(1), first);
     assert_eq!(actor.due_reports.len(), 1);
-    // A late answer, after the connection was lost, asks for nothing.
+    // A response that arrives after the connection was lost is ignored.
     actor.handle_disconnected(Tick(2));
     actor.handle_digest(Tick(2), first, Some(DigestAsk::Nodes));
     assert!(!actor.has_report());
@@ -243,7 +245,7 @@ fn a_received_block_is_reported_at_once() {
     let mut actor = registered();
     actor.poll_output(Tick(0));
     actor.handle_heartbeat(None);
-    // It sleeps until the next heartbeat.
+    // The actor sleeps until the next heartbeat.
     assert_eq!(actor.poll_timeout(), Some(Tick::from_ms(3_000)));
     assert_eq!(actor.poll_output(Tick(5)), None);
     actor.push_change(Tick(5), received(1));
@@ -365,7 +367,7 @@ fn a_refused_datanode_asks_again() {
             actor.poll_output(again),
             Some(ActorOutput::SendVersionRequest)
         );
-        // Refused again; then another NameNode accepts this DataNode.
+        // The DataNode is rejected again, and then another NameNode accepts it.
         actor.handle_refused(again, "other cluster");
         actor.retry_refused(again);
         assert_eq!(
@@ -383,7 +385,7 @@ fn bad(id: u64) -> BadReplica {
     }
 }
 
-/// The next output that is no heartbeat.
+/// Returns the next output that is not a heartbeat.
 fn next_report(actor: &mut Actor, now: Tick) -> Option<ActorOutput> {
     loop {
         match actor.poll_output(now) {

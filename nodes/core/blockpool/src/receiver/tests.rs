@@ -3,7 +3,7 @@ use FrameKind::{Abort, Data, Finish, Flush, KeepAlive, Sync};
 use alloc::vec;
 use alloc::vec::Vec;
 
-/// Bytes of every data frame.
+/// The size of each data frame, in bytes.
 const DATA: u64 = 100;
 const NOW: Tick = Tick(0);
 
@@ -23,7 +23,7 @@ fn receiver(downstream: Downstream) -> BlockReceiver {
     BlockReceiver::new(Block::default(), downstream, false, 20)
 }
 
-/// What can happen next on the way of a block through a node.
+/// An event that can occur while a block passes through a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Event {
     FrameArrives,
@@ -33,14 +33,15 @@ enum Event {
     ReplicaIsFinalised,
 }
 
-/// A node that receives a block, and the next one, if there is one.
+/// A node that is receiving a block, plus the next node, if any.
 #[derive(Clone)]
 struct Pipeline {
     receiver: BlockReceiver,
     frames: Vec<AppendFrame>,
     has_next: bool,
     next_is_set_up: bool,
-    /// How many frames arrived, were done here, were acknowledged by the next node and to the writer.
+    /// The number of frames received. The next three fields count frames processed here,
+    /// acknowledged by the next node, and acknowledged to the writer.
     arrived: usize,
     done: usize,
     next_acked: usize,
@@ -148,7 +149,7 @@ impl Pipeline {
         }
     }
 
-    /// Tries every order of events from here on. Returns how many there are.
+    /// Explores every ordering of events from this state and returns the number of orderings.
     fn every_order(&self) -> usize {
         let all = [
             Event::FrameArrives,
@@ -173,8 +174,9 @@ impl Pipeline {
     }
 }
 
-/// In whatever order frames, writes and acknowledgements come: the writer hears of no frame that this node or the next one lacks, the
-/// replica is finalised only when every node has the bytes, and in the end everything is acknowledged.
+/// For every ordering of frames, writes and acknowledgments, the writer never gets an
+/// acknowledgment for a frame that this node or the next one lacks. The replica is finalized only
+/// after every node has the data, and every frame is eventually acknowledged.
 #[test]
 fn every_order_of_events_keeps_what_was_acknowledged_and_ends() {
     assert_eq!(Pipeline::new(false).every_order(), 1);
@@ -222,7 +224,7 @@ fn the_replica_is_synced_at_the_end_if_the_header_or_the_last_frame_asks_for_it(
     }
 }
 
-/// Who is to blame, seen from this node.
+/// The blamed node's position is relative to this node.
 #[test]
 fn the_node_that_broke_the_pipeline_is_blamed() {
     let blamed = |outcome: Result<Work, PipelineError>| match outcome {

@@ -1,4 +1,4 @@
-//! Operators' commands, and hand-overs for any reason.
+//! Handles operator commands and all handovers, whatever triggered them.
 
 use super::output::{CallTag, Command, CommandError, CommandId, Output, StepDownReason};
 use super::{Controller, Phase};
@@ -8,41 +8,43 @@ use hadal_proto::ha::Request;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Epoch, HaState, Planted, Tick};
 
-/// The role change in progress. There is one at a time.
+/// The role change in progress. Only one can run at a time.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Pending {
-    /// This NameNode is to become active. Without an id because a peer handed the role over.
+    /// This NameNode is trying to become active. `id` is `None` if a peer handed the role over.
     Activate {
         id: Option<CommandId>,
         since: Tick,
         until: Tick,
     },
-    /// Waits for the health of the peer that is to get the role.
+    /// Waiting for a health check of the peer that will receive the role.
     Check {
         id: CommandId,
         peer: usize,
         force: bool,
         probe: CallTag,
-        /// A question failed already. The next one decides.
+        /// Whether one probe has already failed, in which case the next one is final.
         failed: bool,
         until: Tick,
     },
-    /// The role is being handed to the peer. Without an id no operator ordered it.
+    /// The role is being handed over to the peer. `id` is `None` if no operator requested the
+    /// handover.
     HandOver {
         id: Option<CommandId>,
         peer: usize,
-        /// The call that told the peer to stand for election, once it was made.
+        /// The call that asked the peer to stand for election, once it has been sent.
         told: Option<CallTag>,
-        /// The value of `Controller::ordered` before, to restore it if the hand-over fails.
+        /// The previous value of `Controller::ordered`, which is restored if the handover fails.
         ordered: bool,
         until: Tick,
     },
-    /// This NameNode is to become standby; waits until the driver has resigned.
+    /// This NameNode is becoming a standby and is waiting for the driver to resign.
     Demote { id: CommandId },
 }
 
 impl Controller {
-    /// Starts an operator's command. It ends with an [`Output::CommandDone`] with the same id.
+    /// Starts an operator command. The result is delivered as an [`Output::CommandDone`] with the
+    /// same ID.
     pub fn handle_command(&mut self, now: Tick, id: CommandId, command: Command) {
         self.note_lapse(now);
         match self.begin(now, id, command) {
@@ -53,10 +55,11 @@ impl Controller {
         self.advance(now);
     }
 
-    /// Peer `from` handed its role over: stand for election now, also in manual mode.
+    /// Handles a handover from peer `from` by standing for election immediately, even in manual
+    /// mode.
     ///
     /// # Errors
-    /// The fault to answer with, when this NameNode cannot take over.
+    /// Returns the fault to respond with if this NameNode cannot take over.
     pub fn handle_stand(&mut self, now: Tick, from: &str) -> Result<(), Fault> {
         self.note_lapse(now);
         let name = &self.config.name;
@@ -81,7 +84,7 @@ impl Controller {
                 self.activate(now, None);
                 self.advance(now);
             }
-            // The message was repeated.
+            // This is a duplicate request.
             Some(Pending::Activate { .. }) => {}
             Some(_) => {
                 let message = format!("{name} is changing its own role, {from} must wait");
@@ -91,7 +94,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Starts the command; `Ok(true)` when it is done already.
+    /// Starts the command. Returns `Ok(true)` if it has already finished.
     fn begin(&mut self, now: Tick, id: CommandId, command: Command) -> Result<bool, CommandError> {
         if self.pending.is_some() {
             return Err(CommandError::Busy);
@@ -113,8 +116,8 @@ impl Controller {
                     to: HaState::Observer,
                 }),
             },
-            // Without JournalNodes this NameNode could not learn that the peer has become active. So `haadmin` demotes and promotes
-            // in two steps.
+            // Without JournalNodes, this NameNode has no way to learn that the peer has become
+            // active, so `haadmin` demotes and promotes in two separate steps.
             Command::FailoverTo { .. } if self.config.shared_directory => {
                 Err(CommandError::SharedDirectory)
             }
@@ -168,7 +171,8 @@ impl Controller {
         Ok(false)
     }
 
-    /// Returns whether it is a standby already. If not, the command ends when the driver has resigned.
+    /// Returns whether this NameNode is already a standby. If not, the command finishes once the
+    /// driver has resigned.
     fn transition_to_standby(&mut self, now: Tick, id: CommandId) -> bool {
         self.ordered = false;
         if self.observer {
@@ -220,7 +224,7 @@ impl Controller {
         }
     }
 
-    /// This NameNode has become active.
+    /// Completes any pending activation after this NameNode has become active.
     pub(super) fn activated(&mut self) {
         if let Some(Pending::Activate { id, .. }) = self.pending {
             self.pending = None;
@@ -229,7 +233,7 @@ impl Controller {
         }
     }
 
-    /// This NameNode did not become active: ends the command that ordered it.
+    /// Fails any pending activation because this NameNode did not become active.
     pub(super) fn activation_failed(&mut self, reason: &str) {
         if let Some(Pending::Activate { id, .. }) = self.pending {
             self.pending = None;
@@ -258,7 +262,8 @@ impl Controller {
         self.outputs.push_back(Output::HandOver { to, reason });
     }
 
-    /// When the driver has resigned, the lease will be reserved for `peer`, and `peer` told to stand for election.
+    /// Arranges to reserve the lease for `peer` and ask it to stand for election, once the driver
+    /// has resigned.
     pub(super) fn give_role_to(
         &mut self,
         now: Tick,
@@ -282,7 +287,8 @@ impl Controller {
         };
     }
 
-    /// The driver has resigned, and the lease is released or reserved: continues the role change that waited for it.
+    /// Continues the pending role change after the driver has resigned and the lease has been
+    /// released or reserved.
     pub(super) fn resigned(&mut self, now: Tick, hand_over: Option<usize>) {
         match self.pending {
             Some(Pending::Demote { id }) => {
@@ -318,7 +324,8 @@ impl Controller {
         }
     }
 
-    /// A health question to a peer was answered or failed. Continues the command that waits for it.
+    /// Continues the command that is waiting for a peer's health probe, after the probe succeeds or
+    /// fails.
     pub(super) fn peer_probed(&mut self, now: Tick, probe: CallTag) {
         let Some(Pending::Check {
             id,
@@ -335,7 +342,8 @@ impl Controller {
             return;
         }
         if !self.has_answered(peer) && !failed && !force {
-            // The connection may have led to a process that was just restarted, as in an upgrade.
+            // Allow one retry, because the connection may have been to a process that just
+            // restarted, for example during an upgrade.
             self.pending = Some(Pending::Check {
                 id,
                 peer,
@@ -358,7 +366,8 @@ impl Controller {
         }
     }
 
-    /// Ends a hand-over that was ordered but has not begun, because the controller must change the role itself.
+    /// Cancels a requested handover that has not started yet, because the controller needs to
+    /// change roles on its own.
     pub(super) fn cancel_check(&mut self) {
         if let Some(Pending::Check { id, .. }) = self.pending {
             self.pending = None;
@@ -366,12 +375,13 @@ impl Controller {
         }
     }
 
-    /// Whether it was ordered to become active, and so expects the lease to be free soon.
+    /// Returns whether this NameNode has been told to become active, and therefore expects the
+    /// lease to be free soon.
     pub(super) fn is_activating(&self) -> bool {
         matches!(self.pending, Some(Pending::Activate { .. }))
     }
 
-    /// The peer refused to stand for election.
+    /// Handles a peer's refusal to stand for election.
     pub(super) fn stand_refused(&mut self, now: Tick, call: CallTag, reason: &str) {
         if let Some(Pending::HandOver {
             told: Some(told), ..
@@ -382,7 +392,8 @@ impl Controller {
         }
     }
 
-    /// Stands for election again, even if it gave the role up for ill health: somebody has to serve.
+    /// Abandons the handover and stands for election again. This applies even if this NameNode
+    /// stepped down because it was unhealthy, since the cluster needs an active.
     fn hand_over_failed(&mut self, now: Tick, reason: &str) {
         let Some(Pending::HandOver {
             id, peer, ordered, ..
@@ -406,7 +417,7 @@ impl Controller {
                 .as_ref()
                 .is_some_and(|it| it.serving && it.epoch > self.last_epoch)
         {
-            // An operator made another NameNode active while this one was cut off.
+            // An operator made another NameNode active while this one was unreachable.
             self.ordered = false;
         }
         match self.pending {
@@ -468,8 +479,8 @@ impl Controller {
         }
     }
 
-    /// Stops an activation that was reported as failed. The operator now relies on this NameNode being standby, and may make the
-    /// other one active.
+    /// Aborts an activation that has been reported as failed. The operator now assumes that this
+    /// NameNode is a standby and may make the other one active.
     fn abandon_activation(&mut self, now: Tick) {
         match self.phase {
             _ if self.config.alone => {}
@@ -479,15 +490,15 @@ impl Controller {
         }
     }
 
-    /// Gives up asking for the lease and releases the grants received so far.
+    /// Stops requesting the lease and releases the grants received so far.
     pub(super) fn stop_asking(&mut self, now: Tick) {
         self.release(now, None);
         self.phase = Phase::Follower;
         self.back_off(now);
     }
 
-    /// Gives up a hand-over whose last edits were not committed in time: the driver stops, and this NameNode stands for election
-    /// again.
+    /// Abandons a handover if its final edits were not committed in time. The driver stops, and
+    /// this NameNode stands for election again.
     pub(super) fn advance_hand_over(&mut self, now: Tick) {
         if let Phase::Resigning {
             epoch,

@@ -1,66 +1,72 @@
-//! Settings of the controller.
+//! Controller settings.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// How long a JournalNode grants the lease of the active role, by default.
+/// The default duration of the lease that a JournalNode grants on the active role.
 ///
-/// A killed NameNode is replaced after about this long. Shorter leases would lapse on hosts where a thread sometimes waits long for a
-/// processor.
+/// A killed NameNode is replaced after about this long. A shorter lease would expire on hosts where
+/// threads sometimes have long waits for a CPU.
 pub const LEASE_TTL_MS: u32 = 250;
-/// Interval between two renewals, by default: a lease outlives two lost messages.
+/// The default interval between renewals, which lets a lease survive two lost messages.
 pub const RENEW_INTERVAL_MS: u64 = 50;
 
-/// Settings of a [`super::Controller`].
+/// Settings for a [`super::Controller`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ControllerConfig {
-    /// Node id of this NameNode.
+    /// This NameNode's node ID.
     pub name: String,
-    /// Node ids of the other NameNodes.
+    /// The node IDs of the other NameNodes.
     pub peers: Vec<String>,
-    /// Node ids of all JournalNodes. [`super::Jn`] is an index into this list.
+    /// The node IDs of all JournalNodes. [`super::Jn`] is an index into this list.
     pub journalnodes: Vec<String>,
-    /// `NamespaceInfo::namespace_id`.
+    /// The value of `NamespaceInfo::namespace_id`.
     pub namespace_id: u64,
-    /// This is the only NameNode of the cluster. It claims the journal at once and serves without a lease.
+    /// Whether this is the cluster's only NameNode. If so, it claims the journal immediately and
+    /// serves without a lease.
     pub alone: bool,
-    /// The journal is a shared directory, so there are no JournalNodes to grant a lease. Only operators move the active role, and
-    /// fencing keeps two NameNodes from writing.
+    /// Whether the journal is a shared directory, in which case there are no JournalNodes to grant
+    /// a lease. Only operators can move the active role, and fencing prevents two NameNodes from
+    /// writing at once.
     pub shared_directory: bool,
-    /// Stand for election without an operator's command (`ha.automatic`).
+    /// Whether to stand for election without an operator command (`ha.automatic`).
     pub automatic: bool,
-    /// How often this NameNode was started: a durable count. It is the upper half of the lease's term, so that answers to an earlier
-    /// process never match.
+    /// A durable count of how many times this NameNode has started. It forms the upper half of the
+    /// lease term, so that responses meant for an earlier process never match.
     pub starts: u64,
-    /// Duration of the lease on the JournalNodes' clocks.
+    /// The lease duration, as measured by the JournalNodes' clocks.
     pub lease_ttl_ms: u32,
-    /// Interval between two renewals, and between two questions of a standby about who is active.
+    /// The interval between lease renewals. A standby polls for the current active at the same
+    /// interval.
     pub renew_interval_ms: u64,
-    /// Interval between two questions about a peer's health.
+    /// The interval between health probes of a peer.
     pub probe_interval_ms: u64,
-    /// This many failed health checks in a row make a NameNode unhealthy. One alone, as after a long pause, moves no role.
+    /// The number of consecutive failed health checks that make a NameNode unhealthy. A single
+    /// failure, such as after a long pause, does not cause a failover.
     pub bad_probes: u32,
-    /// After this time without a health report the serving thread is taken for hung, and this NameNode steps down. The lease alone
-    /// would not show it, because another thread renews it.
+    /// If there is no health report for this long, the serving thread is considered hung and this
+    /// NameNode steps down. The lease alone would not reveal a hang, because a different thread
+    /// renews it.
     pub hang_ms: u64,
-    /// A peer that has been behind the journal for longer than this does not get the role.
+    /// A peer that lags the journal by more than this is not eligible to take over.
     pub peer_lag_ms: u64,
-    /// After this time a NameNode that gave the role up for ill health stands for election again. The time doubles with each
-    /// repetition ...
+    /// How long a NameNode that stepped down because it was unhealthy waits before standing for
+    /// election again. The delay doubles each time this happens.
     pub rejoin_ms: u64,
-    /// ... up to this.
+    /// The upper limit on the doubling of `rejoin_ms`.
     pub rejoin_max_ms: u64,
-    /// Time limit for an operator's command or a hand-over. Less than the 15 s that `haadmin` waits, so that it gets the reason.
+    /// The timeout for an operator command or a handover. This is shorter than the 15 s that
+    /// `haadmin` waits, so that `haadmin` receives the reason for a failure.
     pub command_timeout_ms: u64,
 }
 
 impl ControllerConfig {
-    /// Whether it serves without a lease.
+    /// Returns whether this NameNode serves without a lease.
     pub(super) fn leaseless(&self) -> bool {
         self.alone || self.shared_directory
     }
 
-    /// The defaults. Without peers `alone` is set.
+    /// Creates a configuration with default settings. `alone` is set if there are no peers.
     #[must_use]
     pub fn new(name: String, peers: Vec<String>, journalnodes: Vec<String>) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! The lease: when to ask for it, how to renew it, when it has lapsed, how to release it.
+//! Acquires, renews and releases the lease, and detects when it has expired.
 
 use super::command::Pending;
 use super::lease::Sent;
@@ -8,13 +8,15 @@ use alloc::string::ToString;
 use hadal_proto::election::{Call, LeaseRequest, Request};
 use hadal_types::{Epoch, Planted, Tick};
 
-/// Lapses of the lease are counted for this long. HDFS waits 10 s for a silent NameNode, and a lease is much shorter. On a host
-/// without processor time it lapses again and again, and only an operator can change that.
+/// The window over which lease expirations are counted. The lease is much shorter than the 10 s
+/// that HDFS waits for an unresponsive NameNode. On a CPU-starved host it expires repeatedly, and
+/// only an operator can fix that.
 const LAPSES_MS: u64 = 600_000;
 
 impl Controller {
-    /// Steps down if the lease has lapsed. Every `handle_*` method calls this first: a grant that arrives after the end would
-    /// otherwise continue the lease, although another NameNode may have been active in between.
+    /// Steps down if the lease has expired. Every `handle_*` method calls this first. Otherwise, a
+    /// grant that arrives after the expiration would extend the lease, even though another NameNode
+    /// may have been active in between.
     pub(super) fn note_lapse(&mut self, now: Tick) {
         let epoch = match self.phase {
             Phase::Claiming { epoch, .. } | Phase::Serving { epoch, .. } => epoch,
@@ -45,7 +47,8 @@ impl Controller {
         self.outputs.push_back(Output::StepDown { reason });
     }
 
-    /// Whether the lease is to be renewed, so that grants still count.
+    /// Returns whether the lease should be renewed, which also means that incoming grants still
+    /// count.
     pub(super) fn wants_renewal(&self, now: Tick) -> bool {
         match self.phase {
             Phase::Asking { .. } | Phase::Claiming { .. } | Phase::Serving { .. } => true,
@@ -56,7 +59,7 @@ impl Controller {
         }
     }
 
-    /// Acts on the time and on the latest answers. Every `handle_*` method calls this last.
+    /// Acts on the current time and the latest responses. Every `handle_*` method calls this last.
     pub(super) fn advance(&mut self, now: Tick) {
         self.note_reachable(now);
         self.note_successor(now);
@@ -90,7 +93,8 @@ impl Controller {
         ) && self.ask_at <= now
         {
             let interval = self.config.renew_interval_ms;
-            // After a hand-over the successor asks more often, to find the lease reserved for it as soon as possible.
+            // During a handover, the successor polls more often so that it sees its lease
+            // reservation as soon as possible.
             let quick = self.is_activating();
             self.ask_at = now.after_ms(if quick {
                 interval.div_ceil(5)
@@ -103,7 +107,8 @@ impl Controller {
         }
     }
 
-    /// Updates since when a majority of JournalNodes has answered, and since when the lease has been free.
+    /// Tracks how long a majority of JournalNodes has been reachable and how long the lease has
+    /// been free.
     fn note_reachable(&mut self, now: Tick) {
         if self.journal_reachable(now) {
             self.reachable_since.get_or_insert(now);
@@ -123,13 +128,14 @@ impl Controller {
         }
     }
 
-    /// Whether the lease has been free for two lease durations, so that no other NameNode seems to want it.
+    /// Returns whether the lease has been free for two lease durations, which suggests that no
+    /// other NameNode wants it.
     pub(super) fn is_vacant(&self, now: Tick) -> bool {
         self.vacant_since
             .is_some_and(|since| since.after_ms(2 * self.ttl()) <= now)
     }
 
-    /// Whether it should stand for election.
+    /// Returns whether this NameNode should stand for election.
     fn wants_role(&self, now: Tick) -> bool {
         if !self.ready || self.barred.is_some() {
             return false;
@@ -154,7 +160,8 @@ impl Controller {
         self.is_healthy() && (self.yielded_until <= now || self.is_vacant(now))
     }
 
-    /// When a majority is expected to grant the lease; [`Tick::NEVER`] while no majority answers.
+    /// Returns when a majority is expected to grant the lease, or [`Tick::NEVER`] if no majority is
+    /// responding.
     fn free_at(&self, now: Tick) -> Tick {
         if self.config.leaseless() {
             return self.backoff_until;
@@ -179,7 +186,8 @@ impl Controller {
         let Some(free) = free.get(self.lease.majority() - 1) else {
             return Tick::NEVER;
         };
-        // After an outage the NameNode that claimed the last epoch asks first, so that the role stays where it was.
+        // After an outage, the NameNode that claimed the last epoch goes first, so that the active
+        // role does not move.
         let turn = if first {
             since
         } else {
@@ -213,8 +221,9 @@ impl Controller {
         let nodes = self.lease.links.len();
         let hopeless = self.lease.refusals() > nodes - self.lease.majority();
         if hopeless && until > now && self.wants_role(now) && self.lease.came_too_early() {
-            // The JournalNodes' clocks are a little slower than this one, so it asked before the old lease had ended there. No other
-            // candidate is involved. A random back-off would only lengthen the failover, and the answers say when to ask again.
+            // The JournalNodes' clocks are slightly slower than ours, so we asked before the old
+            // lease had expired there. No other candidate is competing, so a random backoff would
+            // only prolong the failover. The responses say when to retry.
             self.release(now, None);
             self.phase = Phase::Follower;
         } else if hopeless || until <= now || !self.wants_role(now) {
@@ -230,7 +239,8 @@ impl Controller {
         self.outputs.push_back(Output::StartClaim);
     }
 
-    /// Waits a random time, up to the duration of a lease, before the next attempt, so that two candidates do not collide again.
+    /// Delays the next attempt by a random time of up to one lease duration, so that two candidates
+    /// do not collide again.
     pub(super) fn back_off(&mut self, now: Tick) {
         let wait = self.random.next_u64() % self.ttl().max(1);
         self.backoff_until = now.after_ms(wait + 1);
@@ -258,8 +268,9 @@ impl Controller {
         }
     }
 
-    /// Releases all grants of this term, and reserves the lease for `to` if given. Every JournalNode that was asked gets the
-    /// message, because it may have granted although its answer is not here yet.
+    /// Releases all grants for this term, and reserves the lease for `to` if given. The message
+    /// goes to every JournalNode that received a request, because one may have granted the lease
+    /// even though its response has not arrived.
     pub(super) fn release(&mut self, now: Tick, to: Option<&str>) {
         if self.config.leaseless() {
             return;
@@ -284,8 +295,8 @@ impl Controller {
         }
     }
 
-    /// Queues a call to a JournalNode. Its tag is also the sequence number in lease messages, which is why callers read `next_tag`
-    /// just before.
+    /// Queues a call to a JournalNode. The call's tag doubles as the sequence number in lease
+    /// messages, which is why callers read `next_tag` first.
     fn call(&mut self, now: Tick, jn: Jn, call: Call) {
         let id = CallTag(self.next_tag);
         self.next_tag += 1;

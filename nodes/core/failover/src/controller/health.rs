@@ -1,4 +1,5 @@
-//! Health of this NameNode and of its peers. An unhealthy active NameNode hands the role to a healthy peer.
+//! Tracks the health of this NameNode and its peers. An unhealthy active hands its role over to a
+//! healthy peer.
 
 use super::command::Pending;
 use super::output::{CallTag, Output, StepDownReason};
@@ -12,11 +13,11 @@ use hadal_types::{HaState, Tick};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Peer {
     pub(super) name: String,
-    /// Its last answer.
+    /// The peer's last health response and when it arrived.
     health: Option<(Tick, Health)>,
-    /// Why there is no answer.
+    /// Why there is no health response.
     trouble: String,
-    /// The question in flight, and when it is given up.
+    /// The probe in flight and its deadline.
     asked: Option<(CallTag, Tick)>,
     probe_at: Tick,
 }
@@ -34,8 +35,10 @@ impl Peer {
 }
 
 impl Controller {
-    /// The driver reports this NameNode's health, about once a second. A failure counts only while a majority of JournalNodes
-    /// answers. In an outage of the JournalNodes all NameNodes look ill, and that must not decide which one is active afterwards.
+    /// Handles the driver's report of this NameNode's health, which arrives about once a second.
+    /// Failures count only while a majority of JournalNodes is reachable. Every NameNode looks
+    /// unhealthy during a JournalNode outage, and that must not affect which one is active
+    /// afterward.
     pub fn handle_health(&mut self, now: Tick, outcome: Result<(), String>) {
         self.note_lapse(now);
         self.probed_at = now;
@@ -54,35 +57,38 @@ impl Controller {
         self.advance(now);
     }
 
-    /// Whether the driver could start a claim at once. While it loads the namespace it could not, and must not keep the lease from a
-    /// NameNode that can. True until set otherwise. Does not end a role that it has.
+    /// Sets whether the driver could start a claim immediately. The default is true. A NameNode
+    /// that is still loading the namespace cannot, so it must not keep the lease from one that can.
+    /// This does not affect a role that is already held.
     pub fn handle_ready(&mut self, now: Tick, ready: bool) {
         self.note_lapse(now);
         self.ready = ready;
         self.advance(now);
     }
 
-    /// Why this NameNode must not become active, not even by force; `None` if it may (`ha.not_become_active_in_safe_mode`). Does not
-    /// end a role that it has or claims already.
+    /// Sets the reason that this NameNode must not become active, even by force, or `None` if it
+    /// can (`ha.not_become_active_in_safe_mode`). This does not affect a role that is already held
+    /// or being claimed.
     pub fn handle_barred(&mut self, now: Tick, reason: Option<String>) {
         self.note_lapse(now);
         self.barred = reason;
         self.advance(now);
     }
 
-    /// Whether fewer than [`super::ControllerConfig::bad_probes`] health checks in a row have failed.
+    /// Returns whether there have been fewer than [`super::ControllerConfig::bad_probes`]
+    /// consecutive failed health checks.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         self.bad_probes < self.config.bad_probes
     }
 
-    /// Why the last health check failed; empty if it did not.
+    /// Why the last health check failed, or an empty string if it passed.
     #[must_use]
     pub fn health_reason(&self) -> &str {
         &self.reason
     }
 
-    /// A peer answered a call.
+    /// Handles a peer's response to a call.
     pub fn handle_peer_reply(
         &mut self,
         now: Tick,
@@ -109,7 +115,7 @@ impl Controller {
         self.advance(now);
     }
 
-    /// A peer could not be reached, or did not answer a call.
+    /// Handles a call that failed because the peer was unreachable or did not respond.
     pub fn handle_peer_failed(&mut self, now: Tick, peer: &str, id: CallTag, reason: &str) {
         self.note_lapse(now);
         self.peer_failed(now, peer, id, reason);
@@ -129,12 +135,12 @@ impl Controller {
         self.stand_refused(now, id, reason);
     }
 
-    /// Whether this peer answered the last question about its health.
+    /// Returns whether the peer responded to the last health probe.
     pub(super) fn has_answered(&self, peer: usize) -> bool {
         self.peers[peer].health.is_some()
     }
 
-    /// Why this peer cannot take over now; `None` if it can.
+    /// Returns why the peer cannot take over right now, or `None` if it can.
     pub(super) fn peer_unfit(&self, now: Tick, peer: usize) -> Option<String> {
         let it = &self.peers[peer];
         let window = 3 * self.config.probe_interval_ms;
@@ -164,7 +170,7 @@ impl Controller {
         None
     }
 
-    /// Asks a peer for its health. Returns the call's tag.
+    /// Sends a health probe to a peer and returns the call's tag.
     pub(super) fn probe(&mut self, now: Tick, peer: usize) -> CallTag {
         let id = self.peer_call(peer, Request::GetHealth);
         let interval = self.config.probe_interval_ms;
@@ -223,21 +229,24 @@ impl Controller {
         }
     }
 
-    /// A peer that can take over without an operator's command. None in manual mode.
+    /// Returns a peer that can take over without an operator command. In manual mode, this is
+    /// always `None`.
     fn fit_peer(&self, now: Tick) -> Option<usize> {
         (0..self.peers.len())
             .find(|peer| self.config.automatic && self.peer_unfit(now, *peer).is_none())
     }
 
-    /// No majority of JournalNodes has acknowledged an edit for a long time, although they renew the lease. The role goes to a
-    /// healthy peer, which may reach them better. Without one this NameNode steps down and stands for election again. A NameNode
-    /// that needs no lease stays active.
+    /// Handles a stalled journal, in which the JournalNodes keep renewing the lease but no majority
+    /// has acknowledged an edit for a long time. The role is handed to a healthy peer, which may
+    /// have better connectivity to them. If there is no such peer, this NameNode steps down and
+    /// stands for election again. A NameNode that needs no lease stays active.
     pub fn handle_journal_stalled(&mut self, now: Tick) {
         self.note_lapse(now);
         if let Phase::Serving { epoch, .. } = self.phase
             && !self.config.leaseless()
         {
-            // The only command that can be in progress while it serves is a hand-over that has not begun.
+            // While this NameNode is serving, the only command that can be pending is a handover
+            // that has not started.
             self.cancel_check();
             let peer = self.fit_peer(now);
             self.step_down(now, epoch, StepDownReason::JournalStalled);
@@ -248,14 +257,15 @@ impl Controller {
         self.advance(now);
     }
 
-    /// After an order to give the role up, does not stand for election until another NameNode serves, but for `rejoin_ms` at most.
+    /// Stays out of elections after a command to step down, until another NameNode is serving or
+    /// `rejoin_ms` has passed.
     pub(super) fn yield_by_order(&mut self, now: Tick) {
         self.yielded_by_order = true;
         self.yielded_until = now.after_ms(self.config.rejoin_ms);
     }
 
-    /// Once another NameNode serves, one that gave the role up by order is a normal standby again. If it went on waiting, a failover
-    /// soon after would take longer.
+    /// Makes a NameNode that stepped down on command a normal standby again as soon as another one
+    /// is serving. Waiting any longer would slow down a failover that happens soon afterward.
     pub(super) fn note_successor(&mut self, now: Tick) {
         let served = |it: super::ActiveHint| it.serving && it.epoch > self.last_epoch;
         if self.yielded_by_order
@@ -266,8 +276,8 @@ impl Controller {
         }
     }
 
-    /// After giving the role up for ill health, does not stand for a while. The time grows with each repetition, so that a NameNode
-    /// that is ill now and then does not take the role back each time.
+    /// Stays out of elections for a while after stepping down as unhealthy. The delay grows each
+    /// time, so that an intermittently unhealthy NameNode does not keep taking the role back.
     pub(super) fn yield_for_health(&mut self, now: Tick) {
         self.yielded_by_order = false;
         let wait = self
@@ -279,7 +289,7 @@ impl Controller {
         self.yielded_until = now.after_ms(wait);
     }
 
-    /// After a long time as the active NameNode the wait starts at its shortest again.
+    /// Resets the rejoin delay to its minimum if this NameNode has been active for a long time.
     pub(super) fn note_end_of_service(&mut self, now: Tick) {
         if let Phase::Serving { since, .. } = self.phase
             && now.ms_since(since) >= self.config.rejoin_max_ms

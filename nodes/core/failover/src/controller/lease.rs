@@ -1,4 +1,5 @@
-//! The holder's view of its lease: what each JournalNode granted, and until when the lease may be relied on.
+//! The holder's view of its lease, including what each JournalNode has granted and how long the
+//! lease can be relied on.
 
 use super::output::{CallTag, Jn};
 use alloc::collections::BTreeMap;
@@ -7,23 +8,26 @@ use alloc::vec::Vec;
 use hadal_proto::election::ActiveView;
 use hadal_types::{Epoch, Planted, Tick};
 
-/// Most calls in flight to one JournalNode. For one more the oldest is forgotten, and its answer will be ignored.
+/// Maximum number of calls in flight to one JournalNode. Beyond this limit, the oldest call is
+/// forgotten and its response is ignored.
 const CALLS_CAP: usize = 8;
 
-/// One JournalNode as the controller sees it.
+/// The controller's view of one JournalNode.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Link {
-    /// When the newest granted lease request of this term was sent.
+    /// The send time of the most recent lease request that was granted in this term.
     pub(super) acked: Option<Tick>,
-    /// Whether it was asked for the lease in this term, so that it may hold a grant to release.
+    /// Whether the lease was requested from this node in this term, in which case the node may hold
+    /// a grant that must be released.
     pub(super) asked: bool,
-    /// Whether it refused since its last grant in this term.
+    /// Whether the node has rejected a request since its last grant in this term.
     pub(super) refused: bool,
-    /// Whether it refused only because an old lease, a reservation or its start-up silence has not ended yet.
+    /// Whether the rejection was only because an old lease, a reservation or the node's startup
+    /// quiet period had not ended.
     pub(super) too_early: bool,
-    /// When its last answer came, and what it said.
+    /// The arrival time and contents of the node's last response.
     pub(super) heard: Option<(Tick, ActiveView)>,
-    /// Why its last call failed.
+    /// Why the last call to the node failed.
     pub(super) trouble: Option<String>,
 }
 
@@ -32,19 +36,20 @@ pub(super) struct Link {
 pub(super) struct Sent {
     pub(super) jn: Jn,
     pub(super) term: u64,
-    /// When it was sent.
+    /// When the call was sent.
     pub(super) at: Tick,
-    /// Whether it asks for the lease. Otherwise it is a release or a question.
+    /// Whether the call is a lease request, as opposed to a release or a query.
     pub(super) lease: bool,
 }
 
-/// The lease of this NameNode: what was granted in its present term.
+/// This NameNode's lease, made up of the grants in its current term.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Lease {
     pub(super) links: Vec<Link>,
     sent: BTreeMap<CallTag, Sent>,
-    /// How long a grant counts here, in nanoseconds: 90 % of the lease's duration. If this clock runs 5 % slow and the JournalNode's
-    /// 5 % fast, the limit is 0.95 / 1.05 = 90.5 %.
+    /// How long the holder treats a grant as valid, in nanoseconds. This is 90% of the lease
+    /// duration. If the local clock runs 5% slow and the JournalNode's runs 5% fast, the safe limit
+    /// is 0.95 / 1.05 = 90.5%.
     counted_ns: u64,
 }
 
@@ -62,7 +67,7 @@ impl Lease {
         self.links.len() / 2 + 1
     }
 
-    /// Forgets all grants, at the start of a new term.
+    /// Discards all grants at the start of a new term.
     pub(super) fn start_term(&mut self) {
         for link in &mut self.links {
             link.acked = None;
@@ -84,7 +89,8 @@ impl Lease {
         self.sent.insert(tag, sent);
     }
 
-    /// Removes and returns the call whose outcome arrived. `None` if it was forgotten or answered before.
+    /// Removes and returns the call that an outcome belongs to, or `None` if the call was forgotten
+    /// or already answered.
     pub(super) fn take(&mut self, jn: Jn, tag: CallTag) -> Option<Sent> {
         if self.sent.get(&tag)?.jn != jn {
             return None;
@@ -92,15 +98,17 @@ impl Lease {
         self.sent.remove(&tag)
     }
 
-    /// Notes a grant. It counts from when the request was sent, because the JournalNode granted it some time after that.
+    /// Records a grant. The grant is timed from when the request was sent, because the JournalNode
+    /// must have granted it after that.
     pub(super) fn granted(&mut self, jn: Jn, sent_at: Tick) {
         let link = &mut self.links[jn];
         link.acked = link.acked.max(Some(sent_at));
         link.refused = false;
     }
 
-    /// Until when the lease may be relied on; `None` without a majority of grants. It counts from the oldest grant of the newest
-    /// majority. Until that one ends, a majority of JournalNodes grants nobody else.
+    /// Returns the time until which the lease can be relied on, or `None` without a majority of
+    /// grants. The time is based on the oldest grant in the most recent majority. Until that grant
+    /// expires, a majority of JournalNodes will not grant the lease to any other NameNode.
     pub(super) fn end(&self) -> Option<Tick> {
         let mut acked: Vec<Tick> = self.links.iter().filter_map(|link| link.acked).collect();
         acked.sort_unstable_by(|a, b| b.cmp(a));
@@ -113,18 +121,18 @@ impl Lease {
         Some(Tick(counted.0.saturating_add(self.counted_ns)))
     }
 
-    /// How many JournalNodes refused since their last grant.
+    /// Returns how many JournalNodes have rejected a request since their last grant.
     pub(super) fn refusals(&self) -> usize {
         self.links.iter().filter(|link| link.refused).count()
     }
 
-    /// Whether all refusals came only because it was too early.
+    /// Returns whether every rejection was only because the request came too early.
     pub(super) fn came_too_early(&self) -> bool {
         let mut refused = self.links.iter().filter(|link| link.refused);
         refused.all(|link| link.too_early)
     }
 
-    /// The answers that are younger than `window_ms`, with the times they arrived.
+    /// Returns the responses received within the last `window_ms`, along with their arrival times.
     pub(super) fn fresh(
         &self,
         now: Tick,
@@ -136,7 +144,7 @@ impl Lease {
         })
     }
 
-    /// The highest promised epoch in any answer.
+    /// Returns the highest promised epoch in any response.
     pub(super) fn promised(&self) -> Epoch {
         let promises = self.links.iter().filter_map(|link| link.heard.as_ref());
         promises

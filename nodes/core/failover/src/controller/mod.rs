@@ -1,16 +1,20 @@
-//! The NameNode's side of the election: asks for the lease, renews it, hands it over.
+//! The NameNode's side of the election, which acquires, renews and hands over the lease.
 //!
-//! The driver reports events with `handle_*`, carries out every [`Output`] in order, and calls
-//! [`Controller::handle_timeout`] at [`Controller::poll_timeout`]. From the election to the end of the active role:
+//! The driver reports events through the `handle_*` methods, executes every [`Output`] in order,
+//! and calls [`Controller::handle_timeout`] at the time returned by [`Controller::poll_timeout`].
+//! The active role goes through these stages:
 //!
-//! 1. [`Output::StartClaim`]: a majority granted the lease. The driver claims the journal and reports
-//!    [`Controller::handle_claiming`] and [`Controller::handle_claimed`].
-//! 2. [`Controller::handle_serving`]: everything is applied. From now on [`Controller::may_serve`] is true while the lease runs.
-//! 3. [`Output::StepDown`] or [`Output::HandOver`]: the driver stops and reports [`Controller::handle_resigned`]. It also does so
-//!    when it loses the role by itself, as when a newer writer fenced it.
+//! 1. [`Output::StartClaim`] means that a majority granted the lease. The driver claims the
+//!    journal, calling [`Controller::handle_claiming`] and then [`Controller::handle_claimed`].
+//! 2. The driver calls [`Controller::handle_serving`] once all edits are applied. From then on,
+//!    [`Controller::may_serve`] returns true for as long as the lease is valid.
+//! 3. On [`Output::StepDown`] or [`Output::HandOver`], the driver stops and calls
+//!    [`Controller::handle_resigned`]. It does the same if it loses the role for another reason,
+//!    such as being fenced by a newer writer.
 //!
-//! A lapsed lease is never continued. Another NameNode may have been active since, so the promises and the recovery of the claim
-//! are void, and the next lease needs a new claim with a new epoch.
+//! An expired lease is never resumed. Another NameNode may have been active in the meantime, which
+//! invalidates the claim's promises and recovery. The next lease requires a new claim with a new
+//! epoch.
 
 mod command;
 mod config;
@@ -38,16 +42,19 @@ use lease::Lease;
 /// The controller's state.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Phase {
-    /// Has no lease. Asks for it when it wants to be active and the lease may be free.
+    /// Holds no lease. The controller requests one when it wants to be active and the lease may be
+    /// free.
     Follower,
-    /// Has asked for the lease and waits for a majority of grants.
+    /// Has requested the lease and is waiting for a majority of grants.
     Asking { until: Tick },
-    /// Holds the lease while the driver claims the journal. The epoch is 0 until the first claim message is sent.
+    /// Holds the lease while the driver claims the journal. The epoch is 0 until the first claim
+    /// message is sent.
     Claiming { epoch: Epoch, claimed: bool },
-    /// Holds the lease and serves.
+    /// Holds the lease and is serving requests.
     Serving { epoch: Epoch, since: Tick },
-    /// The driver was told to stop and has not confirmed it. With `hand_over` the role goes to that peer, and the lease is renewed
-    /// until then so that nobody else takes it.
+    /// The driver has been told to stop but has not confirmed yet. If `hand_over` is set, the role
+    /// goes to that peer, and the lease is renewed in the meantime so that no other NameNode takes
+    /// it.
     Resigning {
         epoch: Epoch,
         hand_over: Option<usize>,
@@ -61,57 +68,58 @@ pub struct Controller {
     config: ControllerConfig,
     phase: Phase,
     lease: Lease,
-    /// Number of the present attempt to get the lease. It rises over restarts, too.
+    /// Identifies the current attempt to acquire the lease. It keeps increasing across restarts.
     term: u64,
     next_tag: u64,
     random: Random,
     observer: bool,
-    /// The driver could start a claim now.
+    /// Whether the driver could start a claim now.
     ready: bool,
-    /// Why this NameNode must not become active, if it must not.
+    /// The reason that this NameNode must not become active, if any.
     barred: Option<String>,
-    /// Manual mode: an operator made this NameNode active, so it stands again after an outage.
+    /// In manual mode, whether an operator made this NameNode active. If so, it stands for election
+    /// again after an outage.
     ordered: bool,
     /// The last epoch that this process claimed.
     last_epoch: Epoch,
     peers: Vec<Peer>,
-    /// How many health checks in a row have failed.
+    /// The number of consecutive failed health checks.
     bad_probes: u32,
     /// When the driver last reported this NameNode's health.
     probed_at: Tick,
-    /// Why the last health check failed; empty if it did not.
+    /// Why the last health check failed, or an empty string if it passed.
     reason: String,
-    /// After giving the role up it does not stand for election before this time.
+    /// After stepping down, this NameNode does not stand for election until this time.
     yielded_until: Tick,
-    /// It gave the role up by order, not for ill health.
+    /// Whether this NameNode stepped down on command rather than because it was unhealthy.
     yielded_by_order: bool,
-    /// How often in a row it gave the role up for ill health.
+    /// The number of consecutive times that this NameNode stepped down because it was unhealthy.
     yields: u32,
-    /// After a failed attempt it does not ask for the lease again before this time.
+    /// The earliest time to request the lease again after a failed attempt.
     backoff_until: Tick,
-    /// When the JournalNodes are next asked who is active.
+    /// When to next ask the JournalNodes which NameNode is active.
     ask_at: Tick,
-    /// When the lease is next renewed.
+    /// When to next renew the lease.
     renew_at: Tick,
-    /// When a follower that wants the role should ask for the lease; `NEVER` if it does not want it.
+    /// When a follower should request the lease, or `NEVER` if it does not want the role.
     ready_at: Tick,
-    /// Since when a majority of JournalNodes has answered without a break.
+    /// The time since which a majority of JournalNodes has been continuously reachable.
     reachable_since: Option<Tick>,
-    /// Since when a majority says that nobody holds the lease.
+    /// The time since which a majority has reported the lease as free.
     vacant_since: Option<Tick>,
     /// When another NameNode last renewed its lease, according to the JournalNodes.
     other_renewed: Option<Tick>,
-    /// How often the lease lapsed, and from when on that is counted.
+    /// The number of lease expirations, and the start of the window that they are counted in.
     lapses: (u32, Tick),
     pending: Option<Pending>,
     outputs: VecDeque<Output>,
 }
 
 impl Controller {
-    /// A controller in a process that starts now. `seed` randomises its back-offs.
+    /// Creates a controller for a process that is starting at `now`. `seed` randomizes the backoff.
     ///
     /// # Panics
-    /// When the configuration names no JournalNode.
+    /// Panics if the configuration has no JournalNodes.
     #[must_use]
     pub fn new(config: ControllerConfig, seed: u64, now: Tick) -> Self {
         assert!(!config.journalnodes.is_empty(), "no JournalNodes");
@@ -151,7 +159,7 @@ impl Controller {
         controller
     }
 
-    /// A JournalNode answered.
+    /// Handles a JournalNode's response.
     pub fn handle_reply(
         &mut self,
         now: Tick,
@@ -201,7 +209,7 @@ impl Controller {
         self.advance(now);
     }
 
-    /// Derives the time of another NameNode's last renewal from the time its lease has left.
+    /// Infers when another NameNode last renewed its lease from the time remaining on that lease.
     fn note_renewal(&mut self, now: Tick, view: &ActiveView) {
         if !view.holder.is_empty() && view.holder != self.config.name {
             let age_ms = u64::from(self.config.lease_ttl_ms.saturating_sub(view.left_ms));
@@ -210,18 +218,20 @@ impl Controller {
         }
     }
 
-    /// When another NameNode last renewed its lease, so about when it died. For logs; `None` when no other held the lease.
+    /// Returns when another NameNode last renewed its lease, which approximates when it died, or
+    /// `None` if no other NameNode has held the lease. Used for logging.
     #[must_use]
     pub fn other_renewed(&self) -> Option<Tick> {
         self.other_renewed
     }
 
-    /// A JournalNode refused a request. With `asked_now` it was one for the lease, in the present term.
+    /// Handles a rejection from a JournalNode. `asked_now` is true if the request was for the lease
+    /// in the current term.
     fn refused(&mut self, jn: Jn, asked_now: bool, refusal: Refusal) {
         if let Refusal::Stale { term, .. } = refusal {
             if term > self.term {
-                // The durable start count was lost, so this term is below an earlier one. Continue above it, or the JournalNodes
-                // would ignore this NameNode for ever.
+                // The durable start count was lost, so this term is lower than an earlier one. Skip
+                // past that term, or the JournalNodes would ignore this NameNode forever.
                 self.lease.links[jn].refused = true;
                 if matches!(self.phase, Phase::Follower | Phase::Asking { .. }) {
                     self.next_term_above(term);
@@ -234,7 +244,7 @@ impl Controller {
         }
     }
 
-    /// A call could not be sent, or was not answered.
+    /// Handles a call that could not be sent or got no response.
     pub fn handle_call_failed(&mut self, now: Tick, jn: Jn, id: CallTag, reason: &str) {
         self.note_lapse(now);
         if let Some(sent) = self.lease.take(jn, id) {
@@ -245,14 +255,16 @@ impl Controller {
         self.advance(now);
     }
 
-    /// Time has passed.
+    /// Handles the passage of time.
     pub fn handle_timeout(&mut self, now: Tick) {
         self.note_lapse(now);
         self.advance(now);
     }
 
-    /// The claim is about to ask JournalNodes to promise `epoch`. Call this before the first message is sent, because every renewal
-    /// must carry the epoch from then on, and again if the claim proposes a higher one. Repeated calls change nothing.
+    /// Records that the claim is about to ask the JournalNodes to promise `epoch`. Call this before
+    /// sending the first message, because every renewal must carry the epoch from then on. Call it
+    /// again if the claim proposes a higher epoch. Repeated calls with the same epoch have no
+    /// effect.
     pub fn handle_claiming(&mut self, now: Tick, epoch: Epoch) {
         self.note_lapse(now);
         if let Phase::Claiming { epoch: ours, .. } = self.phase
@@ -267,7 +279,8 @@ impl Controller {
         self.advance(now);
     }
 
-    /// A majority promised `epoch`, and the end of the log is recovered. The driver now applies the missing edits.
+    /// Records that a majority has promised `epoch` and the end of the log has been recovered. The
+    /// driver then applies the missing edits.
     pub fn handle_claimed(&mut self, now: Tick, epoch: Epoch) {
         self.note_lapse(now);
         if let Phase::Claiming { epoch: ours, .. } = self.phase
@@ -282,7 +295,8 @@ impl Controller {
         self.advance(now);
     }
 
-    /// The claim failed, or the missing edits could not be applied. The lease is released at once, so that another NameNode can try.
+    /// Handles a failure to claim the journal or apply the missing edits. The lease is released
+    /// immediately so that another NameNode can try.
     pub fn handle_claim_failed(&mut self, now: Tick, reason: &str) {
         self.note_lapse(now);
         if let Phase::Claiming { .. } = self.phase {
@@ -298,8 +312,9 @@ impl Controller {
         self.activation_failed(reason);
     }
 
-    /// All edits are applied: calls may be answered in `epoch` from now on, while [`Controller::may_serve`] is true. Returns false
-    /// when the lease lapsed meanwhile. Then this claim must not serve, and an [`Output::StepDown`] is waiting.
+    /// Records that all edits have been applied. From now on, calls can be served in `epoch` while
+    /// [`Controller::may_serve`] returns true. Returns false if the lease expired during the claim,
+    /// in which case the driver must not serve and an [`Output::StepDown`] is pending.
     pub fn handle_serving(&mut self, now: Tick, epoch: Epoch) -> bool {
         self.note_lapse(now);
         let claimed = Phase::Claiming {
@@ -312,15 +327,16 @@ impl Controller {
             self.renew_at = now;
             self.activated();
         } else if let Phase::Claiming { .. } = self.phase {
-            // The driver did not report this epoch as claimed, so it must not serve in it.
+            // The driver never reported this epoch as claimed, so it must not serve in it.
             self.give_up_claim(now, "it was about to serve in an epoch it had not claimed");
         }
         self.advance(now);
         serves
     }
 
-    /// The driver has stopped serving and writing: after [`Output::StepDown`] or [`Output::HandOver`], or by itself. Only now the
-    /// lease is released.
+    /// Records that the driver has stopped serving and writing, either on its own or in response to
+    /// [`Output::StepDown`] or [`Output::HandOver`]. The lease is not released until this is
+    /// called.
     pub fn handle_resigned(&mut self, now: Tick) {
         self.note_lapse(now);
         let hand_over = match self.phase {
@@ -336,7 +352,7 @@ impl Controller {
         self.advance(now);
     }
 
-    /// When [`Controller::handle_timeout`] must be called.
+    /// Returns when to call [`Controller::handle_timeout`] next.
     #[must_use]
     pub fn poll_timeout(&self) -> Tick {
         let phase = match self.phase {
@@ -375,12 +391,13 @@ impl Controller {
             .min(self.command_timeout())
     }
 
-    /// The next output for the driver.
+    /// Returns the next output for the driver.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// Whether this NameNode holds the lease at `now`. Always true for a holder that needs no lease.
+    /// Returns whether this NameNode holds the lease at `now`. This is always true for a NameNode
+    /// that has the role and needs no lease.
     #[must_use]
     pub fn holds_lease(&self, now: Tick) -> bool {
         match self.phase {
@@ -389,10 +406,11 @@ impl Controller {
         }
     }
 
-    /// Whether a call may be answered that is evaluated in serving epoch `epoch`.
+    /// Returns whether a call can be served in `epoch`.
     ///
-    /// Check it after the request was read, and evaluate the request without an `await` in between. Otherwise the lease can lapse
-    /// and another NameNode can write between check and evaluation, and the answer is stale. The answer itself may be sent later.
+    /// Check this after reading the request, and evaluate the request with no `await` in between.
+    /// Otherwise, the lease could expire and another NameNode could write between the check and the
+    /// evaluation, making the response stale. The response itself can be sent later.
     #[must_use]
     pub fn may_serve(&self, now: Tick, epoch: Epoch) -> bool {
         match self.phase {
@@ -404,14 +422,16 @@ impl Controller {
         }
     }
 
-    /// Whether it is a candidate: it asks for the lease, or holds it and claims the journal.
+    /// Returns whether this NameNode is a candidate, meaning that it is requesting the lease or
+    /// claiming the journal.
     #[must_use]
     pub fn is_candidate(&self) -> bool {
         matches!(self.phase, Phase::Asking { .. } | Phase::Claiming { .. })
     }
 
-    /// The epoch in which it serves; `None` if it does not. The lease may have lapsed since the last event: check
-    /// [`Controller::may_serve`] before an answer.
+    /// Returns the epoch that this NameNode is serving in, or `None` if it is not serving. The
+    /// lease may have expired since the last event, so check [`Controller::may_serve`] before
+    /// responding to a call.
     #[must_use]
     pub fn serving_epoch(&self) -> Option<Epoch> {
         match self.phase {
@@ -420,7 +440,7 @@ impl Controller {
         }
     }
 
-    /// Until when the lease may be relied on, on this machine's clock.
+    /// Returns the time on the local clock until which the lease can be relied on.
     #[must_use]
     pub fn lease_end(&self) -> Option<Tick> {
         match self.phase {
@@ -432,7 +452,7 @@ impl Controller {
         }
     }
 
-    /// The state of this NameNode. It is active only while it serves.
+    /// Returns this NameNode's HA state. It is active only while serving.
     #[must_use]
     pub fn state(&self) -> HaState {
         match self.phase {
@@ -442,13 +462,14 @@ impl Controller {
         }
     }
 
-    /// Whether a majority of JournalNodes answered within the last lease duration.
+    /// Returns whether a majority of JournalNodes has responded within the last lease duration.
     #[must_use]
     pub fn journal_reachable(&self, now: Tick) -> bool {
         self.lease.fresh(now, self.ttl()).count() >= self.lease.majority()
     }
 
-    /// The JournalNodes that have not answered for the duration of a lease: name and reason.
+    /// Returns the name of each JournalNode that has not responded within the last lease duration,
+    /// along with the reason.
     #[must_use]
     pub fn silent_journalnodes(&self, now: Tick) -> Vec<(String, String)> {
         let fresh = |at: Tick| now < at.after_ms(self.ttl());
@@ -462,7 +483,8 @@ impl Controller {
             .collect()
     }
 
-    /// The active NameNode according to the latest answers of the JournalNodes. If they disagree, the newest epoch wins.
+    /// Returns the active NameNode according to the JournalNodes' latest responses. If they
+    /// disagree, the newest epoch wins.
     #[must_use]
     pub fn active_hint(&self, now: Tick) -> Option<ActiveHint> {
         if let Phase::Serving { epoch, .. } = self.phase
@@ -477,7 +499,7 @@ impl Controller {
         self.other_active(now)
     }
 
-    /// As [`Controller::active_hint`], but only other NameNodes.
+    /// Like [`Controller::active_hint`], but considers only other NameNodes.
     fn other_active(&self, now: Tick) -> Option<ActiveHint> {
         let held = |(at, view): &(Tick, &hadal_proto::election::ActiveView)| {
             !view.holder.is_empty()
@@ -493,7 +515,7 @@ impl Controller {
         })
     }
 
-    /// One line for operators: the state of this NameNode and the reason.
+    /// Returns a one-line summary of this NameNode's state and the reason for it, for operators.
     #[must_use]
     pub fn state_line(&self, now: Tick) -> String {
         let left = |controller: &Self| {
@@ -546,8 +568,9 @@ impl Controller {
     }
 }
 
-/// Whether the request only came too early: an old active's lease, a reservation or the start-up silence has not ended yet. The
-/// lease of a NameNode that does not serve is different: it belongs to another candidate.
+/// Returns whether a request was rejected only because it came before the end of an old active's
+/// lease, a reservation, or the startup quiet period. A lease held by a NameNode that is not
+/// serving does not qualify, because it belongs to a competing candidate.
 fn is_too_early(refusal: &Refusal, view: &ActiveView) -> bool {
     let runs = match refusal {
         Refusal::Held => view.serving,

@@ -1,4 +1,4 @@
-//! What the controller tells its driver to do, and the commands it takes.
+//! The controller's outputs to its driver, and the commands that it accepts.
 
 use alloc::string::String;
 use core::fmt;
@@ -6,90 +6,96 @@ use hadal_proto::{election, ha};
 use hadal_types::{Epoch, HaState};
 use thiserror::Error;
 
-/// A JournalNode: its index in [`super::ControllerConfig::journalnodes`].
+/// A JournalNode's index in [`super::ControllerConfig::journalnodes`].
 pub type Jn = usize;
 
-/// Pairs a call with its outcome. A controller never uses one twice.
+/// Matches a call to its outcome. A controller never reuses a tag.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct CallTag(pub u64);
 
-/// Identifies an operator's command. The driver chooses it.
+/// Identifies an operator command. The driver assigns these IDs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct CommandId(pub u64);
 
-/// An instruction to the driver. Instructions must be carried out in order.
+/// An instruction to the driver. Instructions must be executed in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Output {
-    /// Call a JournalNode, then report [`super::Controller::handle_reply`] or [`super::Controller::handle_call_failed`] with the
-    /// same id. Calls may overtake each other. Give up after the duration of a lease.
+    /// Call a JournalNode, then pass the outcome to [`super::Controller::handle_reply`] or
+    /// [`super::Controller::handle_call_failed`] with the same ID. Calls can be reordered. Time out
+    /// after one lease duration.
     Call {
-        /// The JournalNode.
+        /// The JournalNode to call.
         jn: Jn,
-        /// Pairs the call with its outcome.
+        /// Matches the call to its outcome.
         id: CallTag,
-        /// The call.
+        /// The request to send.
         request: election::Request,
     },
-    /// Call another NameNode, then report [`super::Controller::handle_peer_reply`] or [`super::Controller::handle_peer_failed`].
+    /// Call another NameNode, then pass the outcome to [`super::Controller::handle_peer_reply`] or
+    /// [`super::Controller::handle_peer_failed`].
     CallPeer {
-        /// Its node id.
+        /// The peer's node ID.
         peer: String,
-        /// Pairs the call with its outcome.
+        /// Matches the call to its outcome.
         id: CallTag,
-        /// The call.
+        /// The request to send.
         request: ha::Request,
     },
-    /// A majority granted the lease. Claim the journal, apply the missing edits, and serve. Report
-    /// [`super::Controller::handle_claiming`] *before* the first JournalNode is asked for a promise, then `handle_claimed`, then
-    /// `handle_serving`; or `handle_claim_failed`.
+    /// A majority granted the lease. Claim the journal, apply the missing edits, and start serving.
+    /// Call [`super::Controller::handle_claiming`] *before* asking the first JournalNode for a
+    /// promise, followed by `handle_claimed` and `handle_serving`. On failure, call
+    /// `handle_claim_failed`.
     StartClaim,
-    /// Stop serving, or claiming, at once: no call may be answered from now on. Then report
+    /// Stop serving or claiming immediately, and do not respond to any more calls. Then call
     /// [`super::Controller::handle_resigned`].
     StepDown {
-        /// The reason.
+        /// Why this NameNode must step down.
         reason: StepDownReason,
     },
-    /// Accept no more calls, wait until all accepted edits are committed, finalise the segment and leave the role. Then report
-    /// [`super::Controller::handle_resigned`]. The lease is renewed meanwhile, but [`super::Controller::may_serve`] is false.
+    /// Stop accepting calls, wait for all accepted edits to commit, finalize the segment, and leave
+    /// the active role. Then call [`super::Controller::handle_resigned`]. The lease is renewed in
+    /// the meantime, but [`super::Controller::may_serve`] returns false.
     HandOver {
-        /// Node id of the successor.
+        /// The successor's node ID.
         to: String,
-        /// The reason, for the log.
+        /// The reason for the handover, for logging.
         reason: String,
     },
-    /// A standby becomes an observer, or an observer a standby.
+    /// Switch from standby to observer, or from observer to standby.
     Follow {
         /// The new state.
         state: HaState,
     },
-    /// An operator's command has ended.
+    /// An operator command has finished.
     CommandDone {
-        /// The command.
+        /// The ID that the command was started with.
         command: CommandId,
-        /// How it ended.
+        /// The command's result.
         outcome: Result<(), CommandError>,
     },
 }
 
-/// Why a NameNode must leave the active role at once.
+/// Why a NameNode must leave the active role immediately.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum StepDownReason {
-    /// No majority of JournalNodes acknowledged a renewal in time: another NameNode may be active.
+    /// The lease was not renewed by a majority of JournalNodes in time, so another NameNode may be
+    /// active.
     LeaseLapsed {
-        /// How often that has happened within ten minutes.
+        /// How many times this has happened within ten minutes.
         times: u32,
-        /// The lease's duration in milliseconds.
+        /// The lease duration in milliseconds.
         ttl_ms: u32,
     },
-    /// An operator ordered it to become standby, or its ordered activation took too long.
+    /// An operator told this NameNode to become standby, or a requested activation timed out.
     Ordered,
-    /// JournalNodes renew the lease but do not acknowledge edits, see [`super::Controller::handle_journal_stalled`].
+    /// The JournalNodes are renewing the lease but not acknowledging edits. See
+    /// [`super::Controller::handle_journal_stalled`].
     JournalStalled,
     /// The driver has stopped reporting its health.
     Hung,
 }
 
-/// From so many lapses on the message says what to change.
+/// After this many lease expirations, the message suggests a remedy.
 const OFTEN: u32 = 3;
 
 impl fmt::Display for StepDownReason {
@@ -111,28 +117,30 @@ impl fmt::Display for StepDownReason {
     }
 }
 
-/// An operator's command.
+/// An operator command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Command {
-    /// Become active. It runs no fencing, and waits for the lease like any candidate.
+    /// Become active. This does not fence any other NameNode, and it waits for the lease like any
+    /// other candidate.
     TransitionToActive {
-        /// Do it also in automatic mode and when unhealthy, but not while [`super::Controller::handle_barred`] forbids it.
+        /// Proceed even in automatic mode or when unhealthy, unless
+        /// [`super::Controller::handle_barred`] forbids it.
         force: bool,
     },
-    /// Become standby. An active NameNode gives the role up.
+    /// Become a standby. An active NameNode steps down.
     TransitionToStandby,
-    /// Become observer. Only a standby can.
+    /// Become an observer. Only a standby can make this transition.
     TransitionToObserver,
     /// Hand the active role over to a peer.
     FailoverTo {
-        /// Its node id.
+        /// The peer's node ID.
         peer: String,
-        /// Do it also when the peer says that it is not ready (`--forceactive`).
+        /// Proceed even if the peer reports that it is not ready (`--forceactive`).
         force_active: bool,
     },
 }
 
-/// Why an operator's command failed.
+/// Why an operator command failed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum CommandError {
     /// Another role change is in progress.
@@ -143,15 +151,15 @@ pub enum CommandError {
         "automatic failover is on (ha.automatic): use `haadmin -failover', or --forceactive if you mean it"
     )]
     Automatic,
-    /// A hand-over between the NameNodes needs JournalNodes.
+    /// A direct handover between NameNodes requires JournalNodes.
     #[error(
         "the journal is a shared directory: use `haadmin -failover`, which makes the one standby, or fences it, and then the other active"
     )]
     SharedDirectory,
-    /// There is no transition between active and observer.
+    /// There is no direct transition between active and observer.
     #[error("a NameNode in state {from} cannot become {to}: make it standby first")]
     Transition {
-        /// The present state.
+        /// The current state.
         from: HaState,
         /// The requested state.
         to: HaState,
@@ -159,66 +167,67 @@ pub enum CommandError {
     /// The NameNode that should become active is not ready. Nothing was changed.
     #[error("{peer} is not ready to become active: {reason}")]
     NotReady {
-        /// Who.
+        /// The NameNode that was supposed to become active.
         peer: String,
-        /// Why.
+        /// Why it is not ready.
         reason: String,
     },
-    /// A hand-over was ordered from a NameNode that is not active.
+    /// A handover was requested from a NameNode that is not active.
     #[error("{name} is not active{}", .active.as_deref().map(|a| alloc::format!(", {a} is")).unwrap_or_default())]
     NotActive {
-        /// This NameNode.
+        /// This NameNode's node ID.
         name: String,
-        /// The active one, if known.
+        /// The active NameNode, if known.
         active: Option<String>,
     },
-    /// Another NameNode is active. Its lease is never taken over.
+    /// Another NameNode is active, and a lease is never taken away from its holder.
     #[error("{active} is active: use `haadmin -failover {active} {name}', or stop it")]
     HeldByOther {
-        /// Who.
+        /// The NameNode that holds the lease.
         active: String,
-        /// This NameNode.
+        /// This NameNode's node ID.
         name: String,
     },
-    /// No such peer.
+    /// The named peer does not exist.
     #[error("{peer} is not another NameNode of this cluster (cluster.namenodes)")]
     UnknownPeer {
-        /// As given.
+        /// The name given in the command.
         peer: String,
     },
-    /// It got the lease but could not claim the journal or apply its edits.
+    /// This NameNode acquired the lease but could not claim the journal or apply its edits.
     #[error("{name} could not become active: {reason}")]
     ClaimFailed {
-        /// This NameNode.
+        /// This NameNode's node ID.
         name: String,
-        /// What the claim said.
+        /// Why the claim failed.
         reason: String,
     },
-    /// The peer did not take the role over. This NameNode stands for election again.
+    /// The peer did not take over the role. This NameNode stands for election again.
     #[error("{peer} did not become active: {reason}; the role stays or comes back here")]
     PeerFailed {
-        /// Who.
+        /// The peer that was supposed to take over.
         peer: String,
-        /// What happened.
+        /// Why the handover failed.
         reason: String,
     },
-    /// The command took too long.
+    /// The command timed out.
     #[error("not done within {after_ms} ms: {reason}")]
     TimedOut {
-        /// The time limit.
+        /// The timeout, in milliseconds.
         after_ms: u64,
-        /// The state of this NameNode.
+        /// This NameNode's state when the command timed out.
         reason: String,
     },
 }
 
-/// The active NameNode according to the JournalNodes. It may be outdated: use it to redirect clients, not to decide anything.
+/// The active NameNode according to the JournalNodes. This may be out of date, so use it only to
+/// redirect clients and never to make decisions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ActiveHint {
-    /// Node id.
+    /// The active NameNode's node ID.
     pub name: String,
-    /// The epoch it claims or serves in.
+    /// The epoch that it is claiming or serving in.
     pub epoch: Epoch,
-    /// Whether it serves. Otherwise it is still claiming the journal.
+    /// Whether it is serving. If false, it is still claiming the journal.
     pub serving: bool,
 }

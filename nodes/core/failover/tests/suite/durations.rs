@@ -1,28 +1,29 @@
-//! How long nobody serves after the active NameNode died, in virtual time. It must be the rest of its lease and little more.
+//! Measures, in virtual time, how long the cluster has no active after the active NameNode dies.
+//! The outage must be only slightly longer than the rest of its lease.
 
 use crate::world::{MS, TTL, World, names};
 use hadal_failover::Command;
 
-/// Time allowed beyond the lease: for messages in flight, slow clocks and the claim.
+/// Extra time allowed beyond the lease for in-flight messages, slow clocks and the claim.
 const BEYOND_LEASE_MS: u64 = 150;
 const SEEDS: u64 = 300;
 
-/// What happened before the active dies.
+/// What happens before the active dies.
 #[derive(Clone, Copy, Debug)]
 enum Before {
-    /// Nothing but its election.
+    /// The active was elected and nothing else has happened.
     Elected,
     /// The other NameNode was active, died, and came back.
     TookOver,
-    /// The other NameNode was active and handed over by order a moment ago.
+    /// The other NameNode was active and has just handed over on command.
     HandedOver,
-    /// Two hand-overs, so that both have given the role away.
+    /// There were two handovers, so both NameNodes have given up the role once.
     ThereAndBack,
-    /// The other NameNode was active and was ordered to standby.
+    /// The other NameNode was active and was told to become a standby.
     Ceded,
 }
 
-/// Milliseconds from the active's death until the other one serves.
+/// Returns the time in milliseconds from the active's death until the other NameNode is serving.
 fn nobody_serves(seed: u64, before: Before) -> u64 {
     let mut world = World::new(seed, true);
     let alone = |world: &World| world.serving().len() == 1;
@@ -49,7 +50,7 @@ fn nobody_serves(seed: u64, before: Before) -> u64 {
             assert!(world.run_until(15_000, moved));
         }
     }
-    // The time between the last renewal and the crash differs from seed to seed.
+    // Vary the time between the last renewal and the crash by seed.
     let then = 1_000 + world.rng.below(1_000);
     world.run_for(then);
     let active = world.serving()[0];
@@ -95,26 +96,26 @@ fn within_the_lease(before: Before) {
     assert!(at(100) <= u64::from(TTL) + BEYOND_LEASE_MS, "{told}");
 }
 
-/// In an undisturbed cluster.
+/// Covers the first failover in an otherwise undisturbed cluster.
 #[test]
 fn a_dead_active_is_replaced_when_its_lease_ends() {
     within_the_lease(Before::Elected);
 }
 
-/// After an earlier failover.
+/// Covers a failover that follows an earlier one.
 #[test]
 fn the_next_failover_takes_no_longer() {
     within_the_lease(Before::TookOver);
 }
 
-/// A NameNode that handed the role over a moment ago takes it back as fast as any standby.
+/// A NameNode that has just handed over the role takes it back as quickly as any other standby.
 #[test]
 fn a_failover_soon_after_a_hand_over_takes_no_longer() {
     within_the_lease(Before::HandedOver);
     within_the_lease(Before::ThereAndBack);
 }
 
-/// The same for one that was ordered to standby.
+/// A NameNode that was just told to become a standby also takes over without extra delay.
 #[test]
 fn a_failover_soon_after_an_order_to_standby_takes_no_longer() {
     within_the_lease(Before::Ceded);

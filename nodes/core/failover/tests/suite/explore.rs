@@ -1,10 +1,10 @@
-//! Random runs with message loss, delays, crashes and partitions. They must find no violation, and must find one when a safety
-//! rule is switched off ([`planted`]).
+//! Randomized runs with message loss, delays, crashes and partitions. The runs must find no
+//! violation normally, and must find one when a safety rule is disabled ([`planted`]).
 
 use crate::world::{MS, Weather, World};
 use hadal_failover::Command;
 
-/// Runs through `storms` periods of random network quality with crashes, restarts, pauses and hand-overs.
+/// Runs `storms` periods of random network quality, with crashes, restarts, pauses and handovers.
 fn storm(world: &mut World, storms: u64) {
     for _ in 0..storms {
         world.weather = match world.rng.below(4) {
@@ -36,7 +36,8 @@ fn storm(world: &mut World, storms: u64) {
                 }
             }
             5 => {
-                // One NameNode loses a random set of JournalNodes, the other reaches all.
+                // One NameNode loses contact with a random set of JournalNodes, while the other can
+                // reach all of them.
                 for jn in 0..3 {
                     let reachable = world.rng.percent(50);
                     world.set_reachable(nn, jn, reachable);
@@ -80,8 +81,8 @@ fn heal(world: &mut World) {
     }
 }
 
-/// Two NameNodes never serve at the same time, and none ever serves without all committed edits. Once the network is good again,
-/// somebody serves within 8 s, and the role stays there.
+/// Two NameNodes never serve at the same time, and neither serves without all committed edits. Once
+/// the network recovers, a NameNode is serving within 8 s and then keeps the role.
 #[test]
 fn at_most_one_serves_and_somebody_does() {
     let (mut elections, mut lapses, mut hand_overs) = (0, 0, 0);
@@ -98,7 +99,7 @@ fn at_most_one_serves_and_somebody_does() {
             world.controller(0).state_line(world.local(0)),
             world.controller(1).state_line(world.local(1))
         );
-        // A hand-over may be under way; after it the role stays.
+        // A handover may still be in progress. Once it finishes, the role must not move again.
         world.run_for(25_000);
         let active = world.serving();
         let before = world.elections;
@@ -119,7 +120,7 @@ fn at_most_one_serves_and_somebody_does() {
         hand_overs += world.hand_overs;
         assert!(world.now > 30_000 * MS);
     }
-    // The runs must have exercised what they check.
+    // Make sure that the runs actually exercised the behavior under test.
     assert!(elections > 4_000, "{elections} elections");
     assert!(lapses > 2_000, "{lapses} lapses");
     assert!(hand_overs > 200, "{hand_overs} hand-overs");
@@ -131,7 +132,7 @@ mod planted {
     use crate::world::World;
     use hadal_types::{Planted, plant};
 
-    /// The first of `seeds` seeds that shows a violation without these rules.
+    /// Returns the first of `seeds` seeds that produces a violation with these faults planted.
     fn find(faults: &[Planted], seeds: u64) -> Option<(u64, String)> {
         let _planted = plant(faults);
         (0..seeds).find_map(|seed| {
@@ -158,8 +159,8 @@ mod planted {
         }
     }
 
-    /// Each of the two rules covers for the other. If this test fails, that is no longer so, and the pair above can be tested one by
-    /// one.
+    /// Each of these two rules masks the absence of the other. If this test fails, that is no
+    /// longer true, and the two faults can be tested separately above.
     #[test]
     fn resumption_and_old_renewals_mask_each_other() {
         for fault in [Planted::ResumeAfterLapse, Planted::AcceptOldRenewals] {

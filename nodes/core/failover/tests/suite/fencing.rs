@@ -1,4 +1,4 @@
-//! The steps of `haadmin -failover`.
+//! Tests for the steps of `haadmin -failover`.
 
 use hadal_failover::fence::{
     FailedOver, Failover, FailoverError, FailoverPlan, FenceOutcome, Step, fence_environment,
@@ -15,7 +15,7 @@ fn plan() -> FailoverPlan {
     }
 }
 
-/// The outcome of each step; `false` is a failure.
+/// The scripted outcome of each step, where `false` means failure.
 struct Answers {
     ready: bool,
     demotes: bool,
@@ -36,7 +36,7 @@ const GOOD: Answers = Answers {
     fences_target: true,
 };
 
-/// Runs a failover to its end. Returns the steps taken and the result.
+/// Runs a failover to completion. Returns the steps taken and the result.
 fn run(plan: FailoverPlan, answers: &Answers) -> (String, Result<FailedOver, FailoverError>) {
     let mut failover = Failover::new(plan);
     let mut steps = Vec::new();
@@ -137,7 +137,7 @@ fn missing_fencers_are_refused_before_anything_is_done() {
             (String::new(), Err(FailoverError::NoFencer))
         );
     }
-    // With a quorum journal none is needed.
+    // With a quorum journal, no fencing command is needed.
     let bare = FailoverPlan {
         fence_configured: false,
         ..plan()
@@ -175,7 +175,7 @@ fn an_unreachable_active_is_fenced_once_where_that_is_required() {
     let (steps, outcome) = run(required, &answers);
     assert_eq!(steps, "check demote fence promote");
     assert!(outcome.is_ok_and(|over| over.fenced && !over.left_to_lease));
-    // Otherwise the lease and the epoch stop the old active.
+    // If fencing is not required, the lease and the epoch stop the old active.
     let (steps, outcome) = run(plan(), &answers);
     assert_eq!(steps, "check demote promote");
     assert!(outcome.is_ok_and(|over| !over.fenced && over.left_to_lease));
@@ -221,7 +221,7 @@ fn the_old_active_is_restored_when_the_target_fails() {
         message.ends_with("nn1 is not active either: no majority"),
         "{message}"
     );
-    // One that was fenced is not asked to come back.
+    // An old active that was fenced is not restored.
     let forced = FailoverPlan {
         force_fence: true,
         ..plan()
@@ -229,7 +229,8 @@ fn the_old_active_is_restored_when_the_target_fails() {
     assert_eq!(run(forced, &answers).0, "check demote fence promote");
 }
 
-/// Without a lease, a target that failed must be standby or fenced before the old active serves again.
+/// Without a lease, a failed target must be back in standby or fenced before the old active serves
+/// again.
 #[test]
 fn a_failed_target_is_stopped_before_the_old_active_is_restored() {
     let required = || FailoverPlan {
@@ -272,7 +273,7 @@ fn the_same_node_twice_is_refused() {
     ));
 }
 
-/// An active NameNode that answers but does not hand over is not fenced. It is still active.
+/// An active NameNode that responds but does not hand over is not fenced and remains active.
 #[test]
 fn an_active_that_answers_is_not_fenced() {
     let mut failover = Failover::new(FailoverPlan {

@@ -1,4 +1,5 @@
-//! Tests of the controller and the grantor: single rules, known counterexamples, and random runs with faults.
+//! Tests for the controller and the grantor, covering individual rules, known counterexamples and
+//! randomized runs with faults.
 #![allow(
     unreachable_pub,
     reason = "modules of one test binary, seen by each other only"

@@ -1,4 +1,5 @@
-//! Counterexamples that a model checker found against earlier versions of the rules, played step by step.
+//! Step-by-step replays of counterexamples that a model checker found in earlier versions of the
+//! rules.
 
 use crate::table::Table;
 use crate::world::{TTL, controller_config, grantor_config, principal};
@@ -6,13 +7,14 @@ use hadal_failover::{Controller, Grantor, Output, Voter};
 use hadal_proto::election::Refusal;
 use hadal_types::{Epoch, Tick};
 
-/// Two controllers and three grantors on one clock. Messages are delivered at once or not at all.
+/// Two controllers and three grantors that share a clock. Messages are delivered immediately or not
+/// at all.
 struct Hand {
     now: u64,
     nns: Vec<Controller>,
     jns: Vec<Grantor>,
     promised: [u64; 3],
-    /// Whether the NameNode reaches the JournalNodes.
+    /// Whether each NameNode can reach the JournalNodes.
     reach: [bool; 2],
     claims: [u32; 2],
     steps_down: [u32; 2],
@@ -71,7 +73,7 @@ impl Hand {
         }
     }
 
-    /// Runs until this NameNode has the lease and is told to claim.
+    /// Runs until the given NameNode holds the lease and is told to claim the journal.
     fn elected(&mut self, nn: usize) {
         let before = self.claims[nn];
         while self.claims[nn] == before {
@@ -102,8 +104,8 @@ impl Hand {
     }
 }
 
-/// The lease of nn1 lapses after a majority promised it epoch 1. nn2 is elected, claims epoch 2, writes and dies. Returns whether
-/// nn1 then serves by its old promises.
+/// nn1's lease expires after a majority has promised it epoch 1. Then nn2 is elected, claims epoch
+/// 2, writes and dies. Returns whether nn1 goes on to serve based on its old promises.
 fn old_promises_serve() -> (bool, Hand) {
     let mut hand = Hand::new();
     hand.elected(0);
@@ -125,7 +127,7 @@ fn a_lapsed_claim_serves_nothing() {
     let (serves, mut hand) = old_promises_serve();
     assert!(!serves);
     assert_eq!(hand.steps_down[0], 1);
-    // It starts again from the beginning, in a new epoch.
+    // nn1 starts over in a new epoch.
     let now = hand.tick();
     hand.nns[0].handle_resigned(now);
     hand.elected(0);
@@ -134,7 +136,8 @@ fn a_lapsed_claim_serves_nothing() {
     assert_eq!(hand.steps_down[0], 1);
 }
 
-/// Neither a promise of a higher epoch nor a restart makes a JournalNode grant the lease while another NameNode may hold it.
+/// Neither promising a higher epoch nor restarting causes a JournalNode to grant the lease while
+/// another NameNode may still hold it.
 #[test]
 fn a_promise_takes_no_lease_over() {
     let mut table = Table::new();
@@ -142,16 +145,16 @@ fn a_promise_takes_no_lease_over() {
     assert_eq!(table.lease(0, 1, 1), Ok(()));
     table.promised = 9;
     assert_eq!(table.lease(1, 1, 9), Err(Refusal::Held));
-    // A restarted JournalNode has promised the epoch but knows no lease.
+    // A restarted JournalNode remembers its promise but not the lease.
     let mut table = Table::started();
     table.promised = 9;
     assert_eq!(table.lease(1, 1, 9), Err(Refusal::Silence));
-    // Its answer says when to ask again.
+    // Its response says when to retry.
     let view = table.grantor.view(Tick(0), &principal(1), Epoch(9));
     assert_eq!((view.left_ms, view.free_in_ms), (0, TTL));
 }
 
-/// The check is for one serving epoch: a call evaluated in an earlier one is not answered.
+/// The check applies to a specific epoch, so a call evaluated in an earlier epoch is not served.
 #[test]
 fn an_earlier_epoch_answers_nothing() {
     let mut hand = Hand::new();
@@ -171,12 +174,13 @@ fn an_earlier_epoch_answers_nothing() {
     assert!(!hand.nns[0].may_serve(now, Epoch(2)), "not past recovery");
     assert!(hand.serve(0, 2));
     assert!(!hand.nns[0].may_serve(now, Epoch(1)));
-    // Nor does it serve in epochs that it did not claim.
+    // The NameNode does not serve in epochs that it never claimed, either.
     assert!(!hand.nns[0].may_serve(now, Epoch(0)));
     assert!(!hand.nns[0].may_serve(now, Epoch(3)));
 }
 
-/// A candidate, which has no epoch yet, gets the lease although another NameNode claimed a higher epoch and died.
+/// A candidate has no epoch yet, so it gets the lease even if another NameNode claimed a higher
+/// epoch and died.
 #[test]
 fn a_candidate_is_granted_whatever_was_promised() {
     let mut hand = Hand::new();
@@ -189,7 +193,8 @@ fn a_candidate_is_granted_whatever_was_promised() {
     assert!(hand.serve(1, 8));
 }
 
-/// The writer may ask a JournalNode that was down for its promise after the claim is complete. That does not affect the claim.
+/// After the claim is complete, the writer may still request a promise from a JournalNode that was
+/// down. That does not affect the claim.
 #[test]
 fn late_promises_do_not_undo_a_claim() {
     let mut hand = Hand::new();
@@ -201,7 +206,8 @@ fn late_promises_do_not_undo_a_claim() {
     assert!(hand.nns[0].may_serve(hand.tick(), Epoch(1)));
 }
 
-/// The lease lasts 90 % of its duration, counted from when the second newest granted request was sent.
+/// The lease is valid for 90% of its duration, measured from when the second most recent granted
+/// request was sent.
 #[test]
 fn the_lease_counts_from_the_second_newest_acknowledged_send() {
     let mut hand = Hand::new();
@@ -215,7 +221,7 @@ fn the_lease_counts_from_the_second_newest_acknowledged_send() {
     let before = Tick(end.0 - 1);
     assert!(hand.nns[0].may_serve(before, Epoch(1)));
     assert!(!hand.nns[0].may_serve(end, Epoch(1)));
-    // Once the lease has lapsed it stays so.
+    // Once the lease has expired, it stays expired.
     let mut late = hand.nns[0].clone();
     late.handle_timeout(end);
     assert!(!late.may_serve(before, Epoch(1)));
@@ -226,7 +232,8 @@ mod planted {
     use super::old_promises_serve;
     use hadal_types::{Planted, plant};
 
-    /// Two rules keep old promises from serving. Each of them is enough.
+    /// Two rules prevent a NameNode from serving based on old promises, and either one is
+    /// sufficient.
     #[test]
     fn old_promises_serve_without_both_rules() {
         let serves = |faults: &[Planted]| {

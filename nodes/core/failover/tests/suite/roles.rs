@@ -1,4 +1,4 @@
-//! How the active role moves, with two controllers and three grantors.
+//! Tests for how the active role moves, using two controllers and three grantors.
 
 use crate::world::{MS, TTL, World};
 use hadal_failover::{Command, CommandId, Controller, ControllerConfig, Output};
@@ -12,7 +12,7 @@ fn manual(seed: u64) -> World {
     World::new(seed, false)
 }
 
-/// Runs until this NameNode is the only one that serves.
+/// Runs until the given NameNode is the only one serving.
 fn serves(world: &mut World, nn: usize) {
     let served = world.run_until(15_000, |world| world.serving() == [nn]);
     assert_eq!(world.violation, None);
@@ -24,7 +24,7 @@ fn serves(world: &mut World, nn: usize) {
     assert!(served, "{lines:?}");
 }
 
-/// The NameNode that is elected first.
+/// Runs until a NameNode is elected and returns its index.
 fn first(world: &mut World) -> usize {
     assert!(world.run_until(8_000, |world| !world.serving().is_empty()));
     world.run_for(1_000);
@@ -52,12 +52,13 @@ fn failover(world: &mut World, from: usize, to: usize) -> Result<(), String> {
 
 const ACTIVE: Command = Command::TransitionToActive { force: false };
 
-/// Cuts a NameNode off from every JournalNode, or connects it again.
+/// Disconnects a NameNode from every JournalNode, or reconnects it.
 fn cut(world: &mut World, nn: usize, cut: bool) {
     (0..3).for_each(|jn| world.set_reachable(nn, jn, !cut));
 }
 
-/// An active NameNode that reaches no JournalNode stops before its lease ends, so before another one can serve.
+/// An active NameNode that cannot reach any JournalNode stops serving before its lease expires, and
+/// therefore before another NameNode can start.
 #[test]
 fn a_partitioned_active_stops_within_the_lease() {
     for seed in 0..30 {
@@ -70,7 +71,7 @@ fn a_partitioned_active_stops_within_the_lease() {
         serves(&mut world, 1 - old);
         let hint = world.controller(1 - old).active_hint(world.local(1 - old));
         assert_eq!(hint.expect("itself").name, crate::world::names()[1 - old]);
-        // The old one learns who is active when it is back.
+        // Once it reconnects, the old active learns which NameNode is now active.
         cut(&mut world, old, false);
         world.run_for(1_000);
         let hint = world
@@ -85,7 +86,8 @@ fn a_partitioned_active_stops_within_the_lease() {
     }
 }
 
-/// Another thread than the serving one renews the lease. If the serving thread hangs, the role must move all the same.
+/// The lease is renewed by a different thread than the one that serves requests. The role must
+/// still move if the serving thread hangs.
 #[test]
 fn an_active_that_hangs_loses_the_role() {
     for seed in 0..20 {
@@ -102,7 +104,8 @@ fn an_active_that_hangs_loses_the_role() {
     }
 }
 
-/// The lease is lost twice in each direction, then the driver reports that it lost the role. Each time there is one election.
+/// Each NameNode loses the lease twice, and then the driver reports that it lost the role. Each
+/// loss causes one election.
 #[test]
 fn a_lost_lease_is_a_failover() {
     let mut world = world(3);
@@ -123,8 +126,8 @@ fn a_lost_lease_is_a_failover() {
     assert_eq!(world.violation, None);
 }
 
-/// A majority of JournalNodes, or all, is out of reach for a long time and may restart. Afterwards the same NameNode is active,
-/// after one election.
+/// A majority of the JournalNodes, or all of them, are unreachable for a long time and may restart.
+/// Afterward, a single election makes the same NameNode active again.
 #[test]
 fn an_outage_of_the_journalnodes_changes_no_role() {
     for seed in 0..40 {
@@ -136,7 +139,8 @@ fn an_outage_of_the_journalnodes_changes_no_role() {
                 for jn in 0..gone {
                     (0..2).for_each(|nn| world.set_reachable(nn, jn, false));
                 }
-                // Health checks include the journal, so they fail now and for up to a second after the outage.
+                // Health checks cover the journal, so they fail during the outage and for up to a
+                // second afterward.
                 world.healthy = [false; 2];
                 world.run_for(7_000);
                 world.healthy = [true; 2];
@@ -168,7 +172,8 @@ fn an_outage_of_the_journalnodes_changes_no_role() {
     }
 }
 
-/// The active becomes unhealthy, and the other takes over. When that one dies, the first takes over again once it is healthy.
+/// The active becomes unhealthy and the standby takes over. When the new active dies, the original
+/// takes over again once it is healthy.
 #[test]
 fn ill_health_moves_the_role_and_back() {
     let mut world = world(5);
@@ -189,7 +194,8 @@ fn ill_health_moves_the_role_and_back() {
     serves(&mut world, ill);
 }
 
-/// The role moves only after three failed health checks in a row, and only to a peer that is ready.
+/// The role moves only after three consecutive failed health checks, and only to a peer that is
+/// ready.
 #[test]
 fn only_lasting_ill_health_moves_the_role() {
     let mut world = world(6);
@@ -210,13 +216,14 @@ fn only_lasting_ill_health_moves_the_role() {
     serves(&mut world, 1 - active);
 }
 
-/// The more often a NameNode was ill, the longer it stands back for others. Here there is no other. So it takes the role when the
-/// lease was free for two lease times, and at once when it does not stand back any more.
+/// The more often a NameNode has been unhealthy, the longer it defers to its peers. In this test,
+/// the only peer is down. While the NameNode is deferring, it takes the role only after the lease
+/// has been free for two lease durations. Otherwise, it takes over immediately.
 #[test]
 fn a_namenode_that_is_ill_again_and_again_stands_back_for_longer() {
     let mut world = world(24);
     let ill = first(&mut world);
-    // It stands back for 10, 20, 40 and 60 s.
+    // The successive rejoin delays are 10, 20, 40 and 60 s.
     for (rest_ms, stands_back) in [
         (11_000, false),
         (11_000, true),
@@ -241,7 +248,8 @@ fn a_namenode_that_is_ill_again_and_again_stands_back_for_longer() {
     }
 }
 
-/// A NameNode that gave the role up does not wait its full time before it stands again if nobody serves.
+/// A NameNode that has stepped down does not wait out its full rejoin delay if no other NameNode is
+/// serving.
 #[test]
 fn a_namenode_that_gave_the_role_up_returns_when_nobody_serves() {
     let mut world = world(7);
@@ -251,14 +259,15 @@ fn a_namenode_that_gave_the_role_up_returns_when_nobody_serves() {
         Ok(())
     );
     serves(&mut world, 1 - active);
-    // The other one dies: the wait of 10 s is cut short.
+    // The new active dies, which cuts the 10 s delay short.
     world.crash(1 - active);
     let before = world.now;
     serves(&mut world, active);
     assert!(world.now - before < 6_000 * MS);
 }
 
-/// The active loses its lease while the standby is unhealthy. The standby does not take over, and the active gets the role back.
+/// The active loses its lease while the standby is unhealthy. The standby does not take over, and
+/// the old active regains the role.
 #[test]
 fn an_ill_standby_does_not_take_over() {
     let mut world = world(8);
@@ -272,7 +281,7 @@ fn an_ill_standby_does_not_take_over() {
     serves(&mut world, active);
 }
 
-/// A standby that cannot claim the journal releases the lease, and the old active gets it.
+/// A standby that cannot claim the journal releases the lease, so the old active can reacquire it.
 #[test]
 fn a_failed_promotion_releases_the_lease() {
     let mut world = world(9);
@@ -285,7 +294,8 @@ fn a_failed_promotion_releases_the_lease() {
     serves(&mut world, active);
 }
 
-/// An active ordered to standby confirms it within a second. The other takes over, and this one becomes its standby.
+/// An active that is told to become a standby confirms within a second. Its peer takes over, and it
+/// remains the standby.
 #[test]
 fn an_active_ordered_to_standby_leaves_the_role_to_the_other() {
     let mut world = world(10);
@@ -303,7 +313,7 @@ fn an_active_ordered_to_standby_leaves_the_role_to_the_other() {
     serves(&mut world, active);
 }
 
-/// Ordered failovers there and back, in automatic and in manual mode. No lease lapses.
+/// Manual failover and failback work in both automatic and manual mode, without any lease expiring.
 #[test]
 fn an_ordered_failover_works_there_and_back() {
     for automatic in [true, false] {
@@ -326,7 +336,8 @@ fn an_ordered_failover_works_there_and_back() {
     }
 }
 
-/// A target that is not ready changes nothing. If the target's claim fails, somebody serves again.
+/// Failing over to a target that is not ready changes nothing. If the target's claim fails, one of
+/// the NameNodes starts serving again.
 #[test]
 fn a_hand_over_that_fails_leaves_somebody_serving() {
     let mut world = world(12);
@@ -356,7 +367,8 @@ fn a_hand_over_that_fails_leaves_somebody_serving() {
     assert!(error.contains("did not become active"), "{error}");
     world.claims_fail[1 - active] = false;
     assert!(world.run_until(15_000, |world| !world.serving().is_empty()));
-    // In manual mode it is the old active, because no other may stand for election.
+    // In manual mode, that must be the old active, because no other NameNode can stand for
+    // election.
     let mut world = manual(12);
     assert_eq!(order(&mut world, 0, ACTIVE), Ok(()));
     world.claims_fail[1] = true;
@@ -364,7 +376,7 @@ fn a_hand_over_that_fails_leaves_somebody_serving() {
     serves(&mut world, 0);
 }
 
-/// The successor dies during the hand-over: the old active takes the role back.
+/// If the successor dies during a handover, the old active takes the role back.
 #[test]
 fn the_old_active_returns_when_its_successor_dies() {
     for seed in 0..20 {
@@ -385,7 +397,8 @@ fn the_old_active_returns_when_its_successor_dies() {
     }
 }
 
-/// The last edits of a hand-over are never committed. The command fails with the reason, and somebody serves again.
+/// If a handover's final edits are never committed, the command fails with that reason and one of
+/// the NameNodes starts serving again.
 #[test]
 fn a_hand_over_that_does_not_end_is_given_up() {
     for automatic in [true, false] {
@@ -406,7 +419,7 @@ fn a_hand_over_that_does_not_end_is_given_up() {
     }
 }
 
-/// An activation that was reported as failed does not take the role afterwards.
+/// A NameNode does not become active after its activation has been reported as failed.
 #[test]
 fn an_activation_that_timed_out_is_not_carried_on() {
     let mut world = manual(22);
@@ -426,7 +439,8 @@ fn an_activation_that_timed_out_is_not_carried_on() {
     assert_eq!(world.serving(), [1]);
 }
 
-/// The journal stalls after a hand-over was ordered but before it began. The role moves at once, and the order fails.
+/// The journal stalls after a handover is requested but before it starts. The role moves
+/// immediately, and the command fails.
 #[test]
 fn a_journal_stall_goes_before_an_ordered_hand_over() {
     let mut world = world(23);
@@ -446,7 +460,8 @@ fn a_journal_stall_goes_before_an_ordered_hand_over() {
     serves(&mut world, 1 - active);
 }
 
-/// A standby can become observer and back, but there is no transition between active and observer. A repeated one does nothing.
+/// A standby can become an observer and switch back, but there is no direct transition between
+/// active and observer. Repeating a transition has no effect.
 #[test]
 fn an_observer_never_becomes_active_directly() {
     let mut world = manual(13);
@@ -473,7 +488,8 @@ fn an_observer_never_becomes_active_directly() {
     assert_eq!(world.elections, 1);
 }
 
-/// A NameNode ordered to become active does not take the lease of another one, not even by force. When that one is down it may.
+/// A NameNode that is told to become active cannot take the lease from another NameNode, even by
+/// force. It can acquire the lease once the holder is down.
 #[test]
 fn a_transition_to_active_takes_no_lease_over() {
     let mut world = manual(14);
@@ -490,14 +506,15 @@ fn a_transition_to_active_takes_no_lease_over() {
     world.start(0);
     world.run_for(10_000);
     assert_eq!(world.serving(), [1]);
-    // In automatic mode a transition needs force.
+    // In automatic mode, a transition must be forced.
     let mut world = self::world(14);
     let active = first(&mut world);
     let error = order(&mut world, 1 - active, ACTIVE).expect_err("automatic");
     assert!(error.contains("ha.automatic"), "{error}");
 }
 
-/// In manual mode no NameNode stands for election by itself, except that the ordered one comes back after an outage.
+/// In manual mode, no NameNode stands for election on its own, except that the manually activated
+/// one resumes after an outage.
 #[test]
 fn manual_mode_keeps_the_ordered_active() {
     let mut world = manual(15);
@@ -509,7 +526,7 @@ fn manual_mode_keeps_the_ordered_active() {
     assert!(world.serving().is_empty(), "the other one was not ordered");
     cut(&mut world, 1, false);
     serves(&mut world, 1);
-    // If an operator made the other one active meanwhile, it stays a standby.
+    // If an operator activates the other NameNode during the outage, the original stays a standby.
     cut(&mut world, 1, true);
     world.run_for(2_000);
     assert_eq!(order(&mut world, 0, ACTIVE), Ok(()));
@@ -520,7 +537,8 @@ fn manual_mode_keeps_the_ordered_active() {
     assert!(world.serving().is_empty());
 }
 
-/// A standby refuses a hand-over and names the active NameNode. An unknown target is refused by name.
+/// A standby rejects a handover request and names the active NameNode. If the target is unknown,
+/// the error names the target.
 #[test]
 fn only_the_active_hands_over() {
     let mut world = world(16);
@@ -538,7 +556,8 @@ fn only_the_active_hands_over() {
     assert!(error.expect_err("unknown").contains("nn7"));
 }
 
-/// A NameNode that lost its start count raises its term above what the JournalNodes remember, and is heard again.
+/// A NameNode that has lost its start count raises its term above the one that the JournalNodes
+/// remember, so they accept its requests again.
 #[test]
 fn a_lost_start_count_heals() {
     let mut world = world(17);
@@ -550,7 +569,8 @@ fn a_lost_start_count_heals() {
     serves(&mut world, active);
 }
 
-/// As on a host without enough processor time. The role moves each time, and the log says how to end that.
+/// This simulates a CPU-starved host. The role moves each time the lease expires, and the log
+/// message suggests a fix.
 #[test]
 fn a_lease_that_lapses_often_names_the_remedy() {
     let mut world = world(40);
@@ -567,7 +587,7 @@ fn a_lease_that_lapses_often_names_the_remedy() {
     assert!(told.contains("ha.lease_ttl"), "{told}");
 }
 
-/// The only NameNode of a cluster claims at once and asks for no lease.
+/// A cluster's only NameNode claims the journal immediately, without requesting a lease.
 #[test]
 fn alone_it_claims_at_once_and_needs_no_lease() {
     let config = ControllerConfig::new("nn1".into(), vec![], vec!["jn1".into()]);
@@ -589,7 +609,7 @@ fn alone_it_claims_at_once_and_needs_no_lease() {
     assert!(alone.may_serve(late, Epoch(4)) && !alone.may_serve(late, Epoch(3)));
     assert!(alone.holds_lease(late));
     assert_eq!(alone.state(), HaState::Active);
-    // After it was fenced it claims again.
+    // After being fenced, it claims the journal again.
     alone.handle_resigned(late);
     assert!(!alone.may_serve(late, Epoch(4)));
     alone.handle_timeout(alone.poll_timeout());
@@ -604,8 +624,9 @@ fn alone_it_claims_at_once_and_needs_no_lease() {
     ));
 }
 
-/// JournalNodes renew the lease but acknowledge no edit. The role goes to the peer at once, without waiting for the last edits. If
-/// the peer is not ready, the same NameNode stands for election again.
+/// The JournalNodes keep renewing the lease but do not acknowledge any edits. The role moves to the
+/// peer immediately, without waiting for the final edits. If the peer is not ready, the same
+/// NameNode stands for election again.
 #[test]
 fn a_stalled_journal_moves_the_role_to_a_ready_peer() {
     let mut world = world(18);
@@ -621,7 +642,7 @@ fn a_stalled_journal_moves_the_role_to_a_ready_peer() {
     world.stall(1 - active);
     world.crash(active);
     serves(&mut world, 1 - active);
-    // Manual mode: only an operator moves the role.
+    // In manual mode, only an operator can move the role.
     let mut world = manual(18);
     assert_eq!(order(&mut world, 1, ACTIVE), Ok(()));
     world.run_for(3_000);
@@ -632,7 +653,7 @@ fn a_stalled_journal_moves_the_role_to_a_ready_peer() {
     assert_eq!(world.serving(), [1]);
 }
 
-/// A hand-over takes tens of milliseconds, not the duration of a lease.
+/// A handover takes tens of milliseconds rather than a full lease duration.
 #[test]
 fn a_hand_over_does_not_wait_for_the_lease_to_end() {
     for seed in 0..20 {
@@ -654,7 +675,8 @@ fn a_hand_over_does_not_wait_for_the_lease_to_end() {
     }
 }
 
-/// A NameNode that loads its namespace does not ask for the lease, not even when it is ordered to become active.
+/// A NameNode that is still loading its namespace does not request the lease, even if it is told to
+/// become active.
 #[test]
 fn a_loading_namenode_does_not_stand_for_election() {
     let mut world = world(19);
@@ -679,8 +701,8 @@ fn a_loading_namenode_does_not_stand_for_election() {
     assert_eq!(world.outcome(id), Some(&Ok(())));
 }
 
-/// A NameNode that must not become active refuses every order, forced or not, and nothing changes by the attempt. If it is active
-/// already, it stays so.
+/// A barred NameNode rejects every command to become active, forced or not, and the attempt changes
+/// nothing. If it is already active, it stays active.
 #[test]
 fn a_barred_namenode_never_becomes_active() {
     let mut world = world(20);
@@ -707,7 +729,7 @@ fn a_barred_namenode_never_becomes_active() {
     world.set_barred(other, None);
     serves(&mut world, other);
     assert!(world.elections <= elections + 2);
-    // It is active already and keeps the role.
+    // Barring a NameNode that is already active does not take its role away.
     world.set_barred(other, Some("in safe mode"));
     world.run_for(5_000);
     assert_eq!(world.serving(), [other]);

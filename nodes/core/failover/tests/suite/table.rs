@@ -1,4 +1,4 @@
-//! The rules of the grantor, one by one.
+//! Tests for each of the grantor's rules.
 
 use crate::world::{TTL, grantor_config, principal};
 use hadal_failover::{Grantor, Voter};
@@ -6,7 +6,7 @@ use hadal_proto::FaultClass;
 use hadal_proto::election::{ActiveView, Call, LeaseRequest, Refusal, Request, Response};
 use hadal_types::{Epoch, Principal, Role, Tick};
 
-/// One grantor, with a sequence number that rises with each message.
+/// A single grantor, plus a sequence number that increases with each message.
 pub struct Table {
     pub grantor: Grantor,
     pub now: u64,
@@ -15,14 +15,15 @@ pub struct Table {
 }
 
 impl Table {
-    /// A grantor that has run for so long that the rules for a restart no longer apply.
+    /// Creates a grantor that has been running long enough for the restart rules to no longer
+    /// apply.
     pub fn new() -> Self {
         let mut table = Self::started();
         table.now = 2 * u64::from(TTL);
         table
     }
 
-    /// A grantor that has just started.
+    /// Creates a grantor that has just started.
     pub fn started() -> Self {
         Self {
             grantor: Grantor::new(grantor_config(0), Tick(0)),
@@ -105,8 +106,9 @@ fn one_lease_at_a_time_until_it_ends() {
     assert_eq!(table.lease(0, 1, 0), Err(Refusal::Held));
 }
 
-/// After a restart a JournalNode grants nothing for one lease duration. For another one only the NameNode that claimed the last
-/// epoch gets the lease, then any.
+/// After a restart, a JournalNode grants nothing for one lease duration. For a second lease
+/// duration, it grants the lease only to the NameNode that claimed the last epoch. After that, any
+/// NameNode can get it.
 #[test]
 fn a_restarted_journalnode_grants_nothing_at_first() {
     let mut table = Table::started();
@@ -122,7 +124,8 @@ fn a_restarted_journalnode_grants_nothing_at_first() {
     assert_eq!(table.lease_of(1, 1, 0, 3), Err(Refusal::OwnerFirst));
     table.now += 1;
     assert_eq!(table.lease_of(1, 1, 0, 3), Ok(()));
-    // A renewal in the promised epoch also comes from that NameNode. Where nothing was promised, any may ask.
+    // A renewal in the promised epoch also identifies the last owner. If no epoch was promised, any
+    // NameNode qualifies.
     let mut table = Table::started();
     table.promised = 4;
     table.now = u64::from(TTL);
@@ -153,7 +156,7 @@ fn a_reservation_keeps_others_out_for_one_ttl() {
     );
     assert_eq!(table.lease(0, 2, 0), Err(Refusal::Reserved));
     assert_eq!(table.lease(1, 1, 0), Ok(()));
-    // The reservation is used up.
+    // The reservation has been consumed.
     table.release(1, 1);
     assert_eq!(table.lease(0, 3, 0), Ok(()));
     table.reserve(0, 3, 1);
@@ -182,7 +185,7 @@ fn late_and_repeated_messages_do_nothing() {
     table.seq = 0;
     assert_eq!(table.lease(0, 2, 0), stale);
     assert_eq!(table.lease(1, 1, 0), Err(Refusal::Held));
-    // A renewal that was sent before the release does not take the lease back.
+    // A renewal that was sent before the release does not revive the lease.
     table.seq = 10;
     assert_eq!(table.release(0, 2).holder, "");
     table.seq = 5;
@@ -198,7 +201,7 @@ fn a_restarted_holder_renews_its_lease() {
     let mut table = Table::new();
     assert_eq!(table.lease(0, 1 << 32, 0), Ok(()));
     assert_eq!(table.lease(0, (2 << 32) + 1, 0), Ok(()));
-    // Messages of the old process are ignored.
+    // Messages from the old process are ignored.
     assert!(matches!(
         table.lease(0, 1 << 32, 0),
         Err(Refusal::Stale { .. })
@@ -238,7 +241,7 @@ fn only_namenodes_of_the_namespace_get_the_lease() {
             let outcome = grantor.handle_request(later, &from, &request, voter);
             outcome.map_err(|fault| fault.class)
         };
-        // Any role may ask who is active, also at a node that does not vote.
+        // Any role can ask which NameNode is active, even on a node that is not voting.
         assert!(matches!(
             ask(&Call::Ask, voter(false, None)),
             Ok(Response::View { .. })
@@ -262,8 +265,8 @@ fn only_namenodes_of_the_namespace_get_the_lease() {
     }
 }
 
-/// A NameNode that counts on longer leases than JournalNodes grant would go on serving after the end. It is told which setting is
-/// wrong.
+/// A NameNode that assumed a longer lease than the JournalNodes grant would keep serving after it
+/// expired. The error names the setting to fix.
 #[test]
 fn a_namenode_that_counts_on_longer_leases_is_refused() {
     let mut grantor = Grantor::new(grantor_config(0), Tick(0));

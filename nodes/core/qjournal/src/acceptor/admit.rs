@@ -1,4 +1,5 @@
-//! Which calls are allowed: by role of the caller, by namespace, and by what this node may vote on.
+//! Admission checks for calls, based on the caller's role, the namespace, and whether this node may
+//! vote.
 
 use super::{Acceptor, fenced, forbidden};
 use alloc::format;
@@ -36,13 +37,15 @@ impl Acceptor {
             return Err(forbidden(from, call.name()));
         }
         match call {
-            // These work without a namespace. GetState tells the caller whose journal this is.
+            // These calls do not need a namespace. GetState tells the caller which namespace the
+            // journal belongs to.
             Call::GetState | Call::Format { .. } => return Ok(()),
             Call::ExchangeCounts { .. } if self.record.info.is_none() => return Ok(()),
-            // It compares the whole identity itself, and names everything that differs.
+            // NewEpoch compares the full identity itself and reports every mismatch.
             Call::NewEpoch { .. } => {}
             _ if from.role == Role::Journalnode => self.check_history(namespace_id)?,
-            // NameNodes name the history when they read: what a rollback gave up continues the edits before it without a gap.
+            // NameNodes identify the history when they read. Txids alone are not enough, because
+            // the edits that a rollback discarded follow the earlier ones without a gap.
             Call::GetManifest { .. }
             | Call::ReadEdits { .. }
             | Call::ReadSegment { .. }
@@ -57,7 +60,7 @@ impl Acceptor {
         }
         match call {
             Call::NewEpoch { .. } if self.record.info.is_none() => self.check_namespace(0),
-            // A learner takes these from the writer whose epoch it promised.
+            // A learner accepts these calls from the writer whose epoch it has promised.
             Call::StartSegment { epoch, .. } | Call::FinalizeSegment { epoch, .. } => {
                 self.check_writer(*epoch)
             }
@@ -89,7 +92,7 @@ impl Acceptor {
         }
     }
 
-    /// Whether a peer has a journal of the same history.
+    /// Checks that the caller's journal history matches this node's.
     fn check_history(&self, history: u64) -> Result<(), Fault> {
         match &self.record.info {
             Some(info) if info.history() != history => Err(Fault::new(
@@ -104,8 +107,8 @@ impl Acceptor {
         }
     }
 
-    /// Whether the writer of this epoch may write here. A voter must have promised that epoch. A learner must have
-    /// taken it over from its peers.
+    /// Checks that the writer for `epoch` may write to this node. A voter must have promised that
+    /// epoch, and a learner must have adopted it from its peers.
     pub(super) fn check_writer(&self, epoch: Epoch) -> Result<(), Fault> {
         if self.standing() == Standing::Learner {
             return self.check_learner_writer(epoch);
@@ -137,7 +140,7 @@ impl Acceptor {
         }
     }
 
-    /// Refuses every epoch but the promised one; the message names both.
+    /// Rejects any epoch other than the promised one. The error message includes both epochs.
     pub(super) fn check_epoch(&self, epoch: Epoch) -> Result<(), Fault> {
         let promised = self.record.promised;
         if epoch == promised || Planted::SkipEpochCheck.is_on() {

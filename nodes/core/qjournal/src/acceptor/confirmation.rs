@@ -1,7 +1,8 @@
-//! Detecting a node that may have forgotten promises, by its count.
+//! Uses incarnation counts to detect a node that may have forgotten its promises.
 //!
-//! Every node has a count that only rises, and its peers remember it durably. A node whose disk shows a lower count
-//! than a peer remembers runs on an old disk image: it may have forgotten promises and becomes a learner.
+//! Every node has a count that only increases, and its peers store that count durably. If a node's
+//! disk has a lower count than a peer remembers, the node is running on an old disk image. It may
+//! have forgotten promises, so it becomes a learner.
 
 use super::{Acceptor, HeldBack, Output, Ticket};
 use alloc::collections::BTreeMap;
@@ -13,26 +14,27 @@ use hadal_proto::qjournal::{Call, Counts, Incarnation, PeerCount, Request, Respo
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::Tick;
 
-/// What the peers said about this node's count since its start.
+/// The peers' responses to this node's count since startup.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Confirmation {
-    /// Enough of them confirmed it.
+    /// Whether enough peers have confirmed the count.
     pub(super) confirmed: bool,
-    /// Per peer: true when it confirmed the count, false when it could not be reached.
+    /// For each peer, `true` if it confirmed the count or `false` if it was unreachable.
     answers: BTreeMap<String, bool>,
     pub(super) retry_at: Option<Tick>,
 }
 
 impl Hash for Confirmation {
-    /// Without the time of its timer.
+    /// Hashes the state, ignoring the timer's exact deadline.
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         (self.confirmed, &self.answers, self.retry_at.is_some()).hash(hasher);
     }
 }
 
 impl Acceptor {
-    /// At start a formatted node asks its peers what they know of it. It sends the count as its disk has it. If the
-    /// count were raised first, a peer could not tell this incarnation from a forgotten one.
+    /// At startup, asks the peers what they know about this node, if it is formatted. Sends the
+    /// count exactly as stored on disk. If the count were incremented first, a peer could not
+    /// distinguish this incarnation from one that the disk has forgotten.
     pub(super) fn start_confirming(&mut self, now: Tick) {
         if self.record.info.is_none() {
             return;
@@ -45,8 +47,9 @@ impl Acceptor {
         self.confirmation.retry_at = Some(now.after_ms(self.config.peer_retry_ms));
     }
 
-    /// After a format. The initial format of a cluster needs no confirmation, because there is nothing to forget. A
-    /// learner tells its peers about its new incarnation.
+    /// Marks a freshly formatted node as confirmed. A cluster's initial format needs no
+    /// confirmation, because there are no promises to forget. A learner announces its new
+    /// incarnation to its peers.
     pub(super) fn confirm_fresh(&mut self, now: Tick) {
         self.confirmation = Confirmation {
             confirmed: true,
@@ -58,7 +61,8 @@ impl Acceptor {
         }
     }
 
-    /// The disk is the newest one. A new incarnation begins; its count is durable before any of its answers leaves.
+    /// Starts a new incarnation now that the disk is known to be current. The new count becomes
+    /// durable before any further reply is sent.
     fn confirm(&mut self) {
         self.confirmation.confirmed = true;
         self.confirmation.retry_at = None;
@@ -73,7 +77,8 @@ impl Acceptor {
         }
         self.confirmation.retry_at = None;
         let waits = match self.standing() {
-            // A learner tells its peers about its new incarnation, and hears when their promises rise.
+            // A learner keeps announcing its new incarnation, and finds out when its peers promise
+            // a higher epoch.
             Standing::Unconfirmed | Standing::Learner => true,
             Standing::Unformatted | Standing::Voter => false,
         };
@@ -83,7 +88,7 @@ impl Acceptor {
         }
     }
 
-    /// Tells the peers this node's count, once it is durable here.
+    /// Sends this node's count to its peers once the count is durable.
     pub(super) fn gossip(&mut self) {
         let Some(info) = &self.record.info else {
             return;
@@ -103,7 +108,8 @@ impl Acceptor {
         }
     }
 
-    /// A peer answered an [`Output::Exchange`], or could not be reached (`None`).
+    /// Handles a peer's response to an [`Output::Exchange`]. `None` means that the peer was
+    /// unreachable.
     pub fn handle_counts(&mut self, peer: &str, counts: Option<Counts>) {
         if self.stopped || !self.config.peers.iter().any(|name| name == peer) {
             return;
@@ -115,9 +121,11 @@ impl Acceptor {
         };
         self.note_counts(peer, counts.incarnation, &counts.known);
         match counts.known_of_you {
-            // Counts never fall, also across wipes, so that the new incarnation can be told from the forgotten one.
+            // Counts never decrease, even across wipes, so the new incarnation can be distinguished
+            // from the forgotten one.
             Some(known) if self.is_older_than(known) => self.become_learner(known),
-            // "I do not know you" confirms, too. Otherwise a new cluster, or one with a wiped peer, could not start.
+            // A peer that has never heard of this node also confirms it. Otherwise, a new cluster
+            // or one with a wiped peer could not start.
             _ => {
                 self.confirmation.answers.insert(peer.to_string(), true);
                 self.check_confirmation();
@@ -129,14 +137,15 @@ impl Acceptor {
         }
     }
 
-    /// Whether a peer knows an incarnation of this node that its disk does not remember.
+    /// Returns whether `known` is an incarnation of this node that its disk has no record of.
     fn is_older_than(&self, known: Incarnation) -> bool {
         known.count > self.record.count
             || (known.count == self.record.count && known.uuid != self.record.uuid)
     }
 
-    /// A node votes when every peer was asked, all that could be reached confirmed, and those are at least as many as
-    /// may fail. Waiting for all peers would stop the journal while one of them is down.
+    /// Starts voting once every peer has been queried, every reachable peer has confirmed, and the
+    /// number of confirmations is at least the number of failures the quorum tolerates. Waiting for
+    /// all peers would halt the journal whenever one is down.
     fn check_confirmation(&mut self) {
         let nodes = self.config.peers.len() + 1;
         let spare = nodes - crate::majority(nodes);
@@ -148,7 +157,8 @@ impl Acceptor {
         }
     }
 
-    /// Remembers newer counts of peers. Durable before any output that follows.
+    /// Records newer counts for peers. They become durable before any subsequent output is
+    /// released.
     fn note_counts(&mut self, peer: &str, incarnation: Incarnation, known: &[PeerCount]) {
         let mut changed = self.record.note_incarnation(peer, incarnation);
         for count in known {
@@ -165,7 +175,8 @@ impl Acceptor {
         }
     }
 
-    /// Answered by learners and unformatted nodes, too: their knowledge of counts is as good as any.
+    /// Handles an `ExchangeCounts` call. Learners and unformatted nodes respond too, since the
+    /// counts they know are as reliable as any other node's.
     pub(super) fn exchange_counts(
         &mut self,
         ticket: Ticket,

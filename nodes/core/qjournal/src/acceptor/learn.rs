@@ -1,14 +1,16 @@
-//! How a learner, a node that may have forgotten promises, votes again.
+//! How a learner (a node that may have forgotten promises) becomes a voter again.
 //!
-//! 1. If its disk is empty, its peers tell it which namespace it belongs to.
-//! 2. Its peers durably know its new incarnation ([`super::confirmation`]) and tell it what they promised. Once a majority
-//!    of all nodes, voters only, has told it, it durably promises the highest epoch among them, and again whenever
-//!    their promises rise. From then on it takes the append stream of the writer of exactly that epoch. That writer
-//!    must first send an `EndLearning`, which shows that it does not count this node's acks.
-//! 3. It copies the finalised segments of those voters ([`super::sync`]).
-//! 4. When its acks reach everything that was sent before the writer knew it as a learner, the writer ends the
-//!    learning. The log here must be one chain from the oldest segment to that point. The node votes as soon as that
-//!    is durable.
+//! 1. If the learner's disk is empty, its peers tell it which namespace it belongs to.
+//! 2. The peers durably record the learner's new incarnation ([`super::confirmation`]) and report
+//!    their promised epochs. Once voters that make up a majority of all nodes have reported, the
+//!    learner durably promises the highest of those epochs, and does so again whenever a peer
+//!    reports a higher one. From then on, it accepts the append stream only from the writer of that
+//!    exact epoch. The writer must first send an `EndLearning`, which shows that it is not counting
+//!    the learner's acks.
+//! 3. The learner copies the finalized segments from those voters ([`super::sync`]).
+//! 4. The writer ends the learning phase once the learner has acked everything that was sent before
+//!    the writer knew it was a learner. The learner's log must form a single chain from its oldest
+//!    segment to that point. The node starts voting as soon as this change is durable.
 
 use super::{Acceptor, Ticket, fenced};
 use crate::majority;
@@ -19,27 +21,28 @@ use hadal_proto::qjournal::{Incarnation, JournalState, Standing};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Epoch, NamespaceInfo, Planted, Tick, TxId};
 
-/// The count of a learner jumps this far above the highest count its peers know. Its earlier incarnation may have
-/// raised the count a few more times without any peer hearing of it (at promises and once a second). Those counts must
-/// stay below the new ones.
+/// How far a learner's count jumps above the highest count that its peers know. The previous
+/// incarnation may have incremented the count a few more times (on each promise and once per
+/// second) without any peer finding out. The new counts must be higher than those.
 const COUNT_GAP: u64 = 1 << 20;
 
-/// What a learner has been told since the process started.
+/// The information a learner has collected since the process started.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Learning {
-    /// Counts from here on belong to the new incarnation.
+    /// The first count that belongs to the new incarnation.
     since: u64,
-    /// The writer of this epoch has shown that it knows this node as a learner and does not count its acks.
+    /// The epoch of the writer that has shown it knows this node is a learner and is not counting
+    /// its acks.
     writer: Option<Epoch>,
-    /// What voting peers promised. Only peers that know the new incarnation are listed.
+    /// The epoch promised by each voting peer. Includes only peers that know the new incarnation.
     promises: BTreeMap<String, Epoch>,
-    /// The namespace of each voting peer, for a node without one.
+    /// The namespace of each voting peer. Used only while this node is unformatted.
     namespaces: BTreeMap<String, NamespaceInfo>,
 }
 
 impl Acceptor {
-    /// A peer knows a newer incarnation of this node than its disk does: the disk is an old copy, and promises may be
-    /// missing.
+    /// Becomes a learner because a peer knows a newer incarnation of this node than its disk does.
+    /// The disk must be an old copy, so promises may be missing.
     pub(super) fn become_learner(&mut self, known: Incarnation) {
         if self.record.info.is_none() {
             return;
@@ -51,7 +54,7 @@ impl Acceptor {
         self.gossip();
     }
 
-    /// Forgets what peers told the incarnation before.
+    /// Discards everything that peers reported to the previous incarnation.
     pub(super) fn start_learning(&mut self) {
         self.learning = Learning {
             since: self.record.count,
@@ -60,7 +63,8 @@ impl Acceptor {
         self.sync.complete.clear();
     }
 
-    /// A peer told its promise, and what it durably knows of this node.
+    /// Records a peer's promised epoch, along with the incarnation of this node that the peer has
+    /// stored durably.
     pub(super) fn note_peer_promise(
         &mut self,
         peer: &str,
@@ -89,13 +93,14 @@ impl Acceptor {
         }
     }
 
-    /// A majority of nodes, all of them voters, has told it their promises. The highest one is in its record.
+    /// Returns whether voters making up a majority of nodes have reported their promises. If so,
+    /// the record holds the highest one.
     fn has_adopted(&self) -> bool {
         self.learning.promises.len() >= majority(self.config.peers.len() + 1)
     }
 
-    /// Whether a learner takes the stream of this writer. The writer must know that this node is a learner: if it
-    /// still took it for a voter, it would count its acks.
+    /// Checks whether this learner may accept a stream from the writer. The writer must know that
+    /// this node is a learner. Otherwise, it would count this node's acks as votes.
     pub(super) fn check_learner_writer(&self, epoch: Epoch) -> Result<(), Fault> {
         self.check_adopted(epoch)?;
         if self.learning.writer == Some(epoch) || Planted::LearnerVotes.is_on() {
@@ -134,7 +139,8 @@ impl Acceptor {
         )
     }
 
-    /// The writer says that this node has everything. If the log here confirms that, the node votes from now on.
+    /// Handles the writer's claim that this node has caught up. If the local log confirms the
+    /// claim, the node becomes a voter.
     pub(super) fn end_learning(
         &mut self,
         now: Tick,
@@ -163,8 +169,8 @@ impl Acceptor {
         self.reply_done(ticket, epoch, outcome);
     }
 
-    /// Everything the voters retain is here and finalised, followed by the writer's segment up to `upto`, in one chain
-    /// of digests.
+    /// Checks that the local log is a single digest chain, consisting of all the finalized segments
+    /// that the voters retain, followed by the writer's segment up to `upto`.
     fn check_learned(&self, segment: TxId, upto: TxId) -> Result<(), Fault> {
         let told = self.learning.promises.keys();
         let missing = told.clone().find(|p| !self.sync.complete.contains(*p));
@@ -192,9 +198,9 @@ impl Acceptor {
         Ok(())
     }
 
-    /// A node with an empty disk joins the namespace of its peers. A majority of nodes, all of them voters, must name
-    /// the same one, and an epoch must have been claimed there. Otherwise the cluster is just being formatted, and
-    /// whoever does that will format this node, too.
+    /// Joins the peers' namespace if this node's disk is empty. Voters making up a majority of
+    /// nodes must report the same namespace, and an epoch must have been claimed in it. Otherwise,
+    /// the cluster is still being formatted, and that process will format this node too.
     pub(super) fn join_namespace(&mut self, now: Tick, peer: usize, state: JournalState) {
         let peer = self.config.peers[peer].clone();
         match state.info {

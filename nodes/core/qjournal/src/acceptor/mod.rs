@@ -1,8 +1,9 @@
-//! A JournalNode's side of the protocol, for one journal.
+//! The JournalNode side of the protocol, for a single journal.
 //!
-//! Every request is decided at once against the state in memory, which runs ahead of the disk. The changes leave as
-//! [`StoreOp`]s, in order. A reply is held back until all changes made before it are durable. So a reply describes the
-//! state at the moment of the decision, and that state is on disk when the reply leaves.
+//! The acceptor decides every request immediately against its in-memory state, which runs ahead of
+//! the disk. It emits the resulting changes as an ordered series of [`StoreOp`]s, and holds each
+//! reply until all earlier changes are durable. A reply therefore describes the state at the time
+//! of the decision, and that state is on disk by the time the reply is sent.
 
 mod admit;
 mod confirmation;
@@ -39,27 +40,30 @@ use segments::{Segment, Segments};
 use sync::SegmentSync;
 use wait::Waiter;
 
-/// Settings of an [`Acceptor`].
+/// Settings for an [`Acceptor`].
 #[derive(Clone, Debug)]
 pub struct AcceptorConfig {
-    /// This node's id.
+    /// This node's ID.
     pub name: String,
-    /// Ids of the other JournalNodes of the quorum. Empty for a quorum of one.
+    /// IDs of the other JournalNodes in the quorum. Empty for a quorum of one.
     pub peers: Vec<String>,
-    /// How digests are computed.
+    /// The function used to compute digests.
     pub digest: DigestFn,
-    /// How often the count of this node's [`Incarnation`] is raised while it acknowledges batches.
+    /// How often the count in this node's [`Incarnation`] is incremented while the node is
+    /// acknowledging batches.
     pub count_interval_ms: u64,
-    /// A peer that could not be asked for counts is asked again after this.
+    /// How long to wait before retrying a count exchange with an unreachable peer.
     pub peer_retry_ms: u64,
-    /// How often a peer is asked for finalised segments that this node lacks. The peers take turns.
+    /// How often to ask a peer for finalized segments that this node is missing. Peers are queried
+    /// round-robin.
     pub sync_interval_ms: u64,
-    /// Seed for the random identity made at format.
+    /// Seed for the random identity generated at format time.
     pub seed: u64,
 }
 
 impl AcceptorConfig {
-    /// Defaults for this node. `seed` must be unpredictable: a new identity is made from it.
+    /// Creates a configuration with default intervals. `seed` must be unpredictable, because new
+    /// identities are generated from it.
     #[must_use]
     pub fn new(name: String, peers: Vec<String>, digest: DigestFn, seed: u64) -> Self {
         Self {
@@ -74,56 +78,57 @@ impl AcceptorConfig {
     }
 }
 
-/// What was found on disk at start.
+/// The state found on disk at startup.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Loaded {
-    /// The promises; `None` on a fresh disk. An unreadable record must stop the driver, because promises are lost
-    /// then.
+    /// The promise record, or `None` on a fresh disk. The driver must stop if the record is
+    /// unreadable, because the promises would be lost.
     pub record: Option<AcceptorRecord>,
-    /// The segments. The store has already zeroed whatever stood behind a gap.
+    /// The segments on disk. The store has already zeroed any data that follows a gap.
     pub segments: Vec<LoadedSegment>,
 }
 
-/// An output that is held back until the writes before it are durable.
+/// An output that is held back until all earlier writes are durable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum HeldBack {
     Output(Output),
-    /// An answer to the writer of this epoch. Replaced by a refusal if a higher epoch is promised before it leaves.
+    /// A reply to the writer for this epoch. It is replaced with a rejection if a higher epoch is
+    /// promised before it is sent.
     OfEpoch(Epoch, Output),
 }
 
-/// A JournalNode's side of the protocol, for one journal.
+/// The JournalNode side of the protocol, for a single journal.
 #[derive(Clone, Debug)]
 pub struct Acceptor {
     config: AcceptorConfig,
     random: Random,
     record: AcceptorRecord,
     segments: Segments,
-    /// The segment that takes batches.
+    /// The segment that is currently accepting batches.
     open: Option<TxId>,
     confirmation: Confirmation,
     fetch: Option<PendingFetch>,
-    /// Calls that wait until more is committed.
+    /// Calls that are waiting for more edits to be committed.
     waiters: Vec<Waiter>,
     sync: SegmentSync,
     learning: Learning,
     next_ask: u64,
     next_ticket: u64,
     next_fetch: u64,
-    /// Number of the last write handed out, and of the last one that is durable.
+    /// Sequence numbers of the last write issued and the last write known to be durable.
     issued: u64,
     stored: u64,
     held_back: VecDeque<(u64, HeldBack)>,
     outputs: VecDeque<Output>,
-    /// Something was acknowledged since the count was raised.
+    /// Whether a batch has been acknowledged since the count was last incremented.
     acked: bool,
     raise_at: Option<Tick>,
     stopped: bool,
 }
 
 impl Acceptor {
-    /// Starts from what the disk holds. There may be outputs at once: the peers are asked to confirm this node's
-    /// count.
+    /// Creates an acceptor from the state on disk. It may produce outputs immediately, to ask its
+    /// peers to confirm its count.
     #[must_use]
     pub fn new(config: AcceptorConfig, loaded: Loaded, now: Tick) -> Self {
         let record = loaded.record.unwrap_or_default();
@@ -131,7 +136,7 @@ impl Acceptor {
         for loaded in loaded.segments {
             let mut state = loaded.state;
             if !loaded.header_readable {
-                // Its epoch cannot be read. No later writer than the last one started it.
+                // The segment's epoch is unreadable, but it cannot be newer than the last writer's.
                 state.epoch = record.writer;
             }
             segments.put(Segment::new(state, loaded.damaged));
@@ -169,7 +174,8 @@ impl Acceptor {
         acceptor
     }
 
-    /// A call arrived. The reply comes as [`Output::Reply`] or [`Output::Read`] under the returned ticket.
+    /// Handles an incoming call. The reply is emitted as an [`Output::Reply`] or [`Output::Read`]
+    /// with the returned ticket.
     pub fn handle_call(&mut self, now: Tick, from: &Principal, request: Request) -> Ticket {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
@@ -270,10 +276,11 @@ impl Acceptor {
         ticket
     }
 
-    /// A store operation ended. They end in the order they were asked for.
+    /// Handles the completion of a store operation. Operations must complete in the order they were
+    /// issued.
     ///
     /// # Panics
-    /// When another one was due.
+    /// Panics if `write` completes out of order.
     pub fn handle_stored(&mut self, write: WriteId, outcome: Result<(), String>) {
         if self.stopped {
             return;
@@ -290,7 +297,7 @@ impl Acceptor {
         self.release();
     }
 
-    /// Time has passed.
+    /// Runs any timers that have expired.
     pub fn handle_timeout(&mut self, now: Tick) {
         if self.stopped {
             return;
@@ -309,7 +316,7 @@ impl Acceptor {
         self.serve_waiters(now);
     }
 
-    /// When [`Acceptor::handle_timeout`] must be called.
+    /// Returns when [`Acceptor::handle_timeout`] must be called next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Tick> {
         if self.stopped {
@@ -323,15 +330,16 @@ impl Acceptor {
             .min()
     }
 
-    /// The next thing to do.
+    /// Returns the next action for the driver, if any.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// Whether an append stream with this header may be opened by this peer. Each batch is judged anew.
+    /// Checks whether the peer may open an append stream with this header. Each batch is checked
+    /// again when it arrives.
     ///
     /// # Errors
-    /// The fault to refuse it with.
+    /// Returns the fault with which to reject the stream.
     pub fn check_stream(&self, from: &Principal, header: &JournalStream) -> Result<(), Fault> {
         if from.role != Role::Namenode {
             return Err(forbidden(from, "write"));
@@ -340,7 +348,7 @@ impl Acceptor {
         self.check_writer(header.epoch)
     }
 
-    /// A summary of this node.
+    /// Returns a summary of this node's state.
     #[must_use]
     pub fn state(&self) -> JournalState {
         JournalState {
@@ -355,7 +363,7 @@ impl Acceptor {
         }
     }
 
-    /// Whether this node votes, and if not, why.
+    /// Returns whether this node votes and, if not, why not.
     #[must_use]
     pub fn standing(&self) -> Standing {
         if self.record.info.is_none() {
@@ -369,38 +377,39 @@ impl Acceptor {
         }
     }
 
-    /// Its segments, by first txid, as they will be once all writes handed out are durable.
+    /// Iterates over the segments in txid order, as they will be once all issued writes are
+    /// durable.
     pub fn segments(&self) -> impl Iterator<Item = SegmentState> + '_ {
         self.segments.iter().map(|segment| segment.state)
     }
 
-    /// The namespace this journal belongs to; `None` while unformatted.
+    /// Returns the namespace that this journal belongs to, or `None` if it is unformatted.
     #[must_use]
     pub fn info(&self) -> Option<&NamespaceInfo> {
         self.record.info.as_ref()
     }
 
-    /// The highest commit mark whose digest matches this node's own log.
+    /// Returns the highest commit mark whose digest matches the local log.
     #[must_use]
     pub fn committed(&self) -> CommitMark {
         self.segments.committed()
     }
 
-    /// The record as it will be once all writes handed out are durable.
+    /// Returns the record as it will be once all issued writes are durable.
     #[must_use]
     pub fn record(&self) -> &AcceptorRecord {
         &self.record
     }
 
-    /// Whether the disk has failed.
+    /// Returns whether the acceptor has stopped after a disk failure.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.stopped
     }
 
-    /// Hashes everything that later behaviour depends on, for explorations of the state space. Two acceptors without
-    /// pending writes that hash alike behave alike, apart from exact times and from the order in which peers are asked
-    /// for segments.
+    /// Hashes all state that affects future behavior, for state space exploration. Two acceptors
+    /// with the same hash and no pending writes behave identically, except for exact timing and the
+    /// order in which they ask peers for segments.
     pub fn fingerprint(&self, hasher: &mut impl core::hash::Hasher) {
         use core::hash::Hash;
         self.record.hash(hasher);
@@ -419,8 +428,8 @@ impl Acceptor {
         self.segments.note_mark(mark);
     }
 
-    /// Formats this node for a namespace. Without `force`, a journal of this namespace stays as it is, and one of another is an
-    /// error.
+    /// Formats this node for a namespace. Without `force`, an existing journal for the same
+    /// namespace is left unchanged, and a journal for a different namespace is an error.
     fn format(
         &mut self,
         now: Tick,
@@ -444,13 +453,13 @@ impl Acceptor {
         Ok(Response::Done)
     }
 
-    /// Makes this node an empty one of the namespace.
+    /// Resets this node to an empty journal for the given namespace.
     fn make_fresh(&mut self, now: Tick, info: NamespaceInfo, initial: bool) {
         let namespace_id = info.namespace_id;
         let count = self.record.count + 1;
         let known = core::mem::take(&mut self.record.known);
-        // The record says "unformatted" until the old segments are gone. A crash in between leaves an unformatted
-        // node, never old segments without their promises.
+        // Mark the record as unformatted until the old segments are gone. A crash in between then
+        // leaves an unformatted node, rather than old segments without their promises.
         self.record = AcceptorRecord {
             count,
             known,
@@ -487,7 +496,7 @@ impl Acceptor {
         self.store(StoreOp::Record(record));
     }
 
-    /// Holds an output back until all writes handed out so far are durable.
+    /// Holds back an output until all writes issued so far are durable.
     fn hold_back(&mut self, output: HeldBack) {
         let barrier = if Planted::AckBeforePersist.is_on() {
             0
@@ -515,8 +524,9 @@ impl Acceptor {
         }
     }
 
-    /// After a promise to a newer writer the older one gets refusals only, even for writes that became durable. The
-    /// newer writer was told what this node holds, and may already have decided without those edits.
+    /// Turns a reply to a deposed writer into a rejection, even if its write became durable. The
+    /// newer writer has already been told what this node holds, and may have made its decision
+    /// without those edits.
     fn refuse_deposed(&self, epoch: Epoch, output: Output) -> Output {
         let fault = fenced(epoch, self.record.promised);
         match output {

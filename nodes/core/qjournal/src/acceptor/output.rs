@@ -1,4 +1,4 @@
-//! What an acceptor asks of its driver.
+//! Actions that an acceptor asks its driver to perform.
 
 use super::AcceptorRecord;
 use alloc::string::String;
@@ -8,161 +8,167 @@ use hadal_proto::frame::Ack;
 use hadal_proto::qjournal::{CommitMark, LogDigest, Request, Response, SegmentState};
 use hadal_types::{Epoch, TxId};
 
-/// Pairs a call with its reply.
+/// Matches a call with its reply.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ticket(pub u64);
 
-/// Numbers store operations from 1 without gaps.
+/// The sequence number of a store operation. Starts at 1 and has no gaps.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct WriteId(pub u64);
 
-/// Pairs a fetch with its outcome.
+/// Matches a fetch with its outcome.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct FetchId(pub u64);
 
-/// Pairs a question to a peer with its answer.
+/// Matches a request to a peer with its response.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct AskId(pub u64);
 
-/// The driver's name for one append stream.
+/// The driver's identifier for an append stream.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StreamKey(pub u64);
 
-/// A change of what is on disk. The driver carries them out **in order**, each durable before the next begins
-/// (appends that follow each other may share one sync), and reports each with
-/// [`super::Acceptor::handle_stored`], in order.
+/// A change to the on-disk state. The driver must execute these operations **in order**, making
+/// each one durable before starting the next (consecutive appends may share a sync). It reports
+/// each completion, also in order, with [`super::Acceptor::handle_stored`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StoreOp {
-    /// Replace the record of promises.
+    /// Replace the promise record.
     Record(AcceptorRecord),
-    /// Create a segment. With `restart` there is one that starts at this txid (empty, or of an older epoch), and it is
-    /// replaced.
+    /// Create a segment. If `restart` is set, replace the existing segment at this txid, which is
+    /// either empty or from an older epoch.
     Start {
-        /// First txid.
+        /// The segment's first txid.
         first: TxId,
-        /// Epoch of its writer.
+        /// The epoch of the segment's writer.
         epoch: Epoch,
-        /// Running digest before it.
+        /// The running digest before the segment's first record.
         digest_before: LogDigest,
-        /// Empty what is there.
+        /// Whether to discard an existing segment with the same first txid.
         restart: bool,
     },
-    /// Append to the segment.
+    /// Append records to a segment.
     Append {
-        /// Which segment.
+        /// The first txid of the segment to append to.
         segment: TxId,
-        /// First txid of the records.
+        /// The txid of the first record.
         first: TxId,
-        /// Last one.
+        /// The txid of the last record.
         last: TxId,
-        /// Framed records.
+        /// The framed records.
         records: Bytes,
-        /// Running digest before them.
+        /// The running digest before the first record.
         digest_before: LogDigest,
-        /// Running digest behind them.
+        /// The running digest after the last record.
         digest_end: LogDigest,
     },
-    /// The segment is complete.
+    /// Finalize a segment.
     Finalize {
-        /// First txid.
+        /// The segment's first txid.
         first: TxId,
-        /// Last txid.
+        /// The segment's last txid.
         last: TxId,
     },
-    /// Replace the segment by the fetched copy, atomically. A finalised copy may replace an unfinished segment, or a
-    /// damaged finalised one with the same last txid. An unfinished copy may replace an unfinished segment only.
+    /// Atomically replace a segment with the fetched copy. A finalized copy may replace an
+    /// in-progress segment, or a corrupt finalized segment with the same last txid. An in-progress
+    /// copy may only replace an in-progress segment.
     Install {
-        /// Which fetch brought it.
+        /// The fetch that produced the copy.
         fetch: FetchId,
-        /// What it holds.
+        /// A description of the copy's contents.
         segment: SegmentState,
     },
-    /// Remove segments wholly below, oldest first, up to the first one that must stay. A finalised segment may go when
-    /// it ends below the limit; an unfinished one when the segment after it starts at or below the limit. This need
-    /// not be durable: a segment that comes back after a crash is purged again.
+    /// Remove segments that lie entirely below a limit, oldest first, stopping at the first one
+    /// that must be kept. A finalized segment can be removed if it ends below the limit. An
+    /// in-progress segment can be removed if the next segment starts at or below the limit. The
+    /// removal does not have to be durable, because a segment that reappears after a crash is
+    /// purged again.
     Purge {
-        /// Limit.
+        /// The lowest txid that must be kept.
         below: TxId,
     },
-    /// Remove all segments, and prepare for this namespace.
+    /// Remove all segments and initialize the store for a namespace.
     Format {
-        /// Its id.
+        /// The ID of the new namespace.
         namespace_id: u64,
     },
 }
 
-/// One thing the driver must do.
+/// An action that the driver must perform.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Output {
-    /// Change the disk.
+    /// Modify the on-disk state.
     Store {
-        /// Number to report it by.
+        /// The ID to use when reporting completion.
         write: WriteId,
-        /// What.
+        /// The operation to execute.
         op: StoreOp,
     },
-    /// Answer a call.
+    /// Reply to a call.
     Reply {
-        /// Which.
+        /// The ticket of the call being answered.
         ticket: Ticket,
-        /// With what.
+        /// The response or fault to send.
         outcome: Result<Response, Fault>,
     },
-    /// Acknowledge on an append stream; with a fault, close it afterwards.
+    /// Send an ack on an append stream. If the ack carries a fault, close the stream afterward.
     Ack {
-        /// Which.
+        /// The stream to send the ack on.
         stream: StreamKey,
-        /// The ack.
+        /// The ack to send.
         ack: Ack,
     },
-    /// Answer a call with records from disk: from `from` up to `upto` at most, at least one record, then no
-    /// more than `max_bytes`.
+    /// Reply to a call with records read from disk, starting at `from` and ending no later than
+    /// `upto`. Always include the first record, and add more as long as they fit in `max_bytes`.
     Read {
-        /// Which call.
+        /// The ticket of the call being answered.
         ticket: Ticket,
-        /// The segment they are in.
+        /// The first txid of the segment that holds the records.
         segment: TxId,
-        /// First record.
+        /// The txid of the first record to read.
         from: TxId,
-        /// Last one that may be served.
+        /// The txid of the last record that may be served.
         upto: TxId,
-        /// Most payload.
+        /// The maximum payload size in bytes.
         max_bytes: u32,
-        /// For the answer.
+        /// The commit mark to include in the response.
         committed: CommitMark,
-        /// For the answer, too.
+        /// The end of this node's log, to include in the response.
         held: TxId,
     },
-    /// Copy a segment from a JournalNode into a temporary file, make it durable, compare its end and digest, then call
-    /// [`super::Acceptor::handle_fetched`]. A newer fetch replaces this one, which may then be abandoned. Without a
-    /// [`StoreOp::Install`] right after that call, the copy is not needed any more.
+    /// Copy a segment from another JournalNode into a temporary file, sync it, verify its last txid
+    /// and digest, and then call [`super::Acceptor::handle_fetched`]. A newer fetch supersedes this
+    /// one, which may then be abandoned. Unless a [`StoreOp::Install`] immediately follows that
+    /// call, the copy can be discarded.
     Fetch {
-        /// Name of the fetch.
+        /// The ID to use when reporting the outcome.
         fetch: FetchId,
-        /// From whom (node id).
+        /// The ID of the node to copy from.
         source: String,
-        /// What it must hold.
+        /// The expected contents of the segment.
         segment: SegmentState,
     },
-    /// Call a peer; the answer, or a fault when there is none, goes to [`super::Acceptor::handle_answer`].
+    /// Call a peer. Pass the response, or a fault if there is no response, to
+    /// [`super::Acceptor::handle_answer`].
     Ask {
-        /// Name of the question.
+        /// The ID to use when reporting the response.
         ask: AskId,
-        /// Node id.
+        /// The ID of the node to call.
         peer: String,
-        /// What.
+        /// The request to send.
         request: Request,
     },
-    /// Call a peer; the answer goes to [`super::Acceptor::handle_counts`].
+    /// Exchange counts with a peer. Pass the response to [`super::Acceptor::handle_counts`].
     Exchange {
-        /// Node id.
+        /// The ID of the node to call.
         peer: String,
         /// An `ExchangeCounts` call.
         request: Request,
     },
-    /// The disk failed. The process stops, with an exit code of its own; nothing is answered any more.
+    /// The disk failed. The process must exit with a dedicated exit code, and no further calls are
+    /// answered.
     Stop {
-        /// Why.
+        /// A description of the disk error.
         reason: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Serving the log.
+//! Serves reads from the log.
 
 use super::{Acceptor, HeldBack, Output, Ticket, out_of_sync};
 use alloc::format;
@@ -18,7 +18,7 @@ impl Acceptor {
             if segment.damaged || (state.finalized && state.doubtful_from.is_some()) {
                 damaged.push(state.first);
             } else if state.last < from || segment.is_empty() {
-                // Nothing to read.
+                // The segment has nothing to read.
             } else if state.finalized || (in_progress && Some(state.first) == newest) {
                 segments.push(state);
             }
@@ -52,8 +52,8 @@ impl Acceptor {
             .segments
             .newest()
             .is_some_and(|s| s.state.first == first);
-        // A node answers "no new edits" only when it has everything it knows to be committed. Otherwise a reader would
-        // wait here for edits that other nodes have.
+        // Reply "no new edits" only if this node has every edit it knows to be committed.
+        // Otherwise, the reader would keep waiting here for edits that other nodes already have.
         let behind = self.record.mark.txid >= from;
         if (from > state.last.next() && !durable) || !newest || behind {
             let fault = self.not_here(from);
@@ -116,7 +116,8 @@ impl Acceptor {
         self.hold_back(HeldBack::Output(output));
     }
 
-    /// The refusal for edits that this node cannot serve. It names what is here; its value is the oldest txid here.
+    /// Builds the fault for edits that this node cannot serve. The message describes the available
+    /// range, and the fault's value is the oldest local txid.
     pub(super) fn not_here(&self, from: TxId) -> Fault {
         let oldest = self.segments.iter().next().map(|s| s.state.first);
         let message = match oldest {

@@ -1,4 +1,4 @@
-//! The record of promises: the durable state of a JournalNode beside its segments.
+//! The promise record, which holds all of a JournalNode's durable state other than its segments.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -6,63 +6,68 @@ use hadal_proto::qjournal::{CommitMark, Incarnation, LogDigest, PeerCount};
 use hadal_proto::wire_struct;
 use hadal_types::{Epoch, NamespaceInfo, TxId};
 
-/// Most accepted recoveries remembered. There is rarely more than one unfinished segment. An entry goes when its
-/// segment is finalised, started again or purged.
+/// Maximum number of accepted recoveries to keep. There is rarely more than one in-progress
+/// segment. An entry is removed when its segment is finalized, restarted or purged.
 pub(super) const ACCEPTED_CAP: usize = 16;
-/// Most peers whose counts are remembered.
+/// Maximum number of peers whose counts are stored.
 pub(super) const KNOWN_CAP: usize = 16;
 
 wire_struct! {
-    /// Everything a JournalNode must not forget besides its segments. Stored whole, in one atomic record, with the
-    /// encoding of `hadal_proto::codec`: fields in order, little-endian.
+    /// All durable JournalNode state other than the segments. It is stored as a single atomic
+    /// record, encoded with `hadal_proto::codec` (fields in order, little-endian).
     ///
-    /// It is one record, so that a crash cannot leave a new promise beside an old acceptance. It is written before any
-    /// answer that depends on it leaves. An acceptance must never speak for content that is not there: so the record
-    /// is written *before* a segment is started again, and *after* a recovered segment is in place.
+    /// Using a single record ensures that a crash cannot leave a new promise alongside an old
+    /// acceptance. The record is written before any reply that depends on it is sent. An acceptance
+    /// must never refer to content that is not on disk, so the record is written *before* a segment
+    /// is restarted and *after* a recovered segment is installed.
     #[derive(Default, Hash)]
     pub struct AcceptorRecord {
-        /// Namespace of the journal. `None`: unformatted, or a format is under way.
+        /// The journal's namespace, or `None` if the node is unformatted or a format is in
+        /// progress.
         pub info: Option<NamespaceInfo>,
-        /// Identity, made at format: a wiped node gets another one.
+        /// The node's identity, generated at format time. A wiped node gets a new one.
         pub uuid: u128,
-        /// Rises at start, before each promise and segment start, and every second while acknowledging.
+        /// The incarnation count. It is incremented at startup, before each promise and segment
+        /// start, and once per second while acknowledging batches.
         pub count: u64,
-        /// This node may have forgotten promises and does not vote.
+        /// Whether this node may have forgotten promises and therefore does not vote.
         pub learner: bool,
-        /// Highest epoch promised.
+        /// The highest epoch promised.
         pub promised: Epoch,
-        /// The claim it was promised to.
+        /// The ID of the claim that received the promise.
         pub promised_to: u64,
-        /// Epoch of the last segment started.
+        /// The epoch of the most recently started segment.
         pub writer: Epoch,
-        /// Highest commit mark heard of when the record was last written.
+        /// The highest commit mark received as of the last write of this record.
         pub mark: CommitMark,
-        /// Recoveries accepted for segments that are not finalised, by first txid.
+        /// Accepted recoveries for segments that are not finalized, sorted by first txid.
         pub accepted: Vec<Accepted>,
-        /// Newest incarnations of peers, by name.
+        /// The newest known incarnation of each peer, sorted by name.
         pub known: Vec<PeerCount>,
-        /// Segments wholly below this were purged. They are not copied back from a peer that missed the purge.
+        /// Segments entirely below this txid have been purged, and are not copied back from a peer
+        /// that missed the purge.
         pub purged_below: TxId,
     }
 }
 
 wire_struct! {
-    /// "In `epoch` I made my segment at `first` end at `last` with this digest."
+    /// An accepted recovery: in `epoch`, this node made the segment that starts at `first` end at
+    /// `last` with the given digest.
     #[derive(Hash)]
     pub struct Accepted {
-        /// First txid of the segment.
+        /// The segment's first txid.
         pub first: TxId,
-        /// Epoch of the recovery.
+        /// The epoch of the recovery.
         pub epoch: Epoch,
-        /// Where the content ends.
+        /// The segment's last txid after the recovery.
         pub last: TxId,
-        /// Running digest there.
+        /// The running digest at `last`.
         pub digest: LogDigest,
     }
 }
 
 impl AcceptorRecord {
-    /// The present incarnation of this node.
+    /// Returns this node's current incarnation.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         Incarnation {
@@ -78,7 +83,7 @@ impl AcceptorRecord {
     pub(super) fn accept(&mut self, accepted: Accepted) {
         self.forget_accepted(accepted.first);
         if self.accepted.len() >= ACCEPTED_CAP {
-            // The oldest segment is long decided by now.
+            // The oldest segment's recovery was settled long ago.
             self.accepted.remove(0);
         }
         let at = self
@@ -96,7 +101,8 @@ impl AcceptorRecord {
         Some(entry.incarnation)
     }
 
-    /// Remembers a newer incarnation; whether that changed anything.
+    /// Records a peer's incarnation if it is newer than the stored one. Returns whether the record
+    /// changed.
     pub(super) fn note_incarnation(&mut self, name: &str, incarnation: Incarnation) -> bool {
         let at = self
             .known
@@ -128,7 +134,7 @@ mod tests {
 
     const VERSION: FormatVersion = FormatVersion::NEWEST;
 
-    /// The bytes of version 1 never change: disks have them.
+    /// The version 1 encoding must never change, because it exists on disk.
     #[test]
     fn the_bytes_of_a_record_are_fixed() {
         let record = AcceptorRecord {
@@ -178,8 +184,9 @@ mod tests {
         );
     }
 
-    /// The record cut at any byte, with any bit flipped, and random bytes: refused, or read as another record that
-    /// encodes back to the same bytes.
+    /// Tries truncating the record at every byte, flipping every bit, and decoding random bytes.
+    /// Each input must either be rejected or decode to a different record that re-encodes to the
+    /// same bytes.
     #[test]
     fn damaged_records_are_refused() {
         let record = AcceptorRecord {

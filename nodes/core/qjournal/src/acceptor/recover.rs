@@ -1,4 +1,4 @@
-//! A JournalNode's part in the recovery of an unfinished segment.
+//! The JournalNode side of recovering an in-progress segment.
 
 use super::record::Accepted;
 use super::segments::Segment;
@@ -17,12 +17,12 @@ pub(super) struct PendingFetch {
     pub(super) segment: SegmentState,
 }
 
-/// Why it is copied.
+/// The reason a segment is being copied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Purpose {
-    /// A recovery; the call waits for it.
+    /// For a recovery. The call is answered once the copy is done.
     Recovery { ticket: Ticket, epoch: Epoch },
-    /// This node lacks the segment, or its own one is damaged.
+    /// The local segment is missing or corrupt.
     Sync,
 }
 
@@ -34,7 +34,8 @@ impl Acceptor {
     ) -> Result<Response, Fault> {
         self.check_epoch(epoch)?;
         let segment = self.segments.get(first).map(|segment| segment.state);
-        // An acceptance counts only for the content it was given for, not for what a later writer put there.
+        // An acceptance applies only to the content it was given for, not to content from a later
+        // writer.
         let accepted_in = match (segment, self.record.accepted_for(first)) {
             (Some(state), Some(accepted)) if !state.finalized && accepted.epoch > state.epoch => {
                 accepted.epoch
@@ -99,7 +100,8 @@ impl Acceptor {
         }
     }
 
-    /// Compares this node's segment with the decided one, by digest. Two different logs can have the same length.
+    /// Compares the local segment with the one chosen by recovery. Uses digests, because two
+    /// different logs can have the same length.
     fn compare_with_decided(
         &self,
         epoch: Epoch,
@@ -145,8 +147,8 @@ impl Acceptor {
         }
     }
 
-    /// A copy asked for by [`Output::Fetch`] is complete, verified and durable under a temporary name, or could not
-    /// be had.
+    /// Handles the outcome of an [`Output::Fetch`]. On success, the copy is complete, verified and
+    /// durable under a temporary name.
     pub fn handle_fetched(&mut self, now: Tick, fetch: FetchId, outcome: Result<(), Fault>) {
         if self.stopped
             || self
@@ -182,7 +184,7 @@ impl Acceptor {
             Err(fault) => self.reply_of_epoch(ticket, epoch, Err(fault)),
             Ok(Comparison::Finalized) => self.reply_of_epoch(ticket, epoch, Ok(Response::Done)),
             Ok(Comparison::Equal | Comparison::Differs) => {
-                // A damaged finalised segment is repaired and stays finalised.
+                // A corrupt finalized segment stays finalized after the repair.
                 let own = self.segments.get(target.first);
                 let segment = SegmentState {
                     finalized: own.is_some_and(|own| own.state.finalized),
@@ -193,9 +195,9 @@ impl Acceptor {
                 self.store(StoreOp::Install { fetch, segment });
                 self.segments.put(Segment::new(segment, false));
                 self.segments.verify_marks();
-                // The segment first, then the record of the acceptance. A crash in between leaves the new segment
-                // without an acceptance, which is safe. The other order would leave an acceptance for content that is
-                // not there.
+                // Install the segment before recording the acceptance. A crash in between leaves
+                // the new segment without an acceptance, which is safe. The opposite order could
+                // leave an acceptance for content that is not on disk.
                 self.accepted(epoch, &target);
                 self.reply_of_epoch(ticket, epoch, Ok(Response::Done));
             }
@@ -208,12 +210,12 @@ impl Acceptor {
     }
 }
 
-/// How this node's segment compares with the decided one.
+/// How the local segment compares with the one chosen by recovery.
 enum Comparison {
-    /// Equal, and finalised.
+    /// The segment matches and is already finalized.
     Finalized,
-    /// Equal.
+    /// The segment matches but is still in progress.
     Equal,
-    /// Missing, shorter, longer, different or unreadable: it must be copied.
+    /// The segment is missing, shorter, longer, different or unreadable, and must be copied.
     Differs,
 }

@@ -1,34 +1,40 @@
-//! The segments of one journal, as the acceptor keeps them in memory.
+//! The acceptor's in-memory view of a journal's segments.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use hadal_proto::qjournal::{CommitMark, LogDigest, SegmentState};
 use hadal_types::{Planted, TxId};
 
-/// Ends of batches behind the last verified mark that are remembered with their digests.
+/// Maximum number of batch boundaries, with their digests, to remember after the last verified
+/// mark.
 const ENDS_CAP: usize = 1024;
-/// Commit marks ahead of this node, or not verifiable yet, that are remembered.
+/// Maximum number of commit marks to remember that are ahead of this node or cannot be verified
+/// yet.
 const MARKS_CAP: usize = 64;
 
-/// A segment as a scan of the disk found it.
+/// A segment as found by scanning the disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LoadedSegment {
-    /// What can be read of it. `doubtful_from` is set for a record that is there and unreadable, torn or rotted.
-    /// For an unreadable header, `epoch` is ignored.
+    /// The readable part of the segment. `doubtful_from` is set if a record exists but is
+    /// unreadable because of a torn write or bit rot. If the header is unreadable, `epoch` is
+    /// ignored.
     pub state: SegmentState,
-    /// The header could be read.
+    /// Whether the segment header could be read.
     pub header_readable: bool,
-    /// The unreadable record was committed, so it is rot and not a torn tail.
+    /// Whether the unreadable record was committed, which indicates bit rot rather than a torn
+    /// tail.
     pub damaged: bool,
 }
 
-/// A segment in memory. `last` and the digests run ahead of the disk while appends are being written.
+/// A segment's in-memory state. `last` and the digests run ahead of the disk while appends are
+/// being written.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Segment {
     pub(super) state: SegmentState,
     pub(super) damaged: bool,
-    /// Highest commit mark inside it whose digest matches; at `first - 1` when there is none.
+    /// The highest commit mark in this segment whose digest matches, or a mark at `first - 1` if
+    /// there is none.
     pub(super) committed: CommitMark,
-    /// Ends of batches behind `committed`.
+    /// The end of each batch after `committed`.
     ends: VecDeque<CommitMark>,
 }
 
@@ -65,7 +71,7 @@ impl Segment {
         }
     }
 
-    /// `bytes` more of records, up to `last`.
+    /// Extends the segment to `last`, adding `bytes` bytes of records.
     pub(super) fn append(&mut self, last: TxId, digest: LogDigest, bytes: u64) {
         self.state.last = last;
         self.state.digest_end = digest;
@@ -76,7 +82,7 @@ impl Segment {
         self.ends.push_back(self.end());
     }
 
-    /// Its running digest at `txid`, when it is remembered.
+    /// Returns the running digest at `txid`, if it is still remembered.
     fn digest_at(&self, txid: TxId) -> Option<LogDigest> {
         self.ends
             .binary_search_by_key(&txid, |end| end.txid)
@@ -120,7 +126,8 @@ impl Segments {
         self.by_first.values()
     }
 
-    /// First txid of the newest segment that has records, or may have unreadable ones. Empty segments do not count.
+    /// Returns the first txid of the newest segment that has records, including possibly unreadable
+    /// ones. Empty segments are skipped.
     pub(super) fn newest_with_records(&self) -> Option<TxId> {
         let newest = self.iter().rev().find(|segment| !segment.is_empty())?;
         Some(newest.state.first)
@@ -130,7 +137,8 @@ impl Segments {
         self.iter().next_back()
     }
 
-    /// The end of the log, with an unreadable record. Older segments may hold more, but that belongs to another log.
+    /// Returns the last txid in the log, counting an unreadable record. Older segments may extend
+    /// further, but those records belong to a different log.
     pub(super) fn end(&self) -> TxId {
         self.newest().map_or(TxId(0), |segment| {
             let state = &segment.state;
@@ -142,8 +150,9 @@ impl Segments {
         self.iter().map(|s| s.state.last).max().unwrap_or_default()
     }
 
-    /// The newest segment that starts at or before `txid`, and the last txid to read from it. That limit is below the
-    /// start of the next segment: what an abandoned segment holds beyond it belongs to another log.
+    /// Returns the newest segment that starts at or before `txid`, and the last txid that may be
+    /// read from it. That limit is just below the start of the next segment, because any later
+    /// records in an abandoned segment belong to a different log.
     pub(super) fn holding(&self, txid: TxId) -> Option<(&Segment, TxId)> {
         let (_, segment) = self.by_first.range(..=txid).next_back()?;
         let next = self.by_first.range(txid.next()..).next();
@@ -151,7 +160,7 @@ impl Segments {
         Some((segment, limit))
     }
 
-    /// The highest finalised end below `first`.
+    /// Returns the end of the last finalized segment before `first`.
     pub(super) fn finalized_before(&self, first: TxId) -> Option<CommitMark> {
         let below = self.by_first.range(..first).rev();
         below
@@ -160,7 +169,7 @@ impl Segments {
             .map(Segment::end)
     }
 
-    /// Whether another finalised segment holds some of the same txids.
+    /// Returns whether another finalized segment overlaps the txid range of `target`.
     pub(super) fn overlaps_finalized(&self, target: &SegmentState) -> bool {
         self.by_first
             .range(..=target.last)
@@ -171,7 +180,7 @@ impl Segments {
             .any(|(first, segment)| *first > target.first || segment.state.last >= target.first)
     }
 
-    /// The highest mark that agrees with this node's own log.
+    /// Returns the highest commit mark that matches the local log.
     pub(super) fn committed(&self) -> CommitMark {
         let with_records = self
             .iter()
@@ -182,7 +191,8 @@ impl Segments {
             .unwrap_or_default()
     }
 
-    /// Drops segments wholly below `below`, oldest first; whether there were any.
+    /// Drops the segments that lie entirely below `below`, oldest first. Returns whether any were
+    /// dropped.
     pub(super) fn purge(&mut self, below: TxId) -> bool {
         let mut any = false;
         while let Some((&first, oldest)) = self.by_first.first_key_value() {
@@ -202,7 +212,7 @@ impl Segments {
         any
     }
 
-    /// Takes a commit mark. If it cannot be verified yet, it is remembered.
+    /// Records a commit mark, keeping it for later if it cannot be verified yet.
     pub(super) fn note_mark(&mut self, mark: CommitMark) {
         if mark.txid == TxId(0) || self.marks.contains(&mark) {
             return;
@@ -214,7 +224,7 @@ impl Segments {
         self.verify_marks();
     }
 
-    /// Compares remembered marks with the log as it now is.
+    /// Checks the pending marks against the current log.
     pub(super) fn verify_marks(&mut self) {
         let segments = &mut self.by_first;
         self.marks.retain(|mark| {
@@ -230,15 +240,16 @@ impl Segments {
                 return mark.txid > segment.state.last;
             }
             match segment.digest_at(mark.txid) {
-                // This node holds another record at that txid, from an older epoch that lost. It is never served. The
-                // mark stays, because the segment may be replaced by the right one.
+                // This node holds a different record at that txid, written in an older epoch that
+                // lost. That record is never served. Keep the mark, because the segment may later
+                // be replaced with the correct one.
                 Some(digest) if digest != mark.digest => true,
                 Some(_) => {
                     segment.commit(*mark);
                     false
                 }
-                // The mark is ahead of this node, or inside a batch. A mark inside a batch is dropped; the next one
-                // will match.
+                // The mark is either ahead of this node or in the middle of a batch. In the latter
+                // case, drop it, since the next mark will match.
                 None => mark.txid > segment.state.last,
             }
         });

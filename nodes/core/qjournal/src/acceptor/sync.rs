@@ -1,8 +1,9 @@
-//! Copying finalised segments from peers: those this node missed, and those that rotted here.
+//! Copies finalized segments from peers when this node missed them or its own copies are corrupt.
 //!
-//! A finalised segment is decided: no other content will ever take its place. So a peer's finalised segment may
-//! replace a missing one, an unfinished one, and a finalised one that cannot be read. It never replaces a finalised
-//! one that can. One manifest is requested and one segment copied at a time. A copy for a recovery takes precedence.
+//! The content of a finalized segment never changes, so a peer's finalized segment may replace a
+//! local segment that is missing, in progress, or finalized but unreadable. It never replaces a
+//! readable finalized segment. At most one manifest request and one copy are in flight at a time,
+//! and a copy needed for recovery takes precedence.
 
 use super::recover::{PendingFetch, Purpose};
 use super::segments::Segment;
@@ -14,29 +15,29 @@ use hadal_proto::Fault;
 use hadal_proto::qjournal::{Call, Manifest, Request, Response, SegmentState};
 use hadal_types::{Tick, TxId};
 
-/// The state of asking one peer after the other for segments.
+/// State for polling the peers for segments, one at a time.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct SegmentSync {
-    /// When the next peer is asked.
+    /// When to query the next peer.
     pub(super) at: Option<Tick>,
     asked: Option<(AskId, usize)>,
     turn: usize,
-    /// Peers whose finalised segments were all here when they were last asked.
+    /// Peers whose finalized segments were all present locally as of the last query.
     pub(super) complete: BTreeSet<String>,
-    /// Segments copied since the start.
+    /// Number of segments copied since startup.
     pub(super) copied: u64,
 }
 
-/// What is to be done about a peer's finalised segment.
+/// The action to take for a peer's finalized segment.
 enum Need {
     Nothing,
-    /// The same is here, in progress.
+    /// The local segment has the same content but is still in progress.
     Finalize,
     Copy,
 }
 
 impl SegmentSync {
-    /// The node was formatted.
+    /// Resets the state after a format.
     pub(super) fn reset(&mut self) {
         *self = Self {
             at: self.at,
@@ -46,7 +47,7 @@ impl SegmentSync {
 }
 
 impl Hash for SegmentSync {
-    /// Leaves out the time of the next round, and whose turn it is.
+    /// Hashes the state, ignoring the time of the next round and which peer is next.
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         (&self.complete, self.asked.is_some()).hash(hasher);
     }
@@ -59,7 +60,7 @@ impl Acceptor {
         }
     }
 
-    /// Asks the peer whose turn it is, when it is time.
+    /// Queries the next peer if the sync timer has expired.
     pub(super) fn run_sync(&mut self, now: Tick) {
         if self.sync.at.is_none_or(|at| at > now) {
             return;
@@ -77,7 +78,8 @@ impl Acceptor {
                     in_progress: false,
                 },
             },
-            // Without a namespace there is nothing to compare yet: the peer is asked for its namespace.
+            // Without a namespace, there is nothing to compare yet, so ask the peer for its
+            // namespace.
             None => Request {
                 namespace_id: 0,
                 call: Call::GetState,
@@ -93,7 +95,7 @@ impl Acceptor {
         });
     }
 
-    /// A peer answered an [`Output::Ask`], or could not be reached.
+    /// Handles a peer's response to an [`Output::Ask`], or a failure to reach the peer.
     pub fn handle_answer(&mut self, now: Tick, ask: AskId, outcome: Result<Response, Fault>) {
         let Some((_, turn)) = self.sync.asked.take_if(|(asked, _)| *asked == ask) else {
             return;
@@ -139,7 +141,7 @@ impl Acceptor {
             }
         }
         if incomplete {
-            // Ask the same peer again until everything it has is here.
+            // Keep querying the same peer until all its segments have been copied.
             self.sync.complete.remove(&peer);
         } else {
             self.sync.complete.insert(peer);
@@ -175,7 +177,7 @@ impl Acceptor {
         self.need_of_chained(target)
     }
 
-    /// Copies a segment only if its digests fit the finalised segments around it.
+    /// Allows a copy only if the segment's digests chain with the adjacent finalized segments.
     fn need_of_chained(&self, target: &SegmentState) -> Need {
         if self.segments.overlaps_finalized(target) {
             return Need::Nothing;
@@ -193,7 +195,8 @@ impl Acceptor {
         }
     }
 
-    /// The unfinished segment here already has the decided content, so it is finalised without a copy.
+    /// Finalizes a local in-progress segment that already has the final content, so that no copy is
+    /// needed.
     fn finalize_here(&mut self, target: &SegmentState) {
         let (first, last) = (target.first, target.last);
         self.store(StoreOp::Finalize { first, last });
@@ -215,7 +218,7 @@ impl Acceptor {
         self.note_mark(end);
     }
 
-    /// A copy is complete, or could not be had.
+    /// Handles the outcome of copying a segment from a peer.
     pub(super) fn sync_fetched(
         &mut self,
         now: Tick,
@@ -233,7 +236,7 @@ impl Acceptor {
                 self.sync.copied += 1;
                 self.sync.at = Some(now);
             }
-            // The writer or a recovery was faster: compare again.
+            // The writer or a recovery changed the segment first, so compare again.
             Ok(()) => self.sync.at = Some(now),
             Err(_) => {
                 self.sync.turn += 1;
@@ -242,8 +245,8 @@ impl Acceptor {
         }
     }
 
-    /// A finalised segment was scanned again because reading it failed. If it is damaged, its damaged part is not
-    /// served any more, and the segment is copied from a peer.
+    /// Handles the rescan of a finalized segment after a read error. If the segment is corrupt,
+    /// this node stops serving the corrupt part and copies the segment from a peer.
     pub fn handle_scanned(&mut self, now: Tick, scanned: LoadedSegment) {
         let finalized = |segment: &Segment| segment.state.finalized;
         let ours = self
@@ -260,7 +263,7 @@ impl Acceptor {
         }
     }
 
-    /// How many segments were copied from peers since the start.
+    /// Returns the number of segments copied from peers since startup.
     #[must_use]
     pub fn segments_synced(&self) -> u64 {
         self.sync.copied

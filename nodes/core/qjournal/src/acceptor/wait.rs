@@ -1,4 +1,4 @@
-//! Calls of a standby that wait until more edits are known to be committed.
+//! Long polls from standbys that are waiting for more edits to be committed.
 
 use super::{Acceptor, Ticket};
 use alloc::format;
@@ -7,10 +7,11 @@ use hadal_proto::qjournal::{AWAIT_CAP_MS, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Tick, TxId};
 
-/// Most calls that wait at once. Every NameNode has one, and perhaps a few that a former process left behind.
+/// Maximum number of waiting calls. Each NameNode has one, plus possibly a few left over from an
+/// earlier process.
 const WAITERS_CAP: usize = 64;
 
-/// One call that waits for committed edits behind `after`.
+/// A call that is waiting for committed edits past `after`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Waiter {
     ticket: Ticket,
@@ -19,21 +20,22 @@ pub(super) struct Waiter {
     until: Tick,
 }
 
-/// What a node can serve as committed from a txid on.
+/// The committed edits that this node can serve, starting at a given txid.
 pub(super) enum Servable {
-    /// These records.
+    /// A run of records is available.
     Run {
-        /// The segment they are in.
+        /// The first txid of the segment that holds the records.
         segment: TxId,
-        /// Last one.
+        /// The txid of the last record in the run.
         upto: TxId,
     },
-    /// Nothing yet. `behind`: a commit mark says that there is more, so another node has it.
+    /// Nothing is available yet.
     NotYet {
-        /// Whether it lags.
+        /// Whether a commit mark shows that another node has more edits.
         behind: bool,
     },
-    /// Waiting does not help: this node lacks them, and its log goes on behind them.
+    /// Waiting will not help, because this node is missing the edits and its log continues past
+    /// them.
     Elsewhere,
 }
 
@@ -91,8 +93,8 @@ impl Acceptor {
         self.serve_waiters(now);
     }
 
-    /// Answers the calls that can be answered or have waited long enough. Must be called after everything that may
-    /// have moved the log.
+    /// Replies to the calls that can now be served or have timed out. Must be called after anything
+    /// that may have advanced the log.
     pub(super) fn serve_waiters(&mut self, now: Tick) {
         if self.waiters.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! Promises, segments and batches.
+//! The write path: promises, segments and batches.
 
 use super::segments::Segment;
 use super::{Acceptor, HeldBack, Output, StoreOp, StreamKey, Ticket, fenced, out_of_sync};
@@ -50,8 +50,9 @@ impl Acceptor {
         self.schedule_raise(now);
     }
 
-    /// A NameNode with a later history of the namespace claims the journal: this node was away when a rolling upgrade was taken back.
-    /// What it holds was given up then, so it begins anew, like a node that lost its disk.
+    /// Handles a claim from a NameNode with a later history of the namespace, which means that this
+    /// node was down when a rolling upgrade was rolled back. The rollback discarded the edits this
+    /// node holds, so it starts over as if it had lost its disk.
     pub(super) fn follow_history(&mut self, now: Tick, info: &NamespaceInfo) {
         let own = self.record.info.as_ref();
         if !self.stopped && own.is_some_and(|own| info.replaces(own)) {
@@ -59,8 +60,8 @@ impl Acceptor {
         }
     }
 
-    /// Refuses a NameNode of another namespace or cluster; the message names both identities. Also one that was away when a rolling
-    /// upgrade was taken back.
+    /// Rejects a NameNode from a different namespace or cluster, with a message that shows both
+    /// identities. Also rejects a NameNode that was down when a rolling upgrade was rolled back.
     fn check_identity(&self, info: &NamespaceInfo) -> Result<(), Fault> {
         let Some(own) = &self.record.info else {
             return self.check_namespace(info.namespace_id);
@@ -95,7 +96,8 @@ impl Acceptor {
         ))
     }
 
-    /// Whether a segment may start at `first`. Returns whether one is there that it replaces.
+    /// Checks that a segment may start at `first`. Returns whether it would replace an existing
+    /// segment.
     fn check_start(&self, epoch: Epoch, first: TxId) -> Result<bool, Fault> {
         self.check_epoch(epoch)?;
         if first == TxId(0) {
@@ -104,8 +106,9 @@ impl Acceptor {
                 "a segment cannot start at txid 0",
             ));
         }
-        // A segment may start below a commit mark: a node that joins late may have heard already that the writer's
-        // edits are committed. But committed edits that are here must not be overwritten.
+        // A segment may start below a commit mark, because a node that joins late may already have
+        // heard that the writer's edits are committed. However, committed edits stored on this node
+        // must not be overwritten.
         let holds = self.segments.holding(first).is_some_and(|(held, _)| {
             let decided = held.state.finalized && held.state.last >= first;
             decided || (held.state.first == first && !held.is_empty())
@@ -132,8 +135,8 @@ impl Acceptor {
                 ),
             ));
         }
-        // A segment without edits may be started again. One with edits, only by a newer epoch: its recovery
-        // decided that these edits do not count.
+        // An empty segment may always be restarted. A segment with edits may be restarted only in a
+        // newer epoch, whose recovery has decided to discard those edits.
         if state.epoch >= epoch && !present.is_empty() {
             return Err(Fault::new(
                 FaultClass::AlreadyExists,
@@ -154,8 +157,8 @@ impl Acceptor {
         digest_before: LogDigest,
     ) -> Result<(), Fault> {
         let restart = self.check_start(epoch, first)?;
-        // The record goes to the disk before the segment does. After a crash in between, no old acceptance can speak
-        // for the new content.
+        // Write the record before the segment, so that a crash in between cannot leave an old
+        // acceptance that appears to cover the new content.
         self.record.writer = epoch;
         self.record.forget_accepted(first);
         self.raise_count();
@@ -186,8 +189,8 @@ impl Acceptor {
         Ok(())
     }
 
-    /// One frame of an append stream arrived. A refusal is an ack with a fault; the driver then closes the stream and
-    /// drops whatever else arrives on it.
+    /// Handles one frame from an append stream. A rejection is sent as an ack with a fault, after
+    /// which the driver closes the stream and drops any remaining frames.
     pub fn handle_batch(
         &mut self,
         now: Tick,
@@ -215,7 +218,8 @@ impl Acceptor {
         self.serve_waiters(now);
     }
 
-    /// The txid to acknowledge; `None` for a frame that only carries a commit mark.
+    /// Accepts a batch and returns the txid to acknowledge, or `None` if the frame only carries a
+    /// commit mark.
     fn take_batch(&mut self, head: &BatchHead, records: Bytes) -> Result<Option<TxId>, Fault> {
         self.check_writer(head.epoch)?;
         if head.count == 0 {
@@ -227,8 +231,8 @@ impl Acceptor {
             && segment.state.doubtful_from.is_none()
             && head.last() <= segment.state.last
         {
-            // The segment was copied from a peer meanwhile. Within one epoch a txid has one record, so these edits are
-            // here already.
+            // The segment has since been copied from a peer. Each txid has exactly one record
+            // within an epoch, so these edits are already present.
             self.note_mark(head.committed);
             return Ok(Some(head.last()));
         }
@@ -245,7 +249,7 @@ impl Acceptor {
         }
         let last = head.last();
         if last < expected {
-            // Sent again: the connection broke before the ack arrived.
+            // This is a retransmission, because the connection broke before the ack arrived.
             self.note_mark(head.committed);
             return Ok(Some(last));
         }
@@ -277,7 +281,8 @@ impl Acceptor {
         Ok(Some(last))
     }
 
-    /// The open segment, which must be the one of this batch and readable to its end.
+    /// Returns the open segment after checking that the batch belongs to it and that it is fully
+    /// readable.
     fn segment_for(&self, head: &BatchHead) -> Result<SegmentState, Fault> {
         let Some(segment) = self.open.and_then(|open| self.segments.get(open)) else {
             return Err(out_of_sync(TxId(0), "no segment is open"));
@@ -350,8 +355,8 @@ impl Acceptor {
             ));
         }
         if !same {
-            // Finalising this would publish other edits than the decided ones. The right ones must be copied first:
-            // recovery does that, or the comparison with peers.
+            // Finalizing now would publish edits that differ from the agreed ones. The correct
+            // edits must be copied first, either by recovery or by peer sync.
             return Err(out_of_sync(
                 state.last.next(),
                 format!(
@@ -368,7 +373,7 @@ impl Acceptor {
         if self.open == Some(first) {
             self.open = None;
         }
-        // Only what is committed is finalised.
+        // Only committed edits are ever finalized, so the segment's end is a commit mark.
         let end = segment.end();
         self.note_mark(end);
         Ok(())
@@ -376,7 +381,7 @@ impl Acceptor {
 
     pub(super) fn purge(&mut self, epoch: Epoch, below: TxId) -> Result<(), Fault> {
         self.check_epoch(epoch)?;
-        // The newest segment always stays, because recovery starts from it.
+        // Always keep the newest segment, because recovery starts from it.
         let newest = self.segments.newest().map(|segment| segment.state.first);
         let below = newest.map_or(below, |newest| newest.min(below));
         let is_news = below > self.record.purged_below.max(TxId(1));
@@ -398,7 +403,7 @@ impl Acceptor {
         }
     }
 
-    /// Refuses a caller whose epoch was superseded while it waited.
+    /// Rejects a caller whose epoch was superseded while it was waiting.
     pub(super) fn still_promised(&self, epoch: Epoch) -> Result<(), Fault> {
         if epoch == self.record.promised || Planted::SkipEpochCheck.is_on() {
             Ok(())
@@ -408,8 +413,8 @@ impl Acceptor {
     }
 }
 
-/// Drops the first `skip` records of a batch: they are here already, because a batch was sent again after a crash kept
-/// part of it.
+/// Drops the first `skip` records of a batch. They are already stored if the batch was partially
+/// written before a crash and then resent.
 fn skip_records(records: Bytes, first: TxId, skip: u64) -> Result<Bytes, Fault> {
     let total = records.len();
     let mut walk = Records::new(records.clone());

@@ -1,4 +1,4 @@
-//! Claiming an epoch and recovering the unfinished segment.
+//! Claims an epoch and recovers the in-progress segment.
 
 use super::link::Asked;
 use super::{ClaimError, Event, Jn, NoMajority, Output, Phase, Writer};
@@ -14,22 +14,22 @@ use hadal_proto::qjournal::{
 };
 use hadal_types::{Epoch, Planted, Tick, TxId};
 
-/// Where a claim stands.
+/// The current step of a claim.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 enum Step {
-    /// Asking which epochs were promised.
+    /// Querying the nodes for their promised epochs.
     States,
-    /// Asking for promises.
+    /// Requesting promises.
     Promises,
-    /// Asking what each node holds of the last segment.
+    /// Querying each node for its copy of the last segment.
     Prepare,
-    /// Making a majority hold the decided content.
+    /// Getting a majority to accept the chosen content.
     Accept,
-    /// Making a majority finalise it.
+    /// Getting a majority to finalize the segment.
     Finalize,
 }
 
-/// A claim under way.
+/// A claim in progress.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Claim {
     step: Step,
@@ -39,9 +39,9 @@ pub(super) struct Claim {
     prepared: Vec<Option<Prepared>>,
     accepted: Vec<bool>,
     finalized: Vec<bool>,
-    /// Newest incarnation of each JournalNode that any answer knows of.
+    /// The newest incarnation of each JournalNode mentioned in any response.
     newest: BTreeMap<String, Incarnation>,
-    /// First txid of the segment being recovered.
+    /// The first txid of the segment being recovered.
     first: TxId,
     target: Option<(SegmentState, Vec<Jn>)>,
 }
@@ -73,17 +73,19 @@ impl Claim {
         }
     }
 
-    /// Whether an answer still counts. It does not when another answer knows a newer incarnation of its sender: the
-    /// sender may have been wiped since, and its new incarnation may have promised another epoch.
+    /// Returns whether a response is still valid. It is not valid if another response mentions a
+    /// newer incarnation of its sender. The sender may have been wiped in the meantime, and its new
+    /// incarnation may have promised a different epoch.
     fn is_current(&self, name: &str, incarnation: Incarnation) -> bool {
         self.newest
             .get(name)
             .is_none_or(|newest| incarnation.count >= newest.count)
     }
 
-    /// Drops answers that do not count any more, so that they are asked for again. A count also rises without a wipe
-    /// (at every promise, and every second while acknowledging), and only the node itself can tell the difference: if
-    /// it remembers its promise, it answers again; if it was wiped, it refuses as a learner.
+    /// Drops outdated responses so that they are requested again. A count also increases without a
+    /// wipe (on every promise, and every second while acknowledging), and only the node itself can
+    /// tell the difference. If it remembers its promise, it responds again. If it was wiped, it
+    /// rejects the request as a learner.
     fn drop_outdated(&mut self, names: &[String]) {
         for (jn, name) in names.iter().enumerate() {
             if let Some(promise) = &self.promises[jn]
@@ -99,19 +101,19 @@ impl Claim {
         }
     }
 
-    /// The highest epoch that a JournalNode has promised to anybody.
+    /// Returns the highest epoch that any JournalNode has promised.
     fn highest_promised(&self) -> Epoch {
         let states = self.states.iter().flatten();
         states.map(|state| state.promised).max().unwrap_or_default()
     }
 
-    /// The newest segment known to those that promised.
+    /// Returns the newest segment reported by the nodes that have promised.
     fn newest_segment(&self) -> Option<TxId> {
         let promises = self.promises.iter().flatten();
         promises.filter_map(|promise| promise.last_segment).max()
     }
 
-    /// A late promise may know a newer segment than the one that was asked for.
+    /// Switches to a newer segment if a late promise has revealed one.
     fn follow_newest_segment(&mut self) {
         if let Some(newest) = self.newest_segment()
             && newest > self.first
@@ -173,8 +175,8 @@ impl Writer {
             .push_back(Output::Event(Event::ClaimFailed { error }));
     }
 
-    /// Goes to the next step when the present one is done, and returns `true`. Returns `false` while it is not, and when the
-    /// claim has succeeded.
+    /// Advances to the next step and returns `true` if the current step is complete. Returns
+    /// `false` if the step is still pending or the claim has succeeded.
     fn advance_claim(&mut self) -> Result<bool, ClaimError> {
         let enough = self.majority();
         let Phase::Claiming(claim) = &mut self.phase else {
@@ -207,7 +209,8 @@ impl Writer {
             }
             Step::Prepare => {
                 claim.follow_newest_segment();
-                // An answer may have shown that a promise is from before a wipe. That node is asked again.
+                // A response may have revealed that a promise predates a wipe. That node's promise
+                // is then requested again.
                 if count(&claim.promises) < enough {
                     return Ok(false);
                 }
@@ -235,7 +238,8 @@ impl Writer {
         Ok(true)
     }
 
-    /// Decides what the unfinished segment holds, if the answers allow it. Returns the same as [`Self::advance_claim`].
+    /// Decides the content of the in-progress segment, if there are enough responses. The return
+    /// value is the same as for [`Self::advance_claim`].
     fn decide_segment(&mut self) -> Result<bool, ClaimError> {
         let nodes = self.links.len();
         let Phase::Claiming(claim) = &mut self.phase else {
@@ -265,7 +269,8 @@ impl Writer {
             }
             Decision::Wait(_) if troubles.contains(&None) => Ok(false),
             Decision::Wait(_) => {
-                // No other node will answer this claim. A claim with a higher epoch may be answered by all.
+                // No more nodes will respond to this claim, but they all might respond to one with
+                // a higher epoch.
                 Err(self.claim_error(self.why_no_majority()))
             }
             Decision::Contradiction(message) => Err(ClaimError::Contradiction {
@@ -283,7 +288,7 @@ impl Writer {
         }));
     }
 
-    /// Asks for the promise of the claimed epoch.
+    /// Asks a JournalNode to promise the claimed epoch.
     pub(super) fn ask_promise(&mut self, jn: Jn) {
         let call = Call::NewEpoch {
             info: self.info.clone(),
@@ -293,7 +298,7 @@ impl Writer {
         self.ask(jn, Asked::NewEpoch, call);
     }
 
-    /// Asks one JournalNode for what it has not answered yet.
+    /// Sends a JournalNode the next request that it has not answered yet.
     fn ask_claim(&mut self, jn: Jn) {
         if !self.links[jn].may_ask() {
             return;
@@ -318,7 +323,8 @@ impl Writer {
                 self.ask(jn, Asked::Prepare, Call::PrepareRecovery { epoch, first });
             }
             (Step::Accept | Step::Finalize, Some((segment, sources))) if !claim.accepted[jn] => {
-                // A node that holds the content is named as its own source: it has nothing to copy.
+                // A node that already holds the content is listed as its own source, so it has
+                // nothing to copy.
                 let source = if sources.contains(&jn) {
                     jn
                 } else {
@@ -369,8 +375,8 @@ impl Writer {
             }
             (Asked::Prepare, Response::Prepared { prepared }) => {
                 claim.note_incarnations(name, prepared.incarnation, &prepared.known);
-                // An answer about an older segment does not count: the question was asked before a late promise named
-                // a newer one.
+                // Ignore a response about an older segment. It was requested before a late promise
+                // revealed a newer one.
                 if prepared.first == claim.first {
                     claim.prepared[jn] = Some(prepared);
                 }
@@ -385,7 +391,7 @@ impl Writer {
     }
 }
 
-/// Why a node in this state cannot take part, if so.
+/// Returns the reason a node in this state cannot take part in the claim, if any.
 fn refuse_state(state: &JournalState, namespace_id: u64) -> Option<String> {
     let Some(info) = &state.info else {
         return Some("not formatted".to_string());

@@ -1,4 +1,4 @@
-//! Settings of a writer.
+//! Writer settings.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -6,36 +6,38 @@ use alloc::vec::Vec;
 /// Default for [`WriterConfig::max_in_flight`].
 pub const BATCHES_MAX: usize = 8;
 
-/// Settings of a [`super::Writer`].
+/// Settings for a [`super::Writer`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WriterConfig {
-    /// Node ids of all JournalNodes, 1 to 9. [`super::Jn`] is an index into this list.
+    /// The IDs of all JournalNodes (between 1 and 9 of them). [`super::Jn`] is an index into this
+    /// list.
     pub journalnodes: Vec<String>,
-    /// A claim that takes longer fails with [`super::Event::ClaimFailed`].
+    /// A claim that takes longer than this fails with [`super::Event::ClaimFailed`].
     pub claim_timeout_ms: u64,
-    /// A majority that does not answer for this long is reported as [`super::Event::QuorumSlow`].
+    /// If a majority does not respond for this long, the writer emits [`super::Event::QuorumSlow`].
     pub slow_quorum_ms: u64,
-    /// Most batches sent to one JournalNode and not acknowledged yet.
+    /// Maximum number of unacknowledged batches per JournalNode.
     pub max_in_flight: usize,
-    /// Bytes of batches kept in memory for JournalNodes that lag. At most half of them may wait for a majority.
-    /// Otherwise the commit that ends a stall would at once remove batches that a lagging node still needs.
+    /// Total size of the batches kept in memory for lagging JournalNodes, in bytes. At most half of
+    /// it may be uncommitted. Otherwise, the commit that ends a stall would immediately evict
+    /// batches that a lagging node still needs.
     pub window_bytes: usize,
-    /// Whether a JournalNode that missed batches is sent them again from memory. When off, it stays out until the next
-    /// segment, as in HDFS.
+    /// Whether to resend missed batches to a JournalNode from memory. If disabled, the node is left
+    /// out until the next segment, as in HDFS.
     pub catch_up: bool,
-    /// An idle writer sends its commit mark after this, so that standbys see the last edit without waiting for another
-    /// one.
+    /// How long an idle writer waits before sending its commit mark, so that standbys see the last
+    /// edit without waiting for another one.
     pub mark_idle_ms: u64,
 }
 
 impl WriterConfig {
-    /// Most bytes that may wait for a majority.
+    /// Returns the maximum number of uncommitted bytes.
     #[must_use]
     pub fn waiting_bytes(&self) -> usize {
         self.window_bytes / 2
     }
 
-    /// Defaults for these JournalNodes.
+    /// Creates a configuration with default settings for these JournalNodes.
     #[must_use]
     pub fn new(journalnodes: Vec<String>) -> Self {
         Self {

@@ -1,9 +1,12 @@
-//! The writer's part in letting a learner vote again (see `acceptor/learn.rs` for the learner's).
+//! The writer's side of turning a learner back into a voter. See `acceptor/learn.rs` for the
+//! learner's side.
 //!
-//! A learner is sent the newest segment like any other node, but its acks do not count. First it is sent an
-//! `EndLearning`, before any edit: it takes the stream only from a writer that knows it as a learner. Once its acks
-//! reach everything that was sent to any node before it was known as a learner, it is sent another one, and then one
-//! every half second until it has copied the older segments from its peers and votes.
+//! A learner receives the newest segment like any other node, but its acks are not counted. The
+//! writer sends an `EndLearning` before any edits, because a learner only accepts a stream from a
+//! writer that knows it is a learner. The writer sends another once the learner has acked
+//! everything that was sent to any node before it was identified as a learner. It then retries
+//! every half second until the learner has copied the older segments from its peers and starts
+//! voting.
 
 use super::link::{Asked, Stage};
 use super::{Jn, Phase, Writer};
@@ -11,11 +14,12 @@ use hadal_proto::qjournal::Call;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::Tick;
 
-/// Pause before a learner that is not ready is asked again, in milliseconds.
+/// Delay before retrying a learner that is not ready, in milliseconds.
 const LEARNER_RETRY_MS: u64 = 500;
 
 impl Writer {
-    /// Handles the refusal of a learner while writing; `false` when it is none.
+    /// Handles a rejection from a learner during the writing phase. Returns `false` if the
+    /// rejection is unrelated to learning.
     pub(super) fn refused_by_learner(
         &mut self,
         now: Tick,
@@ -32,7 +36,8 @@ impl Writer {
                 link.announced = true;
                 link.ask_to_vote_at = Some(now.after_ms(LEARNER_RETRY_MS));
             }
-            // An old disk image holds part of the segment. Its refusal on the stream tells from which txid to go on.
+            // An old disk image already holds part of the segment. The node's rejection on the
+            // stream will say which txid to resume from.
             (Asked::StartSegment(number), FaultClass::AlreadyExists | FaultClass::OutOfSync)
                 if link.learner && link.segment == number && self.config.catch_up =>
             {
@@ -44,20 +49,20 @@ impl Writer {
         true
     }
 
-    /// A JournalNode says that it is a learner, or that it is not ready for the stream yet.
+    /// Handles a JournalNode reporting that it is a learner or is not ready for the stream yet.
     pub(super) fn learner_found(&mut self, now: Tick, jn: Jn) {
         let link = &mut self.links[jn];
         link.retry_at = Some(now.after_ms(LEARNER_RETRY_MS));
-        // It may have restarted since, and then it does not know this writer any more.
+        // The node may have restarted, in which case it no longer knows this writer.
         (link.announced, link.ask_to_vote_at) = (false, None);
         if link.become_learner() {
-            // Older segments come from its peers.
+            // The learner copies older segments from its peers.
             self.skip_to_newest(jn);
         }
     }
 
-    /// Sends `EndLearning` to a learner that has everything, or that does not know yet that this writer knows it as
-    /// one. `false` when there is nothing to send.
+    /// Sends `EndLearning` to a learner that has caught up, or that has not yet been told that this
+    /// writer knows it is a learner. Returns `false` if there is nothing to send.
     pub(super) fn ask_to_vote(&mut self, jn: Jn) -> bool {
         let Phase::Writing(log) = &self.phase else {
             return false;
@@ -68,7 +73,8 @@ impl Writer {
             return false;
         };
         if link.stage == Stage::Unstarted {
-            // A newer segment began meanwhile; older ones come from its peers.
+            // A newer segment has started in the meantime. The learner copies older ones from its
+            // peers.
             link.segment = newest;
         }
         let upto = *link.goal.get_or_insert(log.appended.txid);
@@ -86,8 +92,9 @@ impl Writer {
         true
     }
 
-    /// Rolls the log for a learner. The start of the present segment is not in memory any more, so the learner can
-    /// only join at the start of the next one. `false` when this node is no learner, or a roll would not help.
+    /// Rolls the log for a learner. The start of the current segment is no longer in memory, so the
+    /// learner can only join at the next segment. Returns `false` if the node is not a learner or a
+    /// roll would not help.
     pub(super) fn roll_for_learner(&mut self, now: Tick, jn: Jn) -> bool {
         let Phase::Writing(log) = &mut self.phase else {
             return false;
@@ -101,7 +108,8 @@ impl Writer {
             return false;
         }
         let _ = log.roll(now);
-        // This happens once: the window keeps what a learner has not acknowledged.
+        // This happens only once, because the window keeps batches that a learner has not
+        // acknowledged.
         self.skip_to_newest(jn);
         true
     }

@@ -1,4 +1,4 @@
-//! What the writer knows of one JournalNode.
+//! The writer's state for one JournalNode.
 
 use super::{RequestId, StreamId};
 use alloc::collections::VecDeque;
@@ -6,16 +6,17 @@ use alloc::string::{String, ToString};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Epoch, Tick, TxId};
 
-/// What is wrong with a JournalNode. It is not asked again until it reconnects or the next segment starts.
+/// A problem with a JournalNode. The writer sends it nothing until it reconnects or the next
+/// segment starts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Trouble {
-    /// It refused because of this newer epoch.
+    /// The newer epoch that caused the node to reject this writer.
     pub(super) fenced_by: Option<Epoch>,
-    /// It belongs to another namespace.
+    /// Whether the node belongs to a different namespace.
     pub(super) foreign: bool,
-    /// It is a learner: it may have forgotten promises, and does not vote.
+    /// Whether the node is a learner, which may have forgotten promises and does not vote.
     pub(super) is_learner: bool,
-    /// Shown to operators.
+    /// A description for operators.
     pub(super) message: String,
 }
 
@@ -39,7 +40,7 @@ impl Trouble {
     }
 }
 
-/// A call that is not answered yet.
+/// The kind of call that is awaiting a response.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Asked {
     GetState,
@@ -47,15 +48,15 @@ pub(super) enum Asked {
     Prepare,
     Accept,
     Finalize,
-    /// In the writing phase: the segment with this number.
+    /// Starts the segment with this number, during the writing phase.
     StartSegment(u64),
     FinalizeSegment(u64),
-    /// Asks a learner to vote again.
+    /// Asks a learner to start voting again.
     EndLearning,
 }
 
 impl Asked {
-    /// Whether the call belongs to a claim and not to the log.
+    /// Returns whether the call is part of a claim rather than of writing the log.
     pub(super) fn is_of_claim(self) -> bool {
         !matches!(
             self,
@@ -64,59 +65,62 @@ impl Asked {
     }
 }
 
-/// How far a JournalNode is in the segment it is being sent.
+/// A JournalNode's progress in the segment that it is being sent.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) enum Stage {
-    /// It has to be told to start the segment.
+    /// The node still has to be told to start the segment.
     #[default]
     Unstarted,
-    /// It takes batches.
+    /// The node is accepting batches.
     Open,
 }
 
-/// One JournalNode.
+/// The connection and replication state of one JournalNode.
 #[derive(Clone, Hash, Debug, Default)]
 pub(super) struct Link {
-    /// Ids given to calls and streams so far.
+    /// Number of call and stream IDs allocated so far.
     ids: u64,
     pub(super) connected: bool,
-    /// At most one call of claim or log is under way at a time, so that a node sees them in order.
+    /// The call in flight. There is at most one claim or log call at a time, so the node sees them
+    /// in order.
     pub(super) asked: Option<(RequestId, Asked)>,
-    /// Nothing is sent before this time.
+    /// The earliest time at which anything may be sent to the node.
     pub(super) retry_at: Option<Tick>,
     pub(super) trouble: Option<Trouble>,
-    /// It promised the present epoch.
+    /// Whether the node has promised the current epoch.
     pub(super) promised: bool,
-    /// Number of the segment it is at.
+    /// The number of the segment that the node is receiving.
     pub(super) segment: u64,
     pub(super) stage: Stage,
     pub(super) stream: Option<StreamId>,
-    /// Last txid of each batch sent and not acknowledged.
+    /// The last txid of each unacknowledged batch.
     pub(super) in_flight: VecDeque<TxId>,
-    /// Last txid sent on the present stream, or acknowledged before it.
+    /// The last txid sent on the current stream, or acknowledged before the stream was opened.
     pub(super) sent: TxId,
-    /// Last txid acknowledged; 0: nothing in this epoch.
+    /// The last txid acknowledged, or 0 if there has been no ack in this epoch.
     pub(super) acked: TxId,
-    /// Commit mark last sent.
+    /// The last commit mark sent.
     pub(super) marked: TxId,
-    /// One more than the number of the last segment it finalised.
+    /// The number of the last segment that the node finalized, plus one.
     pub(super) finalized: u64,
-    /// It missed something of the present segment and catch-up is off.
+    /// Whether the node missed part of the current segment while catch-up is disabled.
     pub(super) out_of_sync: bool,
-    /// It is a learner: it is sent everything, and its acks do not count.
+    /// Whether the node is a learner, which receives all batches but whose acks are not counted.
     pub(super) learner: bool,
-    /// The last txid handed in when it was first seen as a learner. It may vote again once it has that. The last
-    /// *committed* txid would be too low: a batch may reach a majority, and its client be answered, before any
-    /// JournalNode knows that it is committed.
+    /// The last txid submitted when the node was first seen as a learner. The node may vote again
+    /// once it has this txid. The last *committed* txid would be too low, because a batch can reach
+    /// a majority, and its client can get a reply, before any JournalNode knows that it is
+    /// committed.
     pub(super) goal: Option<TxId>,
-    /// It was sent an `EndLearning`, so it knows that this writer does not count its acks.
+    /// Whether the node was sent an `EndLearning`, which tells it that this writer is not counting
+    /// its acks.
     pub(super) announced: bool,
-    /// It is not asked to vote before this time.
+    /// The earliest time at which to ask the node to vote.
     pub(super) ask_to_vote_at: Option<Tick>,
 }
 
 impl Link {
-    /// Forgets everything that belonged to the connection.
+    /// Clears all per-connection state.
     pub(super) fn disconnect(&mut self) {
         self.connected = false;
         self.asked = None;
@@ -127,19 +131,20 @@ impl Link {
     pub(super) fn close_stream(&mut self) -> Option<StreamId> {
         self.in_flight.clear();
         self.sent = self.acked;
-        // The mark may not have arrived. And a node that restarted has not verified it against its log. So it is sent
-        // again.
+        // Send the mark again. It may not have arrived, and a node that has restarted has not
+        // verified it against its log.
         self.marked = TxId(0);
         self.stream.take()
     }
 
-    /// A new id for a call or stream of this node, the `jn`-th. Unique among all nodes of this writer.
+    /// Allocates an ID for a call or stream to the node at index `jn`. IDs are unique across all of
+    /// this writer's nodes.
     pub(super) fn next_id(&mut self, jn: usize) -> u64 {
         self.ids += 1;
         (self.ids << 4) | jn as u64
     }
 
-    /// Forgets everything that belonged to a claim or an epoch.
+    /// Clears all per-claim and per-epoch state.
     pub(super) fn reset(&mut self) {
         *self = Self {
             ids: self.ids,
@@ -148,14 +153,15 @@ impl Link {
         };
     }
 
-    /// It is a learner now. Whether that is news.
+    /// Marks the node as a learner. Returns `false` if it already was one.
     pub(super) fn become_learner(&mut self) -> bool {
         if self.learner {
             return false;
         }
         self.close_stream();
         self.learner = true;
-        // A learner promises nothing, so it is not asked to. It takes the stream once it has the epoch from its peers.
+        // A learner cannot make promises, so do not ask for one. It accepts the stream once it has
+        // learned the epoch from its peers.
         self.promised = true;
         self.stage = Stage::Unstarted;
         (self.sent, self.acked) = (TxId(0), TxId(0));
@@ -164,7 +170,7 @@ impl Link {
         true
     }
 
-    /// What it acknowledged; 0 for a learner, whose acks do not count.
+    /// Returns the acknowledged txid that counts toward the quorum, which is 0 for a learner.
     pub(super) fn counted(&self) -> TxId {
         if self.learner { TxId(0) } else { self.acked }
     }
@@ -177,7 +183,7 @@ impl Link {
             && !self.out_of_sync
     }
 
-    /// What is wrong with this node, for operators; `None` when nothing is.
+    /// Describes the node's problem for operators, or returns `None` if it is healthy.
     pub(super) fn describe(&self) -> Option<String> {
         if let Some(trouble) = &self.trouble {
             return Some(trouble.message.clone());

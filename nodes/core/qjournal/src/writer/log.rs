@@ -1,4 +1,4 @@
-//! The writing phase: segments, batches in flight, commits, rolls.
+//! The writing phase, which manages segments, in-flight batches, commits and rolls.
 
 use super::link::{Asked, Link, Stage, Trouble};
 use super::window::{Window, last_of};
@@ -12,12 +12,12 @@ use hadal_proto::qjournal::{BatchHead, Call, CommitMark, JournalStream, Response
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Planted, Tick, TxId};
 
-/// One segment of this writer.
+/// A segment written by this writer.
 #[derive(Clone, Copy, Hash, Debug)]
 pub(super) struct Segment {
-    /// The end of the log before it.
+    /// The end of the log before this segment.
     pub(super) before: CommitMark,
-    /// Its own end, once rolled.
+    /// The end of this segment, once it has been rolled.
     end: Option<CommitMark>,
 }
 
@@ -27,26 +27,26 @@ impl Segment {
     }
 }
 
-/// The log as this writer has written it since [`Writer::begin`].
+/// The part of the log that this writer has written since [`Writer::begin`].
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Log {
     window: Window,
-    /// Segments that some JournalNode may still need; the last one is being written.
+    /// Segments that a JournalNode may still need. The last one is being written.
     segments: VecDeque<Segment>,
-    /// Number of the first of them. Segments are counted from 0 at [`Writer::begin`].
+    /// The number of the first entry in `segments`. Numbering starts at 0 with [`Writer::begin`].
     oldest: u64,
     pub(super) appended: CommitMark,
     pub(super) committed: CommitMark,
-    /// One more than the number of the last segment reported as started.
+    /// The number of the last segment reported as started, plus one.
     reported: u64,
-    /// Segments up to this number (exclusive) are finalised at a majority, so the next may start.
+    /// All segments with a lower number are finalized on a majority, so this one may start.
     finalized: u64,
-    /// When a majority last made progress, or when something began to wait for one.
+    /// When a majority last made progress, or when the writer started waiting for one.
     progress_at: Tick,
     slow_reported: bool,
-    /// When an idle writer sends its commit mark.
+    /// When to send the commit mark if the writer stays idle.
     mark_at: Option<Tick>,
-    /// No more edits are taken; the last segment is being finalised.
+    /// Whether the writer has stopped accepting edits and is finalizing the last segment.
     pub(super) finishing: bool,
 }
 
@@ -79,18 +79,18 @@ impl Log {
         self.oldest + self.segments.len() as u64 - 1
     }
 
-    /// Something waits for a majority.
+    /// Returns whether anything is waiting for a majority.
     fn is_waiting(&self) -> bool {
         self.appended.txid > self.committed.txid || self.reported <= self.newest() || self.finishing
     }
 
-    /// Number of the first segment that is not to be finalised yet.
+    /// Returns the number of the first segment that should not be finalized yet.
     fn to_finalize(&self) -> u64 {
         let rolled = self.segments.iter().filter(|s| s.end.is_some()).count();
         self.oldest + rolled as u64
     }
 
-    /// Takes no more edits, and ends the present segment unless it is empty.
+    /// Stops accepting edits, and ends the current segment unless it is empty.
     pub(super) fn finish(&mut self, now: Tick) {
         if !self.is_waiting() {
             self.progress_at = now;
@@ -102,12 +102,12 @@ impl Log {
         }
     }
 
-    /// Every edit handed in is in a segment that is finalised at a majority.
+    /// Returns whether every submitted edit is in a segment that is finalized on a majority.
     fn is_finished(&self) -> bool {
         self.finishing && self.finalized >= self.to_finalize()
     }
 
-    /// The present segment has started at a majority.
+    /// Returns whether the current segment has started on a majority.
     pub(super) fn is_started(&self) -> bool {
         self.reported > self.newest()
     }
@@ -144,14 +144,15 @@ impl Log {
         Ok(())
     }
 
-    /// Ends the present segment; an empty one is reported instead.
+    /// Ends the current segment. If it is empty, returns an event that reports its start again
+    /// instead.
     pub(super) fn roll(&mut self, now: Tick) -> Option<Event> {
         let newest = self.newest();
         let waiting = self.is_waiting();
         let current = self.segments.back_mut().expect("never empty");
         let first = current.first();
         if self.appended.txid < first {
-            // If its start is still to be reported, it will be.
+            // If the start has not been reported yet, it will be reported later anyway.
             return (self.reported > newest).then_some(Event::SegmentStarted { first });
         }
         current.end = Some(self.appended);
@@ -165,7 +166,8 @@ impl Log {
         None
     }
 
-    /// The commit mark that the acks of a majority allow, if it is higher than the present one.
+    /// Returns the commit mark that a majority has acknowledged, if it is higher than the current
+    /// one.
     fn next_mark(&self, links: &[Link], majority: usize) -> Option<CommitMark> {
         let mut acked: Vec<TxId> = links.iter().map(Link::counted).collect();
         acked.sort_unstable_by(|a, b| b.cmp(a));
@@ -182,20 +184,21 @@ impl Log {
         Some(CommitMark { txid, digest })
     }
 
-    /// Drops batches and segments that no JournalNode needs any more.
+    /// Drops batches and segments that no JournalNode needs anymore.
     fn forget(&mut self, links: &[Link], window_bytes: usize) {
         let everyone = links.iter().map(|link| link.acked).min();
         let everyone = everyone.unwrap_or_default();
         self.window
             .trim(everyone, self.committed.txid, window_bytes);
-        // Only the last two segments are kept. A node that is further behind copies older ones from its peers.
+        // Keep only the last two segments. A node that is further behind copies older ones from its
+        // peers.
         while self.segments.len() > 2 && self.oldest + 1 < self.finalized.min(self.reported) {
             self.segments.pop_front();
             self.oldest += 1;
         }
     }
 
-    /// Counts an ack. Anything beyond what was sent is ignored.
+    /// Records an ack. Anything beyond what was sent is ignored.
     pub(super) fn acked(&mut self, link: &mut Link, upto: TxId) {
         while link.in_flight.front().is_some_and(|last| *last <= upto) {
             let last = link.in_flight.pop_front().expect("just seen");
@@ -211,8 +214,8 @@ impl Log {
 }
 
 impl Writer {
-    /// A JournalNode may have missed edits on a broken connection or stream. Without catch-up it stays out of this
-    /// segment.
+    /// Notes that a JournalNode may have missed edits on a broken connection or stream. Without
+    /// catch-up, the node is left out of the current segment.
     pub(super) fn may_have_missed_edits(&mut self, jn: Jn) {
         if matches!(self.phase, Phase::Writing(_)) && !self.config.catch_up {
             self.links[jn].out_of_sync = true;
@@ -244,7 +247,8 @@ impl Writer {
         true
     }
 
-    /// Moves the commit mark, reports segments that started, and drops what no node needs any more.
+    /// Advances the commit mark, reports newly started segments, and drops data that no node needs
+    /// anymore.
     fn advance_log(&mut self, now: Tick) {
         let enough = if Planted::CommitOnOne.is_on() {
             1
@@ -271,11 +275,12 @@ impl Writer {
             }
             log.finalized += 1;
             moved = true;
-            // A new segment is a new chance for nodes that were in trouble in the last one.
+            // A new segment gives nodes that had problems in the previous one another chance.
             for (jn, link) in self.links.iter_mut().enumerate() {
                 link.trouble = None;
                 if core::mem::take(&mut link.out_of_sync) {
-                    // Without catch-up it never gets the edits it missed, so it skips to this segment.
+                    // Without catch-up, the node will never get the edits it missed, so skip it
+                    // ahead to this segment.
                     if let Some(stream) = link.close_stream() {
                         self.outputs.push_back(Output::CloseStream { jn, stream });
                     }
@@ -313,7 +318,7 @@ impl Writer {
         log.forget(&self.links, self.config.window_bytes);
     }
 
-    /// Sends one JournalNode whatever it can take.
+    /// Sends a JournalNode as much as it can accept.
     fn pump(&mut self, now: Tick, jn: Jn) {
         loop {
             if !self.links[jn].may_ask() {
@@ -344,8 +349,8 @@ impl Writer {
             };
             let number = link.segment;
             if link.stage == Stage::Unstarted {
-                // The segment before must be finalised at a majority first, because recovery looks at the last segment
-                // only.
+                // The previous segment must be finalized on a majority first, because recovery only
+                // looks at the last segment.
                 if number > log.finalized {
                     return;
                 }
@@ -361,7 +366,8 @@ impl Writer {
             if let Some(end) = segment.end
                 && position >= end.txid
             {
-                // Only committed edits may be finalised: a finalised segment is never changed again.
+                // Only committed edits may be finalized, because a finalized segment can never
+                // change.
                 if link.acked.min(log.committed.txid) >= end.txid {
                     let call = Call::FinalizeSegment {
                         epoch,
@@ -448,7 +454,8 @@ impl Writer {
         });
     }
 
-    /// Sends the commit mark again soon: a JournalNode that came back, or whose stream ended, may lack it.
+    /// Schedules the commit mark to be resent, because a JournalNode that reconnected or lost its
+    /// stream may not have it.
     pub(super) fn resend_mark(&mut self, now: Tick) {
         if let Phase::Writing(log) = &mut self.phase
             && log.committed.txid > TxId(0)
@@ -458,7 +465,7 @@ impl Writer {
         }
     }
 
-    /// Sends the commit mark to JournalNodes that no batch has told it.
+    /// Sends the commit mark to JournalNodes that have not received it with a batch.
     pub(super) fn send_marks(&mut self, now: Tick) {
         let Phase::Writing(log) = &mut self.phase else {
             return;
@@ -556,7 +563,7 @@ impl Writer {
         self.advance_log(now);
     }
 
-    /// An append stream was refused.
+    /// Handles a rejection on an append stream.
     pub(super) fn stream_refused(&mut self, now: Tick, jn: Jn, fault: &Fault) {
         match fault.class {
             FaultClass::Learner => self.learner_found(now, jn),
@@ -564,7 +571,7 @@ impl Writer {
                 let expected = TxId(fault.value);
                 let link = &mut self.links[jn];
                 if expected > link.acked {
-                    // The refusal names the txid it expects next.
+                    // The rejection carries the txid that the node expects next.
                     link.sent = TxId(expected.0 - 1);
                     link.retry_at = Some(now.after_ms(super::RETRY_MS));
                 } else {

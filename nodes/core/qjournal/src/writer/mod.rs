@@ -1,9 +1,14 @@
-//! A NameNode's side of the quorum journal: claim an epoch, recover the end of the log, write, roll, purge.
+//! The NameNode side of the quorum journal. The writer claims an epoch, recovers the end of the
+//! log, and then writes, rolls and purges it.
 //!
-//! The calls of a writer, in order: [`Writer::start_claim`] -> [`Event::Recovered`] -> the NameNode reads and applies
-//! the edits it lacks -> [`Writer::begin`] -> [`Writer::append`] ... [`Event::Committed`] ... [`Writer::roll`] ... It
-//! ends with [`Event::Fenced`], [`Event::QuorumFailed`], [`Writer::resign`], or [`Writer::finish`] ->
-//! [`Event::Finished`].
+//! A writer goes through these steps:
+//!
+//! 1. Call [`Writer::start_claim`] and wait for [`Event::Recovered`].
+//! 2. Read and apply any edits that the NameNode is missing, then call [`Writer::begin`].
+//! 3. Submit edits with [`Writer::append`] and wait for [`Event::Committed`]. Call [`Writer::roll`]
+//!    to start a new segment.
+//! 4. Writing ends with [`Event::Fenced`], [`Event::QuorumFailed`], [`Writer::resign`], or
+//!    [`Writer::finish`] followed by [`Event::Finished`].
 
 mod claim;
 mod config;
@@ -28,59 +33,61 @@ use hadal_types::{Epoch, NamespaceInfo, Random, Tick, TxId};
 use link::{Asked, Link, Trouble};
 use log::Log;
 
-/// Pause before a JournalNode that refused for the moment is asked again, in milliseconds.
+/// Delay before retrying a JournalNode after a transient rejection, in milliseconds.
 const RETRY_MS: u64 = 50;
 
-/// Why no majority of JournalNodes can answer.
+/// The reason a majority of JournalNodes is unavailable.
 #[derive(Clone, Copy, Debug)]
 enum NoMajority {
-    /// One of them has promised to obey this higher epoch only.
+    /// A node has promised this higher epoch and rejects all lower ones.
     Fenced { by: Epoch },
-    /// Too many have failed, lack edits or may not vote.
+    /// Too many nodes have failed, are missing edits, or cannot vote.
     InTrouble,
 }
 
-/// What the writer is doing.
+/// The writer's current phase.
 #[derive(Clone, Hash, Debug)]
 enum Phase {
-    /// Nothing.
+    /// Neither claiming nor writing.
     Idle,
-    /// Claiming and recovering.
+    /// Claiming an epoch and recovering the log.
     Claiming(Claim),
-    /// The claim succeeded; the NameNode applies what it lacks.
+    /// The claim succeeded, and the NameNode is applying the edits it is missing.
     Recovered(CommitMark),
-    /// Writing.
+    /// Appending edits to the log.
     Writing(Log),
-    /// Fenced or failed.
+    /// Stopped after being fenced or losing the quorum.
     Over,
 }
 
-/// A NameNode's side of the quorum journal.
+/// The NameNode side of the quorum journal.
 #[derive(Clone, Debug)]
 pub struct Writer {
     config: WriterConfig,
     info: NamespaceInfo,
-    /// One for each JournalNode, in the order of the configuration.
+    /// One link per JournalNode, in configuration order.
     links: Vec<Link>,
     phase: Phase,
-    /// The epoch claimed last.
+    /// The most recently claimed epoch.
     epoch: Epoch,
-    /// Highest epoch heard of: the next claim goes above it.
+    /// The highest epoch seen so far. The next claim uses a higher one.
     highest: Epoch,
     random: Random,
-    /// Tells this claim from others for the same epoch. A JournalNode repeats a promise only to the claim it gave it
-    /// to.
+    /// Distinguishes this claim from other claims for the same epoch. A JournalNode repeats a
+    /// promise only to the claim that originally received it.
     claim_id: u64,
-    /// Purge calls under way. Their outcome changes nothing: a segment that stays is purged next time.
+    /// Purge calls in flight. Their outcome is ignored, because a segment that survives is purged
+    /// the next time.
     purges: BTreeMap<RequestId, Jn>,
     outputs: VecDeque<Output>,
 }
 
 impl Writer {
-    /// A writer that does nothing yet. `seed` must differ between writers and starts: claims are told apart by it.
+    /// Creates an idle writer. `seed` must be different for every writer and every restart, because
+    /// claim IDs are generated from it.
     ///
     /// # Panics
-    /// When the configuration names no JournalNode, more than 9, or one twice.
+    /// Panics if the configuration lists no JournalNodes, more than 9, or a duplicate.
     #[must_use]
     pub fn new(config: WriterConfig, info: NamespaceInfo, seed: u64) -> Self {
         let names = &config.journalnodes;
@@ -110,14 +117,16 @@ impl Writer {
         }
     }
 
-    /// Makes the next claim use an epoch above this one, whatever the JournalNodes promised. Needed when DataNodes
-    /// already obey a higher epoch than a restored or newly formatted journal knows.
+    /// Makes the next claim use an epoch higher than `epoch`, regardless of what the JournalNodes
+    /// have promised. This is needed when DataNodes have seen a higher epoch than a restored or
+    /// newly formatted journal has.
     pub fn claim_above(&mut self, epoch: Epoch) {
         self.highest = self.highest.max(epoch);
     }
 
-    /// Claims the next epoch at a majority and recovers the unfinished segment. Ends with [`Event::Recovered`] or
-    /// [`Event::ClaimFailed`]. Any earlier claim or writing stops.
+    /// Claims the next epoch on a majority and recovers the in-progress segment. The result is
+    /// [`Event::Recovered`] or [`Event::ClaimFailed`]. Aborts any claim or writing already in
+    /// progress.
     pub fn start_claim(&mut self, now: Tick) {
         self.change_phase(Phase::Idle);
         self.claim_id = self.random.next_u64();
@@ -126,15 +135,16 @@ impl Writer {
         self.drive(now);
     }
 
-    /// Gives up the role or the claim: streams are closed, nothing is sent any more.
+    /// Stops writing or abandons the claim. Closes all streams and sends nothing further.
     pub fn resign(&mut self) {
         self.change_phase(Phase::Idle);
     }
 
-    /// Starts the first segment, right after the recovered end. Edits may be appended at once.
+    /// Starts the first segment, directly after the recovered end. Edits may be appended
+    /// immediately.
     ///
     /// # Errors
-    /// [`AppendError::NotWriting`] unless the last event of this claim was [`Event::Recovered`].
+    /// Returns [`AppendError::NotWriting`] unless the claim's last event was [`Event::Recovered`].
     pub fn begin(&mut self, now: Tick) -> Result<(), AppendError> {
         let Phase::Recovered(end) = self.phase else {
             return Err(AppendError::NotWriting);
@@ -150,11 +160,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Starts an empty journal after `mark`, because everything up to there is in an image. Used by
-    /// `namenode -initializeSharedEdits`. Call [`Writer::begin`] next.
+    /// Makes an empty journal start after `mark`, because an image covers everything up to that
+    /// point. Used by `namenode -initializeSharedEdits`. Call [`Writer::begin`] next.
     ///
     /// # Errors
-    /// [`AppendError::NotWriting`] unless the claim ended with an empty journal.
+    /// Returns [`AppendError::NotWriting`] unless the claim found an empty journal.
     pub fn begin_after(&mut self, mark: CommitMark) -> Result<(), AppendError> {
         match self.phase {
             Phase::Recovered(end) if end.txid == TxId(0) => {
@@ -165,14 +175,14 @@ impl Writer {
         }
     }
 
-    /// Hands in the next edits. They are sent to every JournalNode that keeps up; [`Event::Committed`] tells when a
-    /// majority has them on disk.
+    /// Submits the next batch of edits, which is sent to every JournalNode that is keeping up.
+    /// [`Event::Committed`] signals when a majority has the edits on disk.
     ///
     /// # Errors
-    /// Nothing was taken: [`AppendError`].
+    /// Returns an [`AppendError`] if the batch is rejected, in which case none of it is appended.
     ///
     /// # Panics
-    /// When the batch is empty or over the cap of a frame.
+    /// Panics if the batch is empty or exceeds the maximum frame size.
     pub fn append(&mut self, now: Tick, batch: EditBatch) -> Result<(), AppendError> {
         assert!(batch.count > 0, "an empty batch");
         assert!(
@@ -189,12 +199,12 @@ impl Writer {
         Ok(())
     }
 
-    /// Ends the segment after the last edit handed in and starts the next one. [`Event::SegmentStarted`] tells
-    /// when that is done. Edits may be appended meanwhile. An empty segment is not rolled: its start is
-    /// reported again.
+    /// Ends the segment after the last submitted edit and starts a new one.
+    /// [`Event::SegmentStarted`] signals completion, and edits may be appended in the meantime. An
+    /// empty segment is not rolled, but its start is reported again.
     ///
     /// # Errors
-    /// [`AppendError::NotWriting`].
+    /// Returns [`AppendError::NotWriting`] if the writer is not accepting edits.
     pub fn roll(&mut self, now: Tick) -> Result<(), AppendError> {
         let Some(log) = self.open_log() else {
             return Err(AppendError::NotWriting);
@@ -206,12 +216,13 @@ impl Writer {
         Ok(())
     }
 
-    /// Ends the log for a planned hand-over. Takes no more edits, waits until those handed in are committed, and
-    /// finalises their segment at a majority. So the next writer has nothing to recover. [`Event::Finished`] tells
-    /// when that is done; nothing is sent afterwards. There is no time limit here: [`Writer::resign`] gives up.
+    /// Ends the log for a graceful failover. The writer stops accepting edits, waits for the
+    /// submitted ones to commit, and finalizes their segment on a majority, so the next writer has
+    /// nothing to recover. [`Event::Finished`] signals completion, after which nothing more is
+    /// sent. There is no timeout, so call [`Writer::resign`] to give up.
     ///
     /// # Errors
-    /// [`AppendError::NotWriting`].
+    /// Returns [`AppendError::NotWriting`] if the writer is not in the writing phase.
     pub fn finish(&mut self, now: Tick) -> Result<(), AppendError> {
         let Phase::Writing(log) = &mut self.phase else {
             return Err(AppendError::NotWriting);
@@ -221,7 +232,7 @@ impl Writer {
         Ok(())
     }
 
-    /// The log, if it still takes edits.
+    /// Returns the log if it is still accepting edits.
     fn open_log(&mut self) -> Option<&mut Log> {
         match &mut self.phase {
             Phase::Writing(log) if !log.finishing => Some(log),
@@ -229,12 +240,13 @@ impl Writer {
         }
     }
 
-    /// Tells every connected JournalNode to remove segments wholly below `below`. The caller must know that an image
-    /// at or above it is safe, or edits would be missing at the next start. A JournalNode that is away removes them at
-    /// the next purge.
+    /// Tells every connected JournalNode to remove the segments that lie entirely below `below`.
+    /// The caller must ensure that an image at or above that txid is safely stored, or edits will
+    /// be missing at the next startup. A JournalNode that is down removes the segments during the
+    /// next purge.
     ///
     /// # Errors
-    /// [`AppendError::NotWriting`].
+    /// Returns [`AppendError::NotWriting`] if the writer is not in the writing phase.
     pub fn purge(&mut self, below: TxId) -> Result<(), AppendError> {
         if !matches!(self.phase, Phase::Writing(_)) {
             return Err(AppendError::NotWriting);
@@ -249,7 +261,7 @@ impl Writer {
         Ok(())
     }
 
-    /// A connection to this JournalNode was opened.
+    /// Handles a new connection to a JournalNode.
     pub fn handle_connected(&mut self, now: Tick, jn: Jn) {
         // Without catch-up, a node that missed the start of a segment joins at the next one.
         let late = match &self.phase {
@@ -265,7 +277,7 @@ impl Writer {
         self.drive(now);
     }
 
-    /// The connection is gone, and with it every call and the stream on it.
+    /// Handles the loss of a connection, along with its calls and its stream.
     pub fn handle_disconnected(&mut self, now: Tick, jn: Jn) {
         let was_connected = self.links[jn].connected;
         self.links[jn].disconnect();
@@ -276,8 +288,8 @@ impl Writer {
         self.drive(now);
     }
 
-    /// The outcome of a call. If the call failed but the connection still stands, the outcome is a fault of class
-    /// `Retry`; the call may or may not have been carried out.
+    /// Handles the outcome of a call. If the call failed but the connection is still up, report a
+    /// `Retry` fault. In that case, the call may or may not have been executed.
     pub fn handle_reply(
         &mut self,
         now: Tick,
@@ -302,7 +314,7 @@ impl Writer {
         self.drive(now);
     }
 
-    /// An ack on an append stream.
+    /// Handles an ack on an append stream.
     pub fn handle_ack(&mut self, now: Tick, jn: Jn, stream: StreamId, ack: &Ack) {
         if self.links[jn].stream != Some(stream) {
             return;
@@ -320,7 +332,7 @@ impl Writer {
         self.drive(now);
     }
 
-    /// An append stream ended or could not be opened, though the connection may stand.
+    /// Handles an append stream that ended or could not be opened. The connection may still be up.
     pub fn handle_stream_closed(&mut self, now: Tick, jn: Jn, stream: StreamId) {
         if self.links[jn].stream != Some(stream) {
             return;
@@ -332,7 +344,7 @@ impl Writer {
         self.drive(now);
     }
 
-    /// Time has passed.
+    /// Runs any timers that have expired.
     pub fn handle_timeout(&mut self, now: Tick) {
         for link in &mut self.links {
             if link.retry_at.is_some_and(|at| at <= now) {
@@ -355,7 +367,7 @@ impl Writer {
         }
     }
 
-    /// When [`Writer::handle_timeout`] must be called.
+    /// Returns when [`Writer::handle_timeout`] must be called next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Tick> {
         let retries = self.links.iter().filter_map(|link| link.retry_at);
@@ -368,18 +380,18 @@ impl Writer {
         retries.chain(learners).chain(phase).min()
     }
 
-    /// The next thing to do.
+    /// Returns the next action for the driver, if any.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// The epoch claimed last; 0 before the first claim got that far.
+    /// Returns the most recently claimed epoch, or 0 if no claim has chosen one yet.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// Last edit known durable at a majority, with the digest there.
+    /// Returns the txid and digest of the last edit known to be durable on a majority.
     #[must_use]
     pub fn committed(&self) -> Option<CommitMark> {
         match &self.phase {
@@ -389,7 +401,8 @@ impl Writer {
         }
     }
 
-    /// Last edit handed in, with the digest there: what the next batch builds on.
+    /// Returns the txid and digest of the last submitted edit, which the next batch must continue
+    /// from.
     #[must_use]
     pub fn appended(&self) -> Option<CommitMark> {
         match &self.phase {
@@ -399,7 +412,7 @@ impl Writer {
         }
     }
 
-    /// Whether [`Writer::append`] would take edits now.
+    /// Returns whether [`Writer::append`] would accept edits now.
     #[must_use]
     pub fn can_append(&self) -> bool {
         match &self.phase {
@@ -410,13 +423,13 @@ impl Writer {
         }
     }
 
-    /// Whether this writer has begun and is neither fenced nor failed.
+    /// Returns whether this writer has started writing and has not been fenced or failed.
     #[must_use]
     pub fn is_writing(&self) -> bool {
         matches!(self.phase, Phase::Writing(_))
     }
 
-    /// The state of each JournalNode, in the order of the configuration.
+    /// Returns the state of each JournalNode, in configuration order.
     #[must_use]
     pub fn lags(&self) -> Vec<Lag> {
         let appended = self.appended().unwrap_or_default().txid;
@@ -431,8 +444,8 @@ impl Writer {
             .collect()
     }
 
-    /// Hashes everything that later behaviour depends on, for explorations of the state space. Two writers without
-    /// outputs that hash alike behave alike.
+    /// Hashes all state that affects future behavior, for state space exploration. Two writers with
+    /// the same hash and no pending outputs behave identically.
     pub fn fingerprint(&self, hasher: &mut impl core::hash::Hasher) {
         use core::hash::Hash;
         self.phase.hash(hasher);
@@ -458,7 +471,7 @@ impl Writer {
         self.links[jn].asked = Some((id, asked));
     }
 
-    /// Changes the phase: closes all streams and forgets what belonged to the old one.
+    /// Switches to a new phase, closing all streams and clearing the old phase's state.
     fn change_phase(&mut self, phase: Phase) {
         self.phase = phase;
         self.purges.clear();
@@ -470,7 +483,7 @@ impl Writer {
         }
     }
 
-    /// Sends whatever can be sent now. Called after every event.
+    /// Sends everything that is ready to be sent. Called after every event.
     fn drive(&mut self, now: Tick) {
         match self.phase {
             Phase::Claiming(_) => self.drive_claim(),
@@ -513,8 +526,8 @@ impl Writer {
         self.links[jn].trouble = Some(Trouble::from_fault(fault));
     }
 
-    /// Each JournalNode with what is wrong with it, for error messages. `silent` stands for those that have merely not
-    /// answered.
+    /// Lists each JournalNode with its problem, for error messages. `silent` is the text for nodes
+    /// that simply have not responded.
     fn reasons(&self, silent: &str) -> Vec<(String, String)> {
         let names = self.config.journalnodes.iter();
         names
@@ -528,7 +541,7 @@ impl Writer {
             .collect()
     }
 
-    /// Why no majority of JournalNodes can answer any more; `None` while one can.
+    /// Returns why a majority of JournalNodes is no longer available, or `None` if one still is.
     fn majority_lost(&self) -> Option<NoMajority> {
         let troubled = self
             .links

@@ -1,4 +1,4 @@
-//! What a writer asks of its driver, and tells it.
+//! The actions and events that a writer emits for its driver.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -7,160 +7,168 @@ use hadal_proto::qjournal::{BatchHead, CommitMark, JournalStream, LogDigest, Req
 use hadal_types::{Epoch, NamespaceInfo, TxId};
 use thiserror::Error;
 
-/// A JournalNode: its index in [`super::WriterConfig::journalnodes`].
+/// Identifies a JournalNode by its index in [`super::WriterConfig::journalnodes`].
 pub type Jn = usize;
 
-/// Pairs a call with its outcome. Never reused by one writer.
+/// Matches a call with its outcome. A writer never reuses an ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RequestId(pub u64);
 
-/// Identifies one append stream. Never reused by one writer. What arrives for any but the present stream of a
-/// JournalNode is ignored.
+/// Identifies an append stream. A writer never reuses an ID, and ignores input for any stream other
+/// than a JournalNode's current one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StreamId(pub u64);
 
-/// One thing the driver must do. Order matters per JournalNode.
+/// An action that the driver must perform. Actions for the same JournalNode must be performed in
+/// order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Output {
-    /// Call a JournalNode and hand the outcome to [`super::Writer::handle_reply`] under the same id.
+    /// Call a JournalNode and pass the outcome to [`super::Writer::handle_reply`] with the same ID.
     Call {
-        /// Whom.
+        /// The JournalNode to call.
         jn: Jn,
-        /// Under which id.
+        /// The ID to use when reporting the outcome.
         id: RequestId,
-        /// What.
+        /// The request to send.
         request: Request,
     },
-    /// Open an append stream; it replaces the one before.
+    /// Open an append stream, replacing the previous one.
     OpenStream {
-        /// To whom.
+        /// The JournalNode to open the stream to.
         jn: Jn,
-        /// Its name.
+        /// The ID of the new stream.
         stream: StreamId,
-        /// Its header.
+        /// The header that opens the stream.
         header: JournalStream,
     },
-    /// Send one Data frame: `aux` is the encoded head. Acks go to [`super::Writer::handle_ack`].
+    /// Send one Data frame, with the encoded head in `aux`. Pass acks to
+    /// [`super::Writer::handle_ack`].
     Batch {
-        /// To whom.
+        /// The JournalNode to send the batch to.
         jn: Jn,
-        /// On which stream; drop it when that one is gone.
+        /// The stream to send the batch on. Drop the batch if the stream has closed.
         stream: StreamId,
-        /// Head.
+        /// The batch's position in the log, and the current commit mark.
         head: BatchHead,
-        /// Framed records; empty for a mere commit mark.
+        /// The framed records. Empty if the frame only carries a commit mark.
         records: Bytes,
     },
-    /// Close the append stream.
+    /// Close an append stream.
     CloseStream {
-        /// To whom.
+        /// The JournalNode at the other end of the stream.
         jn: Jn,
-        /// Which.
+        /// The stream to close.
         stream: StreamId,
     },
-    /// Something the NameNode should know.
+    /// Report an event to the NameNode.
     Event(Event),
 }
 
-/// News for the NameNode.
+/// An event that the writer reports to the NameNode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// The claim succeeded, and the log before it is decided: it ends at `end`. Read what is missing up to there,
-    /// apply it (its digest must be `end.digest`), then call [`super::Writer::begin`].
+    /// The claim succeeded, and the existing log is settled and ends at `end`. Read and apply any
+    /// missing edits up to that point (the resulting digest must be `end.digest`), then call
+    /// [`super::Writer::begin`].
     ///
-    /// A newer writer may exist already and have committed more. That shows only when no majority starts the segment.
-    /// So answer nothing before [`Event::SegmentStarted`], unless a lease says that nobody else is active.
+    /// A newer writer may already exist and have committed further edits. This only becomes
+    /// apparent when the segment fails to start on a majority. Do not serve any requests before
+    /// [`Event::SegmentStarted`], unless a lease guarantees that no other NameNode is active.
     Recovered {
-        /// The epoch to write in; goes into every record.
+        /// The epoch to write in, which is stored in every record.
         epoch: Epoch,
-        /// Last edit of the log, with the running digest there; txid 0 for an empty log.
+        /// The txid and running digest of the last edit in the log. The txid is 0 for an empty log.
         end: CommitMark,
     },
-    /// The claim failed. [`super::Writer::start_claim`] may be tried again.
+    /// The claim failed. The caller may retry with [`super::Writer::start_claim`].
     ClaimFailed {
-        /// Why.
+        /// The reason the claim failed.
         error: ClaimError,
     },
-    /// A segment is open at a majority. The first one follows [`super::Writer::begin`], later ones
-    /// [`super::Writer::roll`] (then the segment before is finalised at a majority).
+    /// A segment is open on a majority. This follows [`super::Writer::begin`] for the first segment
+    /// and [`super::Writer::roll`] for later ones. After a roll, the previous segment is also
+    /// finalized on a majority.
     SegmentStarted {
-        /// Its first txid.
+        /// The segment's first txid.
         first: TxId,
     },
-    /// Everything up to here is durable at a majority. Replies that waited for these edits may leave.
+    /// All edits up to the mark are durable on a majority. Replies that were waiting for them may
+    /// be sent.
     Committed {
-        /// The mark.
+        /// The txid and running digest of the last committed edit.
         mark: CommitMark,
     },
-    /// [`super::Writer::finish`] is done: the log ends here, finalised at a majority. An empty segment may follow it.
-    /// The writer is idle.
+    /// [`super::Writer::finish`] has completed, and the writer is idle. The log is finalized on a
+    /// majority up to `end`, and may be followed by an empty segment.
     Finished {
-        /// Last edit, with the running digest there.
+        /// The txid and running digest of the last edit.
         end: CommitMark,
     },
-    /// A newer writer exists, and this one can commit nothing more. The NameNode must not answer calls whose edits it
-    /// has not seen committed: the newer writer may have dropped them.
+    /// A newer writer exists, so this one can no longer commit. The NameNode must not acknowledge
+    /// calls whose edits are not known to be committed, because the newer writer may have discarded
+    /// them.
     Fenced {
-        /// The newer epoch.
+        /// The newer writer's epoch.
         by: Epoch,
     },
-    /// So many JournalNodes refused for good that no majority is left, and this segment cannot go on. The NameNode
-    /// must step down. A new claim starts a new segment.
+    /// Too many JournalNodes have failed permanently for the current segment to continue. The
+    /// NameNode must step down. A new claim starts a new segment.
     QuorumFailed {
-        /// Per JournalNode what it said.
+        /// Each JournalNode's name and status.
         reasons: Vec<(String, String)>,
     },
-    /// A majority has not answered for `slow_quorum_ms`. Reported once per outage.
+    /// A majority has not responded for `slow_quorum_ms`. Reported once per outage.
     QuorumSlow {
-        /// JournalNodes that have not answered.
+        /// The JournalNodes that have not responded.
         silent: Vec<String>,
     },
-    /// A majority answers again.
+    /// A majority is responding again.
     QuorumBack,
 }
 
-/// Why a claim failed.
+/// The reason a claim failed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ClaimError {
-    /// Another writer was promised an epoch that is not below ours.
+    /// Another writer was promised an epoch at least as high as ours.
     #[error(
         "another writer was promised epoch {by}; claim again with a higher one, or leave the role to it"
     )]
     Fenced {
-        /// Highest epoch seen.
+        /// The highest epoch seen.
         by: Epoch,
     },
-    /// A JournalNode belongs to another namespace.
+    /// A JournalNode belongs to a different namespace.
     #[error("JournalNode {journalnode} belongs to another namespace: {message}")]
     IdentityMismatch {
-        /// Who.
+        /// The name of the mismatched JournalNode.
         journalnode: String,
-        /// What it said.
+        /// The details of the mismatch.
         message: String,
     },
-    /// No majority of JournalNodes can vote; learners are named.
+    /// Too few JournalNodes can vote to form a majority. The reasons identify any learners.
     #[error("no majority of JournalNodes votes: {}", Listed(.reasons))]
     NoMajority {
-        /// Per JournalNode what is wrong with it.
+        /// Each JournalNode's name and status.
         reasons: Vec<(String, String)>,
     },
-    /// Time is up.
+    /// The claim timed out.
     #[error("no majority of JournalNodes answered in time: {}", Listed(.reasons))]
     TimedOut {
-        /// Per JournalNode what is wrong with it.
+        /// Each JournalNode's name and status.
         reasons: Vec<(String, String)>,
     },
-    /// The answers contradict each other in a way the protocol cannot produce. An operator must look.
+    /// The responses contradict each other in a way that the protocol cannot produce. An operator
+    /// must investigate.
     #[error("JournalNodes contradict each other about segment {first}: {message}")]
     Contradiction {
-        /// Segment.
+        /// The first txid of the affected segment.
         first: TxId,
-        /// What.
+        /// A description of the contradiction.
         message: String,
     },
 }
 
-/// `name: reason; name: reason`, for messages.
+/// Formats a list as `name: reason; name: reason` for error messages.
 struct Listed<'a>(&'a [(String, String)]);
 
 impl core::fmt::Display for Listed<'_> {
@@ -175,53 +183,56 @@ impl core::fmt::Display for Listed<'_> {
     }
 }
 
-/// Why edits were refused.
+/// The reason edits were rejected.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum AppendError {
-    /// The writer does not hold the role, or no longer.
+    /// The writer has not started writing, or has stopped.
     #[error("this NameNode is not writing the journal")]
     NotWriting,
-    /// [`super::WriterConfig::waiting_bytes`] of edits wait for a majority already: stop taking calls until some are committed.
+    /// The uncommitted edits have reached [`super::WriterConfig::waiting_bytes`]. Stop accepting
+    /// calls until some of them commit.
     #[error("{bytes} bytes of edits already wait for a majority of JournalNodes")]
     WindowFull {
-        /// How many.
+        /// The total size of the uncommitted edits.
         bytes: usize,
     },
-    /// Not the txid that comes next.
+    /// The batch does not start at the next txid.
     #[error("expected txid {expected}, got a batch that starts at {found}")]
     Gap {
-        /// Next txid.
+        /// The txid that the batch should have started at.
         expected: TxId,
-        /// First txid given.
+        /// The batch's first txid.
         found: TxId,
     },
 }
 
-/// How far one JournalNode is behind the writer.
+/// How far a JournalNode lags behind the writer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Lag {
-    /// Node id.
+    /// The JournalNode's ID.
     pub journalnode: String,
-    /// Edits it has not acknowledged; `None`: it has acknowledged nothing since this writer began.
+    /// Number of edits the node has not acknowledged, or `None` if it has not acknowledged anything
+    /// from this writer.
     pub behind: Option<u64>,
-    /// What is wrong with it, when something is.
+    /// A description of the node's problem, if it has one.
     pub trouble: Option<String>,
 }
 
-/// One batch of edits as the NameNode hands it in.
+/// A batch of edits submitted by the NameNode.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct EditBatch {
-    /// First txid.
+    /// The txid of the first record.
     pub first: TxId,
-    /// Records in it; at least 1.
+    /// Number of records, which must be at least 1.
     pub count: u32,
-    /// Framed records ([`hadal_proto::qjournal::Record`]), at most 4 MiB, each with the writer's epoch.
+    /// The framed records ([`hadal_proto::qjournal::Record`]), each tagged with the writer's epoch.
+    /// At most 4 MiB in total.
     pub records: Bytes,
-    /// Running digest behind the last one.
+    /// The running digest after the last record.
     pub digest_end: LogDigest,
 }
 
-/// A request for the journal of this namespace.
+/// Builds a request for this namespace's journal.
 pub(crate) fn request(info: &NamespaceInfo, call: hadal_proto::qjournal::Call) -> Request {
     Request {
         namespace_id: info.namespace_id,

@@ -1,14 +1,14 @@
-//! Batches kept for JournalNodes that have not acknowledged them yet.
+//! Batches retained for JournalNodes that have not acknowledged them yet.
 
 use super::EditBatch;
 use alloc::collections::VecDeque;
 use hadal_types::TxId;
 
-/// The latest batches of the log, contiguous, oldest first.
+/// A contiguous run of the log's most recent batches, oldest first.
 #[derive(Clone, Hash, Debug, Default)]
 pub(super) struct Window {
     batches: VecDeque<Kept>,
-    /// Bytes of all batches ever pushed, and of those removed.
+    /// Total bytes ever pushed, and total bytes ever removed.
     pushed: u64,
     forgotten: u64,
 }
@@ -16,11 +16,11 @@ pub(super) struct Window {
 #[derive(Clone, Hash, Debug)]
 struct Kept {
     batch: EditBatch,
-    /// Bytes pushed up to and with this one.
+    /// Total bytes pushed, up to and including this batch.
     end: u64,
 }
 
-/// Last txid of a batch.
+/// Returns the last txid in a batch.
 pub(super) fn last_of(batch: &EditBatch) -> TxId {
     TxId(batch.first.0 + u64::from(batch.count) - 1)
 }
@@ -34,7 +34,7 @@ impl Window {
         });
     }
 
-    /// The batch that holds `txid`, unless it is gone or not there yet.
+    /// Returns the batch that contains `txid`, unless it has been evicted or not yet pushed.
     pub(super) fn holding(&self, txid: TxId) -> Option<&EditBatch> {
         let behind = self
             .batches
@@ -45,7 +45,7 @@ impl Window {
             .filter(|batch| batch.first <= txid)
     }
 
-    /// Bytes of batches behind `txid`.
+    /// Returns the total size of the batches after `txid`.
     pub(super) fn bytes_behind(&self, txid: TxId) -> usize {
         let behind = self
             .batches
@@ -57,8 +57,9 @@ impl Window {
         usize::try_from(self.pushed - before).expect("the window is bounded")
     }
 
-    /// Removes batches that every node has. While more than `cap` bytes are left, it also removes committed ones,
-    /// oldest first. Uncommitted batches always stay: a commit needs their digests.
+    /// Removes batches that every node has acknowledged. While more than `cap` bytes remain, also
+    /// removes committed batches, oldest first. Uncommitted batches are always kept, because
+    /// committing needs their digests.
     pub(super) fn trim(&mut self, everyone: TxId, committed: TxId, cap: usize) {
         while let Some(oldest) = self.batches.front() {
             let last = last_of(&oldest.batch);

@@ -1,9 +1,10 @@
-//! Faults at every message and at every disk operation.
+//! Injects faults at every message and every disk operation.
 
 use crate::world::{Cut, Fate, Message, World};
 use std::collections::BTreeMap;
 
-/// Become writer, write 1-3, roll, write 4-6, roll. Goes as far as it gets.
+/// Becomes the writer, writes edits 1-3, rolls, writes edits 4-6, and rolls again. Stops at the
+/// first failure.
 fn workload(world: &mut World) -> bool {
     let w = world.writer();
     world.recover(w).is_ok()
@@ -14,7 +15,8 @@ fn workload(world: &mut World) -> bool {
         && world.roll(w)
 }
 
-/// Checks the end of a run, whatever happened in it: nothing acknowledged is lost, and the next writer goes on.
+/// Checks that a run lost no acknowledged edits and that the next writer can continue, regardless
+/// of which faults occurred.
 fn aftermath(world: &mut World) {
     world.fate = None;
     for node in &mut world.nodes {
@@ -27,7 +29,7 @@ fn aftermath(world: &mut World) {
     world.catch_up = true;
     world.run(|world| world.nodes.iter().all(|node| node.acceptor.is_some()));
     let w = world.writer();
-    // A node may have promised a higher epoch to a claim that died: then the next claim goes above it.
+    // A node may have promised a higher epoch to a claim that died, so retry with a higher one.
     let recovered = (0..3).any(|_| world.recover(w).is_ok());
     assert!(recovered, "a new writer recovers: {:?}", world.claim(w));
     let goes_on = world.begin(w) && world.write(w, 3) && world.roll(w);
@@ -39,7 +41,7 @@ fn aftermath(world: &mut World) {
     );
 }
 
-/// How many messages go each way in a run without faults.
+/// Counts the messages sent in each direction during a fault-free run.
 fn message_counts() -> BTreeMap<(usize, bool), usize> {
     let mut world = World::new(3);
     assert!(workload(&mut world));
@@ -47,8 +49,8 @@ fn message_counts() -> BTreeMap<(usize, bool), usize> {
     world.counts.clone()
 }
 
-/// Every pair (a, b): the a-th message of JN0 and the b-th of JN1 are lost with their connections, or
-/// refused; requests or replies; with catch-up and without.
+/// For every pair (a, b), rejects message a of JN0 and message b of JN1, or loses them along with
+/// their connections. Covers both requests and replies, with and without catch-up.
 #[test]
 fn nothing_is_lost_with_any_pair_of_messages() {
     let counts = message_counts();
@@ -82,7 +84,8 @@ fn nothing_is_lost_with_any_pair_of_messages() {
     assert!(runs > 400, "{runs} pairs");
 }
 
-/// Disk operations of each JournalNode in a run without faults, since its format.
+/// Returns the range of disk operations that each JournalNode performs after formatting in a
+/// fault-free run.
 fn operations() -> (usize, usize) {
     let mut world = World::new(3);
     let before = world.nodes[0].operations;
@@ -91,7 +94,8 @@ fn operations() -> (usize, usize) {
     (before, world.nodes[0].operations)
 }
 
-/// Every JournalNode loses power at every disk operation, and comes back at once or later.
+/// Cuts power to each JournalNode at each disk operation, and restarts the node either immediately
+/// or later.
 #[test]
 fn nothing_is_lost_with_a_power_cut_at_any_disk_operation() {
     let (first, end) = operations();
@@ -113,8 +117,8 @@ fn nothing_is_lost_with_a_power_cut_at_any_disk_operation() {
     assert_eq!(hit, (end - first) * 18, "every cut was reached");
 }
 
-/// The writer dies after any number of messages, and a JournalNode at any disk operation; and two
-/// JournalNodes at any pair of operations.
+/// Kills the writer after any number of messages and a JournalNode at any disk operation. Also
+/// kills two JournalNodes at any pair of operations.
 #[test]
 fn nothing_is_lost_with_any_pair_of_crashes() {
     let (first, end) = operations();
@@ -164,8 +168,8 @@ impl Random {
     }
 }
 
-/// Successive writers, with connections that break, nodes that come, go and lose power, and purges. Returns a number
-/// that depends on everything that happened, to compare runs.
+/// Runs a series of writers with broken connections, purges, and nodes that stop, start and lose
+/// power. Returns a hash of the run's history, for comparing runs.
 pub fn randomised(seed: u64, writers: u64, mut world: World) -> u64 {
     let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     world.catch_up = random.below(2) == 0;
@@ -201,7 +205,7 @@ pub fn randomised(seed: u64, writers: u64, mut world: World) -> u64 {
             let _ = world.writers[w].purge(hadal_types::TxId(1));
             world.drain_writer(w);
         }
-        // Half of them live on as zombies until the next but one.
+        // Half of the writers stay alive as zombies until the next writer has finished.
         if random.below(2) == 0 || w == 0 {
             world.kill_writer(w);
         } else {
@@ -217,7 +221,7 @@ pub fn randomised(seed: u64, writers: u64, mut world: World) -> u64 {
     trace
 }
 
-/// `HADAL_QJM_SEEDS` sets how many random runs there are.
+/// `HADAL_QJM_SEEDS` sets the number of random runs.
 #[test]
 fn nothing_is_lost_with_random_faults() {
     let seeds: u64 = std::env::var("HADAL_QJM_SEEDS").map_or(20, |n| n.parse().expect("a number"));

@@ -1,4 +1,4 @@
-//! One JournalNode: what it accepts, refuses and remembers.
+//! Tests for what a single JournalNode accepts, rejects and persists.
 
 use crate::world::{World, digest_before, framing, info, name};
 use hadal_proto::qjournal::{
@@ -38,7 +38,7 @@ fn start(world: &mut World, epoch: u64, first: u64) -> Result<(), Fault> {
         .map(|_| ())
 }
 
-/// Sends one batch; the txid acknowledged.
+/// Sends one batch and returns the acknowledged txid.
 fn send(
     world: &mut World,
     epoch: u64,
@@ -88,7 +88,8 @@ fn none() -> CommitMark {
     CommitMark::default()
 }
 
-/// A promise is given once: neither the same epoch nor a lower one is promised to another claim.
+/// Each epoch is promised only once. Another claim cannot get a promise for the same epoch or a
+/// lower one.
 #[test]
 fn promised_epochs_only_rise() {
     let mut world = World::new(1);
@@ -105,7 +106,7 @@ fn promised_epochs_only_rise() {
     assert_eq!(world.promised(0), Epoch(3));
 }
 
-/// A claimant whose answer was lost may ask again; it is the same promise.
+/// A claimant whose response was lost may retry, and gets the same promise.
 #[test]
 fn promise_is_repeated_to_its_claimant_only() {
     let mut world = World::new(1);
@@ -141,7 +142,7 @@ fn a_lower_epoch_writes_nothing() {
     assert_eq!(world.nodes[0].disk, before, "nothing written");
 }
 
-/// A node takes over the commit mark of a batch, but not a mark whose digest belongs to another log.
+/// A node adopts the commit mark from a batch, unless the mark's digest belongs to a different log.
 #[test]
 fn a_commit_mark_counts_only_with_the_same_digest() {
     let mut world = World::new(1);
@@ -225,7 +226,8 @@ fn an_empty_segment_is_not_the_last_one() {
     assert_eq!(promise.last_segment, Some(TxId(1)));
 }
 
-/// A segment is finalised only at the txid where it ends. A segment that does not exist is not finalised at all.
+/// A segment can be finalized only at its last txid, and a nonexistent segment cannot be finalized
+/// at all.
 #[test]
 fn a_segment_is_finalised_only_where_it_ends() {
     let mut world = World::new(1);
@@ -262,7 +264,7 @@ fn a_segment_may_start_while_older_ones_are_unfinished() {
         .map(|s| (s.first.0, s.last().0, s.finalized))
         .collect();
     assert_eq!(segments, [(1, 3, false), (6, 8, false)]);
-    // What may be missing is never served as if it were not.
+    // A read inside the gap fails instead of pretending that no edits are missing.
     let call = Call::ReadEdits {
         from: TxId(4),
         max_bytes: 1000,
@@ -272,7 +274,8 @@ fn a_segment_may_start_while_older_ones_are_unfinished() {
     assert_eq!(fault.class, FaultClass::NotFound);
 }
 
-/// An empty segment may be started again. One with edits may be only by a newer epoch, and a finalised one never.
+/// An empty segment can be restarted. A segment with edits can be restarted only in a newer epoch,
+/// and a finalized one never can.
 #[test]
 fn only_a_newer_epoch_restarts_a_segment_with_edits() {
     let mut world = World::new(1);
@@ -291,7 +294,7 @@ fn only_a_newer_epoch_restarts_a_segment_with_edits() {
     start(&mut world, 3, 1).unwrap_err();
 }
 
-/// Recovery starts from the newest segment, so it stays, whatever a writer asks for.
+/// Recovery starts from the newest segment, so it is kept no matter what the writer requests.
 #[test]
 fn the_newest_segment_is_never_purged() {
     let mut world = World::new(1);
@@ -312,7 +315,7 @@ fn the_newest_segment_is_never_purged() {
     assert_eq!(promise.last_segment, Some(TxId(5)));
 }
 
-/// The name in a certificate does not count, only the role.
+/// Authorization depends only on the role in the certificate, not the name.
 #[test]
 fn only_a_namenode_changes_the_journal() {
     let mut world = World::new(1);
@@ -398,8 +401,8 @@ fn other_namespaces_are_refused() {
     assert_eq!(world.promised(0), Epoch(0));
 }
 
-/// A JournalNode checks only length, checksum and order of records. It stores operations of a newer version without
-/// understanding them.
+/// A JournalNode checks only the length, checksum and order of records. It stores operations from a
+/// newer version without interpreting them.
 #[test]
 fn unknown_operations_are_stored_and_finalised() {
     let mut world = World::new(1);
@@ -422,7 +425,7 @@ fn unknown_operations_are_stored_and_finalised() {
     finalize(&mut world, 1, 1, 1).unwrap();
 }
 
-/// A batch whose bytes or digest are wrong is refused, and nothing of it is written.
+/// A batch with corrupt bytes or the wrong digest is rejected, and none of it is written.
 #[test]
 fn damaged_batches_are_refused() {
     let mut world = World::new(1);
@@ -463,8 +466,8 @@ fn damaged_batches_are_refused() {
     world.frame(0, StreamKey(1), &head, records).unwrap();
 }
 
-/// After promising e, no ack of a lower epoch leaves, also for a write that was on its way; and no answer leaves
-/// before what it says is durable.
+/// Once an epoch is promised, no ack is sent for a lower epoch, even for a write that was already
+/// in flight. No reply is sent until the state it describes is durable.
 #[test]
 fn acks_wait_for_the_disk_and_for_no_newer_promise() {
     let mut world = World::new(1);
@@ -534,7 +537,7 @@ fn acks_wait_for_the_disk_and_for_no_newer_promise() {
     }
 }
 
-/// A failed write stops the node. Nothing that waited for it is ever answered.
+/// A failed write stops the node, and calls that were waiting for the write never get a reply.
 #[test]
 fn a_failed_write_stops_the_node() {
     let world = World::new(1);
@@ -565,7 +568,8 @@ fn a_failed_write_stops_the_node() {
     }
 }
 
-/// An unformatted node says so. It joins as a learner, which votes for nothing.
+/// An unformatted node reports that it is unformatted. It then joins as a learner, which cannot
+/// vote.
 #[test]
 fn a_wiped_node_is_a_learner() {
     let mut world = World::new(1);

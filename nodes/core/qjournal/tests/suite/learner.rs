@@ -1,4 +1,5 @@
-//! Copying segments from peers, repair of rot, and how a learner votes again.
+//! Tests for copying segments from peers, repairing bit rot, and turning a learner back into a
+//! voter.
 
 use crate::world::{World, info, namenode};
 use hadal_proto::FaultClass;
@@ -15,13 +16,14 @@ fn finalized(world: &World, jn: usize) -> Vec<(u64, u64)> {
         .collect()
 }
 
-/// Lets `ms` pass.
+/// Advances the clock by `ms` milliseconds.
 fn pass(world: &mut World, ms: u64) {
     let end = world.now.after_ms(ms);
     world.run(|world| world.now >= end);
 }
 
-/// Five segments of three edits, finalised everywhere, and a writer in the sixth.
+/// Creates five three-edit segments that are finalized on every node, and leaves a writer in the
+/// sixth.
 fn written() -> (World, usize) {
     let mut world = World::with(3, true);
     let w = world.active();
@@ -37,7 +39,8 @@ fn whole() -> Vec<(u64, u64)> {
     (0..5).map(|n| (n * 3 + 1, n * 3 + 3)).collect()
 }
 
-/// Finalised segments are missing on one, two or three nodes, but never the same one on all: all come back.
+/// Finalized segments are deleted from one, two or three nodes, but never the same segment from all
+/// of them. Every segment is restored.
 #[test]
 fn deleted_segments_come_back_from_peers() {
     let choices: [&[(usize, u64)]; 5] = [
@@ -63,7 +66,8 @@ fn deleted_segments_come_back_from_peers() {
     }
 }
 
-/// A node that was away for whole segments gets them from its peers, while the writer goes on sending.
+/// A node that was down for entire segments copies them from its peers while the writer keeps
+/// sending.
 #[test]
 fn missed_segments_are_copied_from_peers() {
     let mut world = World::with(3, true);
@@ -79,7 +83,7 @@ fn missed_segments_are_copied_from_peers() {
     assert_eq!(finalized(&world, 2), finalized(&world, 0));
     assert_eq!(finalized(&world, 2).len(), 8);
     assert!(world.acceptor(2).segments_synced() >= 6);
-    // It counts: with another one away, and its log is the same.
+    // The node counts toward the quorum while another one is down, and its log matches.
     world.set_up(0, false);
     assert!(world.write(w, 2));
     world.kill_writer(w);
@@ -88,7 +92,7 @@ fn missed_segments_are_copied_from_peers() {
     assert!((0..3).any(|_| world.recover(w).is_ok()));
 }
 
-/// What was purged is not brought back by a peer that missed the purge, whoever restarts.
+/// Purged segments are not copied back from a peer that missed the purge, even after a restart.
 #[test]
 fn purged_segments_do_not_come_back() {
     let (mut world, w) = written();
@@ -106,7 +110,8 @@ fn purged_segments_do_not_come_back() {
     assert_eq!(finalized(&world, 0), [(10, 12), (13, 15)]);
 }
 
-/// Rot in a finalised segment is repaired from a peer; the end and everything else stay.
+/// Bit rot in a finalized segment is repaired from a peer. The segment's end and all other segments
+/// are unchanged.
 #[test]
 fn rot_is_repaired_from_a_peer() {
     for (first, bad) in [(1, 1), (4, 5), (13, 15)] {
@@ -121,7 +126,7 @@ fn rot_is_repaired_from_a_peer() {
     }
 }
 
-/// A readable finalised segment is never replaced, whatever a peer says.
+/// A readable finalized segment is never replaced, regardless of what a peer reports.
 #[test]
 fn readable_finalised_segments_are_never_replaced() {
     let (mut world, _) = written();
@@ -137,8 +142,9 @@ fn readable_finalised_segments_are_never_replaced() {
     assert_eq!(finalized(&world, 1), whole());
 }
 
-/// A wiped node formats itself from its peers, is filled by them and by the writer, and votes again. Then the cluster
-/// goes on with one of the other nodes away, and nothing acknowledged is lost.
+/// A wiped node formats itself from its peers, catches up from them and from the writer, and votes
+/// again. The cluster then keeps working with one of the other nodes down, and no acknowledged edit
+/// is lost.
 #[test]
 fn a_wiped_node_votes_again_once_it_has_everything() {
     for jn in 0..3 {
@@ -166,7 +172,7 @@ fn a_wiped_node_votes_again_once_it_has_everything() {
     }
 }
 
-/// A node on an old disk image gets what it lacks and votes again.
+/// A node restored from an old disk image catches up and votes again.
 #[test]
 fn a_node_on_an_old_disk_image_votes_again_once_it_has_everything() {
     for edits_behind in [0, 1, 4] {
@@ -201,7 +207,8 @@ fn a_node_on_an_old_disk_image_votes_again_once_it_has_everything() {
     }
 }
 
-/// Without a writer a learner stays a learner. A claim without a majority of voters fails and names the learners.
+/// Without a writer, a learner never becomes a voter. A claim without a majority of voters fails
+/// and lists the learners.
 #[test]
 fn claims_without_enough_voters_name_the_learners() {
     let (mut world, w) = written();
@@ -232,8 +239,9 @@ fn claims_without_enough_voters_name_the_learners() {
     }
 }
 
-/// JournalNode 2 is away while a rolling upgrade is taken back. When it returns with the edits that were given up, nobody copies them, and
-/// a NameNode that was away, too, cannot go on from them. The next writer has it begin anew, and then it votes again.
+/// JournalNode 2 is down while a rolling upgrade is rolled back. When it returns with the discarded
+/// edits, no peer copies them, and a NameNode that was also down cannot continue from them. The
+/// next writer makes the node start over, after which it votes again.
 #[test]
 fn what_a_rollback_gave_up_does_not_return() {
     let (mut world, w) = written();
@@ -288,7 +296,8 @@ fn what_a_rollback_gave_up_does_not_return() {
     assert_eq!(end.expect("a majority").txid, TxId(4));
 }
 
-/// A wipe at every message of a workload, of every node: nothing acknowledged is lost, and it votes again.
+/// Wipes each node at each message of a workload. No acknowledged edit is lost, and the node votes
+/// again.
 #[test]
 fn a_wipe_at_every_message() {
     let run = |jn: usize, at: usize| -> bool {
@@ -324,7 +333,7 @@ fn a_wipe_at_every_message() {
             world.writers[w].lags()
         );
         world.kill_writer(w);
-        // Each pair with the node that was wiped.
+        // Recover using a quorum that includes the wiped node.
         let other = (jn + 1) % 3;
         world.only(&[jn, other]);
         let w = world.writer();

@@ -1,4 +1,4 @@
-//! The quorum journal's scenarios on the real cores.
+//! Quorum journal scenarios, run against the real state machines.
 #![allow(
     unreachable_pub,
     reason = "modules of one test binary, seen by each other only"

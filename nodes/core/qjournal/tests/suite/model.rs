@@ -1,4 +1,5 @@
-//! Counterexamples: histories that break the journal when one of its rules is missing. [`planted`] shows that they do.
+//! Counterexamples: each history breaks the journal if one of the protocol's rules is removed, as
+//! [`planted`] demonstrates.
 
 use crate::world::disk::DiskSegment;
 use crate::world::{Fate, Message, Wire, World, info};
@@ -7,7 +8,7 @@ use hadal_qjournal::reader::Until;
 use hadal_qjournal::writer::Event;
 use hadal_types::TxId;
 
-/// Delivers messages that match, and what follows from them, until none is left.
+/// Delivers matching messages, including any that they trigger, until none are left.
 fn deliver_only(world: &mut World, wanted: impl Fn(&Message) -> bool) {
     while let Some(at) = world.wire.iter().position(&wanted) {
         let message = world.wire.remove(at).expect("just found");
@@ -26,7 +27,8 @@ fn join_as_learner(world: &mut World, jn: usize) {
     assert_eq!(world.acceptor(jn).standing(), Standing::Learner);
 }
 
-/// A promise that a node gave before it was wiped does not count once another answer knows the node's new incarnation.
+/// A promise that a node made before being wiped is ignored once another response mentions the
+/// node's new incarnation.
 #[test]
 fn promises_do_not_outlive_a_wipe() {
     let mut world = World::with(3, true);
@@ -38,7 +40,8 @@ fn promises_do_not_outlive_a_wipe() {
         _ => true,
     });
     assert_eq!(world.promised(0).0, 1);
-    // JN0's promise is with the claimant; now it is wiped, and its peers hear of its new life.
+    // The claimant has JN0's promise. Now wipe JN0, and let its peers learn about its new
+    // incarnation.
     join_as_learner(&mut world, 0);
     world.events[w].clear();
     deliver_only(&mut world, |message| message.jn == 1);
@@ -47,7 +50,7 @@ fn promises_do_not_outlive_a_wipe() {
     assert!(!events.any(|event| matches!(event, Event::Recovered { .. })));
 }
 
-/// A node that runs on an old image of its disk is detected by its count.
+/// A node running on an old disk image is detected by its count.
 #[test]
 fn a_node_on_an_old_disk_image_is_a_learner() {
     let mut world = World::with(3, true);
@@ -63,12 +66,12 @@ fn a_node_on_an_old_disk_image_is_a_learner() {
     assert_eq!(world.acceptor(2).standing(), Standing::Learner);
     world.restart(2);
     assert_eq!(world.acceptor(2).standing(), Standing::Learner, "for good");
-    // A node whose disk is its newest is none.
+    // A node with an up-to-date disk does not become a learner.
     world.restart(1);
     assert_eq!(world.acceptor(1).standing(), Standing::Voter);
 }
 
-/// A node with its newest disk votes although one peer is gone for good, or is a learner.
+/// A node with an up-to-date disk votes even if one peer is permanently down or is a learner.
 #[test]
 fn a_restarted_node_votes_with_one_peer_missing() {
     let mut world = World::with(3, true);
@@ -79,7 +82,7 @@ fn a_restarted_node_votes_with_one_peer_missing() {
     join_as_learner(&mut world, 0);
     world.restart(1);
     assert_eq!(world.acceptor(1).standing(), Standing::Voter);
-    // Nobody there to confirm: not yet.
+    // With no peer available to confirm it, the node cannot vote yet.
     let mut world = World::with(3, true);
     world.crash(1);
     world.crash(2);
@@ -90,7 +93,8 @@ fn a_restarted_node_votes_with_one_peer_missing() {
     assert_eq!(world.acceptor(0).standing(), Standing::Voter);
 }
 
-/// Edits 1 and 2 written by one writer who is gone, 1 committed. `bad` says which node cannot read which edit.
+/// Builds a world in which a dead writer wrote edits 1 and 2, and edit 1 is committed. `bad`
+/// specifies which edit each node cannot read.
 fn rotted(lengths: [u64; 3], bad: [Option<u64>; 3]) -> World {
     let mut world = World::with(3, false);
     let w = world.active();
@@ -113,8 +117,8 @@ fn rotted(lengths: [u64; 3], bad: [Option<u64>; 3]) -> World {
     world
 }
 
-/// An edit that is torn on two nodes and absent on the third is given up once all have answered. The segment can then
-/// be started again.
+/// An edit that is torn on two nodes and absent on the third is discarded once all nodes have
+/// responded. The segment can then be restarted.
 #[test]
 fn torn_tails_do_not_block_recovery() {
     let mut world = rotted([1, 0, 0], [Some(1), None, None]);
@@ -130,10 +134,10 @@ fn torn_tails_do_not_block_recovery() {
     assert_eq!(world.ends(), [3, 3, 3], "zeroed and written anew");
 }
 
-/// Doubt about edit 1 is doubt about edit 2, too.
+/// Doubt about edit 1 extends to edit 2.
 #[test]
 fn doubt_covers_what_follows_a_bad_edit() {
-    // JN0 and JN1 acked 1 and 2; JN2 has 1; 1 rots on JN1.
+    // JN0 and JN1 acked edits 1 and 2, and JN2 has only edit 1. Edit 1 is corrupt on JN1.
     let mut world = rotted([2, 2, 1], [None, Some(1), None]);
     world.only(&[1, 2]);
     let w = world.writer();
@@ -143,7 +147,8 @@ fn doubt_covers_what_follows_a_bad_edit() {
     assert_eq!(world.recover(w).expect("all three answer").txid, TxId(2));
 }
 
-/// Edits 1 to 3 of a writer that is gone, on each node as many as said. JN2 cannot read this one of its edits.
+/// Builds a world in which a dead writer wrote edits 1 to 3. `lengths` gives the number of edits on
+/// each node, and JN2 cannot read edit `bad`.
 fn torn(lengths: [u64; 3], bad: u64) -> World {
     let mut world = World::with(3, true);
     let w = world.active();
@@ -163,8 +168,9 @@ fn torn(lengths: [u64; 3], bad: u64) -> World {
     world
 }
 
-/// One node is a learner and never answers, and another one is torn. Recovery goes on when the log of the third one
-/// reaches the end of the torn node's bytes. Afterwards all three are whole again.
+/// One node is a learner and never responds, and another has a torn record. Recovery proceeds if
+/// the third node's log reaches the end of the torn node's data. Afterward, all three nodes have
+/// the full log.
 #[test]
 fn a_torn_node_beside_a_learner_is_bounded_by_its_bytes() {
     for bad in 1..=3 {
@@ -180,16 +186,17 @@ fn a_torn_node_beside_a_learner_is_bounded_by_its_bytes() {
     }
 }
 
-/// JN1 and JN2 acknowledged edit 3, and JN0 lacks it. JN2 cannot read its edit 2, but edit 3 left bytes behind it. So
-/// recovery never gives edit 3 up, whether JN1 is a learner or merely away. With a bound that is one edit too low it
-/// would.
+/// JN1 and JN2 acknowledged edit 3, but JN0 does not have it. JN2 cannot read edit 2, but edit 3
+/// left data after it. Recovery must therefore never discard edit 3, whether JN1 is a learner or
+/// merely down. A bound that was one edit too low would lose it.
 #[test]
 fn a_bound_that_is_one_edit_short_loses_it() {
     let mut world = torn([2, 3, 3], 2);
     join_as_learner(&mut world, 1);
     let w = world.writer();
     assert!(world.recover(w).is_err());
-    // A node that is merely away is waited for, even if the bound is reached: it may know more than a lost write shows.
+    // Recovery waits for a node that is merely down even if the bound is reached, because the node
+    // may have edits that a lost write has hidden.
     for lengths in [[2, 3, 3], [3, 3, 3]] {
         let mut world = torn(lengths, 2);
         world.only(&[0, 2]);
@@ -201,7 +208,7 @@ fn a_bound_that_is_one_edit_short_loses_it() {
     }
 }
 
-/// An edit that cannot be read stays doubtful until its replacement is on the disk.
+/// An unreadable edit stays doubtful until its replacement is on disk.
 #[test]
 fn doubt_outlives_an_interrupted_repair() {
     let mut world = rotted([2, 2, 2], [None, None, Some(1)]);
@@ -233,13 +240,13 @@ fn doubt_outlives_an_interrupted_repair() {
     assert_eq!(doubtful(&world), None);
 }
 
-/// Four writers, two of which wrote a different edit 1. If lengths were compared instead of digests, a node would
-/// accept its own edit for the decided one.
+/// Of four writers, two wrote different versions of edit 1. If recovery compared lengths instead of
+/// digests, a node would mistake its own edit for the chosen one.
 #[test]
 fn recovery_compares_content_and_not_length() {
     let mut world = World::with(3, false);
     for holder in [2, 0] {
-        // The edit reaches one node; recovery asks the two others next.
+        // The edit reaches only one node, and the next recovery queries the other two.
         let others: Vec<usize> = (0..3).filter(|jn| *jn != holder).collect();
         world.only(if holder == 2 { &[0, 1, 2] } else { &[0, 1] });
         let w = world.active();
@@ -252,7 +259,7 @@ fn recovery_compares_content_and_not_length() {
         world.kill_writer(w);
     }
     assert_eq!(world.ends(), [1, 0, 1]);
-    // W2 decides for JN2's edit with {JN1, JN2}; JN0 accepts it late, JN1 never.
+    // W2 chooses JN2's edit using {JN1, JN2}. JN0 accepts it late, and JN1 never does.
     world.only(&[1, 2]);
     let w = world.writer();
     let swallow = |message: &Message, _| match &message.wire {
@@ -285,7 +292,7 @@ fn recovery_compares_content_and_not_length() {
         "W2's decision"
     );
     let decided = world.nodes[2].disk.segments[&TxId(1)].records.clone();
-    // W3 asks {JN0, JN1}.
+    // W3 recovers using {JN0, JN1}.
     world.only(&[0, 1]);
     let w = world.writer();
     let end = world.recover(w).expect("recovers");
@@ -293,7 +300,8 @@ fn recovery_compares_content_and_not_length() {
     assert_eq!(log, decided, "a decision was undone");
 }
 
-/// A node that missed a recovery may hold another edit n; told that n is committed, it must not serve its own.
+/// A node that missed a recovery may hold a different edit n. When it hears that n is committed, it
+/// must not serve its own version.
 #[test]
 fn marks_are_compared_before_edits_are_served() {
     let mut world = World::with(3, false);
@@ -309,7 +317,7 @@ fn marks_are_compared_before_edits_are_served() {
     assert!(world.write(w, 2));
     world.run(|_| false);
     let mark = world.writers[w].committed().expect("writes");
-    // JN0 hears of the mark; its own edit 2 is another.
+    // JN0 receives the mark, but its edit 2 differs from the committed one.
     world.set_up(0, true);
     let epoch = world.writers[w].epoch();
     let call = Call::NewEpoch {
@@ -329,7 +337,7 @@ fn marks_are_compared_before_edits_are_served() {
     assert!(world.call(0, call).is_err(), "JN0 serves an edit that lost");
 }
 
-/// The longest log is not the right one: a newer writer's shorter log wins.
+/// The longest log does not always win. A shorter log from a newer writer takes precedence.
 #[test]
 fn longest_log_of_an_older_epoch_loses() {
     let mut world = World::with(3, false);
@@ -348,7 +356,8 @@ fn longest_log_of_an_older_epoch_loses() {
     world.recover(w).expect("recovers");
 }
 
-/// A learner answers, but never votes. If it did, its forgotten promise would not protect a committed edit.
+/// A learner responds but never votes. If it voted, a committed edit could be lost because of the
+/// promise it forgot.
 #[test]
 fn learners_do_not_vote() {
     let mut world = World::with(3, true);
@@ -363,7 +372,7 @@ fn learners_do_not_vote() {
     let _ = world.recover(w);
 }
 
-/// An accepted recovery is durable. If it were not, a power cut would let another log win.
+/// An accepted recovery is durable. Otherwise, a power failure would let a different log win.
 #[test]
 fn acceptance_is_durable() {
     let mut world = World::with(3, false);
@@ -388,7 +397,8 @@ fn acceptance_is_durable() {
     assert_eq!(world.recover(w).expect("recovers").txid, TxId(1));
 }
 
-/// Rot in a committed, finalised segment is reported and not served; another node's copy is.
+/// Bit rot in a committed, finalized segment is reported, and the data is served from another
+/// node's copy instead.
 #[test]
 fn rot_is_reported_and_another_node_serves() {
     let mut world = World::new(3);
@@ -416,9 +426,10 @@ fn rot_is_reported_and_another_node_serves() {
     assert_eq!(log.len(), 5);
 }
 
-/// Dropping answers of older incarnations must not block a claim. Here a JournalNode raises its count between its own
-/// answer and the later answer of a node that heard of the new count. It is asked again, and the claim succeeds with
-/// two of three nodes at the first attempt.
+/// Dropping responses from older incarnations must not block a claim. Here, a JournalNode
+/// increments its count after responding, and a second node that has heard the new count responds
+/// later. The first node is queried again, and the claim succeeds on the first attempt with two of
+/// three nodes.
 #[test]
 fn a_node_that_raised_its_count_during_a_claim_is_asked_again() {
     for stage in ["NewEpoch", "PrepareRecovery"] {
@@ -434,7 +445,7 @@ fn a_node_that_raised_its_count_during_a_claim_is_asked_again() {
         let w = world.writer();
         world.writers[w].start_claim(world.now);
         world.drain_writer(w);
-        // JN1 hears of this step only after JN0 has answered and raised its count.
+        // JN1 receives this request only after JN0 has responded and incremented its count.
         deliver_only(&mut world, |message| match &message.wire {
             Wire::Call(_, request) => message.jn == 0 || request.call.name() != stage,
             _ => true,
@@ -462,7 +473,7 @@ fn a_node_that_raised_its_count_during_a_claim_is_asked_again() {
     }
 }
 
-/// Without its rule each of these histories breaks a promise.
+/// Each of these histories violates an invariant when its rule is disabled.
 #[cfg(planted_faults)]
 mod planted {
     use hadal_types::{Planted, plant};

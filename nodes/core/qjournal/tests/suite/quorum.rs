@@ -1,5 +1,5 @@
-//! Writers, readers and recovery over several JournalNodes. Many scenarios are those of the tests of HDFS's quorum
-//! journal.
+//! Tests for writers, readers and recovery across several JournalNodes. Many scenarios come from
+//! the HDFS quorum journal tests.
 
 use crate::world::{Cut, Fate, Message, Wire, World};
 use hadal_proto::qjournal::Call;
@@ -8,7 +8,8 @@ use hadal_qjournal::writer::{ClaimError, Event, WriterConfig};
 use hadal_types::{Epoch, TxId};
 use std::collections::BTreeSet;
 
-/// `lengths` in progress, all from one writer who is gone; what two nodes hold is committed.
+/// Builds a world in which a dead writer left in-progress segments of the given `lengths`. Edits
+/// held by two nodes are committed.
 fn state(lengths: [u64; 3]) -> World {
     let mut world = World::new(3);
     let w = world.active();
@@ -26,14 +27,14 @@ fn state(lengths: [u64; 3]) -> World {
     world
 }
 
-/// Recovers with these nodes, and answers where the log ends.
+/// Recovers using only these nodes, and returns the last txid of the log.
 fn recover_with(world: &mut World, up: &[usize]) -> u64 {
     world.only(up);
     let w = world.writer();
     world.recover(w).expect("recovers").txid.0
 }
 
-/// Claims with these nodes and starts writing.
+/// Claims the journal using only these nodes, and starts writing.
 fn active_with(world: &mut World, up: &[usize]) -> usize {
     world.only(up);
     world.active()
@@ -58,13 +59,13 @@ fn segments_are_finalised_on_every_node() {
     }
 }
 
-/// Edits of an unfinished segment are read only once they are known to be committed.
+/// Edits in an in-progress segment are read only once they are known to be committed.
 #[test]
 fn a_reader_sees_only_committed_edits() {
     let mut world = World::new(3);
     let w = world.active();
     assert!(world.write(w, 3) && world.roll(w));
-    // 4-6 are on the disks, and nobody has heard that they are committed.
+    // Edits 4-6 are on disk, but no node has heard that they are committed.
     world.append(w, 3);
     world.quiesce();
     let (log, end) = world.read(TxId(0), Until::Committed).unwrap();
@@ -74,7 +75,8 @@ fn a_reader_sees_only_committed_edits() {
     assert_eq!((log.len(), end.txid), (6, TxId(6)));
 }
 
-/// Without catch-up no node has everything, but together they do. With catch-up every node has everything.
+/// Without catch-up, no single node has the whole log, but together they do. With catch-up, every
+/// node has all of it.
 #[test]
 fn a_reader_joins_the_log_from_several_nodes() {
     for catch_up in [false, true] {
@@ -137,8 +139,9 @@ fn an_empty_segment_is_started_again() {
     assert_eq!(log.len(), 4);
 }
 
-/// One node has edit 4, one has the empty segment, one has nothing of it. The edit was never committed: it survives if its
-/// only holder answers, and otherwise its txid is used again.
+/// One node has edit 4, one has an empty segment, and one does not have the segment at all. The
+/// edit was never committed, so it survives only if its sole holder responds. Otherwise, its txid
+/// is reused.
 #[test]
 fn an_uncommitted_edit_survives_if_its_holder_answers() {
     for (up, expected) in [([0, 1], 4), ([0, 2], 4), ([1, 2], 3)] {
@@ -169,7 +172,8 @@ fn recovery_keeps_the_longest_log_that_answers() {
     }
 }
 
-/// Without catch-up a node that missed edits stays out of the segment, as in HDFS. With catch-up it gets them.
+/// Without catch-up, a node that missed edits is left out of the segment, as in HDFS. With
+/// catch-up, it receives the missing edits.
 #[test]
 fn a_node_that_missed_edits_catches_up_or_stays_out() {
     for catch_up in [false, true] {
@@ -216,7 +220,8 @@ fn an_accepted_recovery_wins_over_a_longer_log() {
     assert_eq!(recover_with(&mut world, &[1, 2]), 4);
 }
 
-/// Segment 101 has one edit, on JN0 only, and a recovery of it was accepted there only.
+/// Builds a world in which segment 101 has a single edit, and only JN0 holds that edit and has
+/// accepted a recovery of the segment.
 fn accepted_on_one() -> World {
     let mut world = World::new(3);
     let w = world.active();
@@ -252,7 +257,8 @@ fn a_newer_writer_wins_over_an_accepted_recovery() {
     assert_eq!(recover_with(&mut world, &[0, 1, 2]), 150);
 }
 
-/// As before, but the node that accepted the older recovery takes part in the new segment.
+/// Like the previous test, but the node that accepted the older recovery also takes part in the new
+/// segment.
 #[test]
 fn a_newer_writer_wins_on_the_node_that_accepted() {
     let mut world = accepted_on_one();
@@ -265,7 +271,7 @@ fn a_newer_writer_wins_on_the_node_that_accepted() {
     assert_eq!(recover_with(&mut world, &[0, 1]), 150);
 }
 
-/// Power cuts around every disk operation of an acceptance.
+/// Cuts power before and after every disk operation involved in accepting a recovery.
 #[test]
 fn a_power_cut_during_an_acceptance_loses_nothing() {
     let mut reached = 0;
@@ -377,7 +383,7 @@ fn committed_reads_end_at_the_commit_mark() {
     assert!(log.len() <= 4);
 }
 
-/// What a restarted node serves comes from its disk, and is the same.
+/// A restarted node serves the same log from its disk.
 #[test]
 fn restarted_nodes_serve_the_same_log() {
     let mut world = World::new(3);
@@ -437,7 +443,7 @@ fn one_silent_node_delays_nothing() {
     let lags = world.writers[w].lags();
     assert_eq!(lags[0].behind, Some(0));
     assert_eq!(lags[1].behind, None, "never written");
-    // It is not sent more than it may have on its way.
+    // The silent node is not sent more than the in-flight limit.
     let frames = world.counts[&(1, true)];
     assert!(
         frames < 8 + 8,
@@ -445,7 +451,7 @@ fn one_silent_node_delays_nothing() {
     );
 }
 
-/// The nodes hold 1, 2 and 3 edits. A majority has two of them.
+/// The nodes hold 1, 2 and 3 edits respectively, so a majority has the first two.
 #[test]
 fn committed_is_what_a_majority_holds() {
     let mut world = World::new(3);
@@ -485,7 +491,7 @@ fn a_batch_is_sent_once_to_each_node() {
     assert_eq!(world.ends(), [12, 12, 12]);
 }
 
-/// Each claim takes the highest epoch seen by a majority, plus one.
+/// Each claim uses the highest epoch seen by a majority, plus one.
 #[test]
 fn each_claim_gets_a_higher_epoch() {
     let mut world = World::new(3);
@@ -521,7 +527,8 @@ fn each_claim_gets_a_higher_epoch() {
     assert!((3..20).contains(&through), "{through} of 20");
 }
 
-/// A majority is enough, and less is not: three JournalNodes tolerate the loss of one, five of two.
+/// A majority is both necessary and sufficient. Three JournalNodes tolerate one failure, and five
+/// tolerate two.
 #[test]
 fn a_majority_of_journalnodes_is_enough() {
     for nodes in [3, 5] {
@@ -541,8 +548,9 @@ fn a_majority_of_journalnodes_is_enough() {
     }
 }
 
-/// There is one writer at a time. A second one takes over the journal with everything committed. From then on the
-/// first one commits nothing, however many nodes it reaches, and the log has the second one's edits only.
+/// There is only one writer at a time. A second writer takes over the journal with all committed
+/// edits. From then on, the first writer cannot commit, no matter how many nodes it reaches, and
+/// only the second writer's edits are added to the log.
 #[test]
 fn a_new_writer_takes_the_journal_from_the_old_one() {
     for up in [[0, 1], [1, 2], [0, 2]] {
@@ -573,7 +581,8 @@ fn a_new_writer_takes_the_journal_from_the_old_one() {
     }
 }
 
-/// A silent majority is reported once, and so is its return. Nothing is lost meanwhile.
+/// An unresponsive majority is reported once, and so is its return. Nothing is lost in the
+/// meantime.
 #[test]
 fn a_silent_majority_is_reported_once() {
     let mut world = World::new(3);
@@ -590,7 +599,7 @@ fn a_silent_majority_is_reported_once() {
     assert_eq!(world.writers[w].committed().unwrap().txid, TxId(1));
 }
 
-/// The window is bounded: edits beyond it are not taken while no majority answers.
+/// The window is bounded, so further edits are rejected once it fills up during a quorum outage.
 #[test]
 fn window_is_bounded() {
     let mut world = World::new(3);
@@ -609,7 +618,7 @@ fn window_is_bounded() {
     world.only(&[0, 1, 2]);
     world.run(|world| world.writers[w].committed().unwrap().txid == TxId(taken));
     assert!(world.writers[w].can_append());
-    // Beyond the window a laggard waits for the next segment, and joins there.
+    // A node that lags beyond the window waits for the next segment and rejoins there.
     world.set_up(0, false);
     for _ in 0..100 {
         assert!(world.write(w, 1));
@@ -629,7 +638,7 @@ fn window_is_bounded() {
     assert_eq!(world.ends()[0], taken + 101);
 }
 
-/// A claim that cannot have a majority says who is in the way.
+/// A claim that cannot reach a majority lists the nodes responsible.
 #[test]
 fn claims_fail_by_name() {
     let mut world = World::new(3);
@@ -640,8 +649,9 @@ fn claims_fail_by_name() {
     assert!(error.to_string().contains("jn1: not connected"), "{error}");
 }
 
-/// A planned hand-over. The writer reports that it is done only when everything handed in is committed and finalised
-/// at a majority. It sends nothing after that, and the next writer has nothing to recover.
+/// In a graceful failover, the writer reports completion only once all submitted edits are
+/// committed and finalized on a majority. It sends nothing after that, and the next writer has
+/// nothing to recover.
 #[test]
 fn a_writer_that_finishes_leaves_nothing_to_recover() {
     for (down, rolled) in [
@@ -659,7 +669,7 @@ fn a_writer_that_finishes_leaves_nothing_to_recover() {
         if let Some(jn) = down {
             world.set_up(jn, false);
         }
-        // Still on their way when it begins to finish.
+        // These edits are still in flight when the writer starts finishing.
         assert!(world.append(w, 2));
         world.events[w].clear();
         world.writers[w].finish(world.now).expect("writes");
@@ -674,7 +684,7 @@ fn a_writer_that_finishes_leaves_nothing_to_recover() {
         let holders = (0..3).filter(|jn| finalized(&world, *jn).last() == Some(&last));
         assert!(holders.count() >= 2);
         assert!(!world.writers[w].is_writing());
-        // What is on its way still arrives; the writer itself starts nothing.
+        // Messages in flight are still delivered, but the writer sends nothing new.
         world.quiesce();
         assert_eq!(world.writers[w].poll_timeout(), None);
         let next = world.writer();
@@ -683,7 +693,8 @@ fn a_writer_that_finishes_leaves_nothing_to_recover() {
     }
 }
 
-/// With nothing written, or nothing since the roll, there is nothing to wait for; without a majority it is not done.
+/// Finishing has nothing to wait for if no edits were written, or none since the last roll. Without
+/// a majority, it does not complete.
 #[test]
 fn finishing_without_edits_and_without_a_majority() {
     let mut world = World::new(3);

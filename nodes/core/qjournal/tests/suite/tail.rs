@@ -1,4 +1,4 @@
-//! A standby that follows the log.
+//! Tests for a standby that tails the log.
 
 use crate::world::{World, framing, info, namenode};
 use hadal_proto::qjournal::{AWAIT_CAP_MS, Call, CommitMark, LogDigest, Request};
@@ -7,7 +7,8 @@ use hadal_qjournal::reader::Until;
 use hadal_qjournal::tail::{Output, Tail, TailConfig};
 use hadal_types::{Tick, TxId};
 
-/// An idle writer's last edit is with the standby within 5 ms of its commit, without another edit behind it.
+/// An idle writer's last edit reaches the standby within 5 ms of being committed, even though no
+/// further edit follows.
 #[test]
 fn the_last_edit_of_an_idle_writer_is_seen_within_5_ms() {
     let mut world = World::new(3);
@@ -21,15 +22,15 @@ fn the_last_edit_of_an_idle_writer_is_seen_within_5_ms() {
         assert!(world.followed(edits));
         assert!(world.now.ms_since(committed) <= 5);
     }
-    // Over a roll, too.
+    // The same holds across a roll.
     assert!(world.roll(w) && world.write(w, 2));
     assert!(world.followed(edits + 2));
     let (log, _) = world.read(TxId(0), Until::Held).unwrap();
     assert_eq!(world.standby.as_ref().unwrap().read, log);
 }
 
-/// A standby gets no edit before it is committed: neither one that a single node holds, nor one that two hold while
-/// nobody knows it.
+/// A standby never receives an edit before it is known to be committed, whether one node holds it
+/// or two.
 #[test]
 fn a_standby_never_sees_uncommitted_edits() {
     let mut world = World::new(3);
@@ -41,7 +42,7 @@ fn a_standby_never_sees_uncommitted_edits() {
     world.run(|world| world.now.ms_since(Tick::from_ms(1)) > 8_000);
     assert_eq!(world.ends()[0], 3);
     assert_eq!(world.standby.as_ref().unwrap().read.len(), 2);
-    // The writer dies. The others go on with another edit 3.
+    // The writer dies, and the other nodes continue with a different edit 3.
     world.kill_writer(w);
     world.only(&[1, 2]);
     let w = world.active();
@@ -50,7 +51,7 @@ fn a_standby_never_sees_uncommitted_edits() {
     assert!(world.write(w, 1) && world.followed(4));
 }
 
-/// The node that is followed dies, lags, or is cut off from the writer: another one serves.
+/// If the node being tailed dies, lags, or is cut off from the writer, another node takes over.
 #[test]
 fn a_standby_switches_to_a_journalnode_that_serves() {
     let mut world = World::new(3);
@@ -64,9 +65,9 @@ fn a_standby_switches_to_a_journalnode_that_serves() {
         assert!(world.followed(edits), "round {round}");
         let last = *world.standby.as_ref().unwrap().asked.last().unwrap();
         match round % 3 {
-            // Dies with the call on it.
+            // The node dies with the tail's call in flight.
             0 => world.crash(last),
-            // Its segments are behind, its connections fine.
+            // The node's segments fall behind, but its connections stay up.
             1 => world.set_up(last, false),
             _ => {}
         }
@@ -83,7 +84,8 @@ fn a_standby_switches_to_a_journalnode_that_serves() {
     assert_eq!(world.standby.as_ref().unwrap().missing, 0);
 }
 
-/// All JournalNodes restart under an idle writer: they verify the mark again, so a new standby sees everything.
+/// When all JournalNodes restart while the writer is idle, they verify the mark again, so a new
+/// standby sees every edit.
 #[test]
 fn restarted_nodes_are_told_the_commit_mark_again() {
     let mut world = World::new(3);
@@ -100,8 +102,9 @@ fn restarted_nodes_are_told_the_commit_mark_again() {
     assert!(world.now.ms_since(before) < 1_000);
 }
 
-/// All JournalNodes restart and nobody writes. They know that a finished segment is committed, but not whether the edits
-/// behind it are. So a standby does not take the end of that segment for the end of the log.
+/// All JournalNodes restart, and there is no writer. They know that a finalized segment is
+/// committed, but not whether the later edits are. A standby must therefore not mistake the end of
+/// that segment for the end of the log.
 #[test]
 fn a_standby_catches_up_only_once_a_writer_says_what_is_committed() {
     let mut world = World::new(3);
@@ -124,7 +127,8 @@ fn a_standby_catches_up_only_once_a_writer_says_what_is_committed() {
     assert!(world.standby.as_ref().unwrap().read.len() >= 5);
 }
 
-/// A standby that begins below what was purged is told, and goes on where the log begins after it loaded an image.
+/// A standby that starts below the purge point is notified, so that it can load an image and
+/// continue from the start of the log.
 #[test]
 fn a_standby_is_told_that_edits_were_purged() {
     let mut world = World::new(3);
@@ -139,7 +143,8 @@ fn a_standby_is_told_that_edits_were_purged() {
     assert_eq!((standby.missing, standby.read.len()), (1, 0));
 }
 
-/// A node with another log, or with records that do not verify, is passed over whatever it claims.
+/// A node with a different log, or with records that fail verification, is skipped regardless of
+/// what it claims.
 #[test]
 fn other_logs_and_damaged_answers_are_skipped() {
     let mut world = World::new(3);
@@ -183,7 +188,7 @@ fn other_logs_and_damaged_answers_are_skipped() {
         let Some(Output::Call { jn: 1, id, .. }) = tail.poll_output() else {
             panic!("asks the next one");
         };
-        // An answer to a call that was given up is ignored.
+        // A response to a call that has timed out is ignored.
         tail.handle_timeout(now.after_ms(10_000));
         tail.handle_reply(now, id, Ok(answer.clone()));
         assert_eq!(tail.position(), CommitMark::default());
@@ -196,7 +201,8 @@ fn other_logs_and_damaged_answers_are_skipped() {
     }
 }
 
-/// A wait ends by itself, is bounded whatever was asked, and their number is bounded.
+/// A wait always times out, its duration is capped regardless of the request, and the number of
+/// waiting calls is limited.
 #[test]
 fn waits_are_bounded() {
     let mut world = World::new(1);

@@ -1,4 +1,5 @@
-//! The claim of the simplified journal: ask for the promised epochs, get promises for a higher one, apply the edits.
+//! Simulates a claim on the simplified journal. The NameNode queries the promised epochs, collects
+//! promises for a higher one, and applies the edits.
 
 use super::event::Event;
 use super::{MS, World};
@@ -122,7 +123,7 @@ impl World {
                         self.end_claim(nn, "the image is damaged");
                         return;
                     }
-                    // A majority promised, so no older writer can commit any more, and the log ends here.
+                    // A majority has promised, so no older writer can commit and the log ends here.
                     self.namenodes[nn].driver.applied = self.committed;
                     self.with(nn, |it, now| it.handle_claimed(now, Epoch(epoch)));
                     let longest = self.weather.long_delay_ms + 1;

@@ -1,4 +1,4 @@
-//! The events of the simulated cluster.
+//! Events in the simulated cluster.
 
 use hadal_failover::controller::{CallTag, Jn};
 use hadal_proto::Fault;
@@ -30,7 +30,7 @@ pub(super) enum Event {
         jn: Jn,
         id: CallTag,
     },
-    /// A claim asks for the promised epoch; `State` is the answer.
+    /// A claim queries the promised epoch. `State` is the response.
     AskState {
         nn: usize,
         process: u64,
@@ -98,7 +98,8 @@ pub(super) enum Event {
 }
 
 impl Event {
-    /// The NameNode at which it happens. With a process number, the event is dropped if that process has ended.
+    /// Returns the NameNode that handles this event. If a process number is also returned, the
+    /// event is dropped once that process has exited.
     pub(super) fn owner(&self) -> Option<(usize, Option<u64>)> {
         match self {
             Self::Timer { nn } | Self::Probe { nn } => Some((*nn, None)),

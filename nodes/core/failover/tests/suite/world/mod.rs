@@ -1,5 +1,6 @@
-//! A simulated cluster of two NameNodes and three JournalNodes. Each has its own clock, and the network delays, loses and repeats
-//! messages. Controllers and grantors are the real ones. The journal is reduced to promised epochs and a counter of committed edits.
+//! A simulated cluster of two NameNodes and three JournalNodes. Each node has its own clock, and
+//! the network delays, drops and duplicates messages. The controllers and grantors are the real
+//! implementations. The journal is reduced to promised epochs and a count of committed edits.
 
 mod claim;
 mod event;
@@ -16,14 +17,15 @@ use hadal_types::{Epoch, HaState, Principal, Role, Tick};
 use std::collections::{BTreeMap, VecDeque};
 
 pub const MS: u64 = 1_000_000;
-/// Longer than the default, because the storms here delay messages by hundreds of milliseconds.
+/// This is longer than the default lease, because simulated storms delay messages by hundreds of
+/// milliseconds.
 pub const TTL: u32 = 600;
 
 pub fn names() -> [&'static str; 2] {
     ["nn1", "nn2"]
 }
 
-/// Of one of the two NameNodes.
+/// Returns the controller configuration for one of the two NameNodes.
 pub fn controller_config(nn: usize) -> ControllerConfig {
     let mut config = ControllerConfig::new(
         names()[nn].into(),
@@ -42,7 +44,7 @@ pub fn principal(nn: usize) -> Principal {
     }
 }
 
-/// xorshift64*, seeded.
+/// A seeded xorshift64* generator.
 #[derive(Clone)]
 pub struct Rng(u64);
 
@@ -67,11 +69,11 @@ impl Rng {
     }
 }
 
-/// A clock that runs at its own rate from its own start.
+/// A clock with its own rate and offset.
 #[derive(Clone, Copy)]
 struct Clock {
     offset: u64,
-    /// 1000 is real time.
+    /// The clock's speed, where 1000 is real time.
     rate: u64,
 }
 
@@ -80,24 +82,24 @@ impl Clock {
         Tick(self.offset + real / 1000 * self.rate)
     }
 
-    /// The first real time at which the clock shows `local`.
+    /// Returns the earliest real time at which this clock reads `local`.
     fn real(self, local: Tick) -> u64 {
         let passed = local.0.saturating_sub(self.offset);
         (passed.div_ceil(self.rate)).saturating_mul(1000)
     }
 }
 
-/// What the driver of a NameNode is doing.
+/// The state of a NameNode's simulated driver.
 #[derive(Clone, Default)]
 struct Driver {
     /// The claim in progress.
     claim: Option<Claim>,
     claims: u64,
-    /// It was told to stop and has not confirmed it.
+    /// Whether the driver has been told to stop but has not confirmed yet.
     resigning: bool,
-    /// The last edit it applied.
+    /// The last edit that the driver applied.
     applied: u64,
-    /// The epoch in which it writes.
+    /// The epoch that the driver is writing in.
     writes: Option<Epoch>,
 }
 
@@ -109,7 +111,7 @@ struct Namenode {
     starts: u64,
     paused_until: u64,
     parked: VecDeque<Event>,
-    /// When the queued timer event is due, so that there is only one.
+    /// When the queued timer event fires. This prevents duplicate timers.
     timer: u64,
 }
 
@@ -118,17 +120,18 @@ struct Journalnode {
     grantor: Grantor,
     promised: u64,
     promised_to: (usize, u64, u64),
-    /// Whether each NameNode reaches it.
+    /// Whether each NameNode can reach this node.
     reachable: [bool; 2],
 }
 
-/// The quality of the network.
+/// The simulated network conditions.
 #[derive(Clone, Copy)]
 pub struct Weather {
-    /// Percentage of messages that are lost, and that are repeated.
+    /// The percentage of messages that are dropped. `repeat` is the percentage that are duplicated.
     pub loss: u64,
     pub repeat: u64,
-    /// Longest delay in milliseconds of most messages, and of one in eight.
+    /// The maximum delay for most messages, in milliseconds. One in eight uses `long_delay_ms`
+    /// instead.
     pub delay_ms: u64,
     pub long_delay_ms: u64,
 }
@@ -160,7 +163,7 @@ pub struct World {
     /// The last committed edit.
     pub committed: u64,
     pub violation: Option<String>,
-    /// How often a NameNode became active, and which one was the last.
+    /// The number of times that a NameNode has become active.
     pub elections: u64,
     pub last_active: Option<usize>,
     pub lapses: u64,
@@ -169,14 +172,14 @@ pub struct World {
     pub outcomes: Vec<(CommandId, Result<(), String>)>,
     pub ready: [Result<(), &'static str>; 2],
     pub healthy: [bool; 2],
-    /// Its driver hangs, but its lease is still renewed.
+    /// Whether each NameNode's driver is hung while its lease is still being renewed.
     pub stuck: [bool; 2],
     pub claims_fail: [bool; 2],
-    /// Its claims never end.
+    /// Whether each NameNode's claims never finish.
     pub claims_hang: [bool; 2],
-    /// Its hand-overs never end, because the last edits are not committed.
+    /// Whether each NameNode's handovers never finish because the final edits are not committed.
     pub hand_overs_hang: [bool; 2],
-    /// Additional delay in milliseconds of answers about the lease to this NameNode.
+    /// The extra delay on lease responses to each NameNode, in milliseconds.
     pub slow_answers: [u64; 2],
     next_command: u64,
 }
@@ -255,14 +258,14 @@ impl World {
         self.namenodes[nn].clock.local(self.now)
     }
 
-    /// The NameNodes that would answer calls now.
+    /// Returns the NameNodes that would serve calls right now.
     pub fn serving(&self) -> Vec<usize> {
         let serves = |nn: &usize| {
             let it = &self.namenodes[*nn];
             let Some(controller) = &it.controller else {
                 return false;
             };
-            // Each epoch with which its driver could ask.
+            // Try every epoch that the driver could pass to `may_serve`.
             let epochs = [it.driver.writes, controller.serving_epoch()];
             let now = it.clock.local(self.now);
             epochs
@@ -297,7 +300,7 @@ impl World {
         it.driver = Driver::default();
         let parked = std::mem::take(&mut it.parked);
         it.paused_until = 0;
-        // The health checks must go on after the next start.
+        // Health checks must resume after the next restart.
         if parked
             .iter()
             .any(|event| matches!(event, Event::Probe { .. }))
@@ -306,7 +309,7 @@ impl World {
         }
     }
 
-    /// Its disk is replaced, so that it counts its starts from 1 again.
+    /// Simulates replacing a NameNode's disk, which resets its start count.
     pub fn forget_starts(&mut self, nn: usize) {
         self.namenodes[nn].starts = 0;
     }
@@ -351,28 +354,28 @@ impl World {
             .map(|(_, outcome)| outcome)
     }
 
-    /// Whether its namespace is loaded.
+    /// Sets whether a NameNode has loaded its namespace.
     pub fn set_loaded(&mut self, nn: usize, loaded: bool) {
         self.with(nn, |controller, now| controller.handle_ready(now, loaded));
     }
 
-    /// Sets why this NameNode must not become active.
+    /// Sets the reason that a NameNode must not become active.
     pub fn set_barred(&mut self, nn: usize, reason: Option<&str>) {
         let reason = reason.map(String::from);
         self.with(nn, |controller, now| controller.handle_barred(now, reason));
     }
 
-    /// No majority acknowledges edits any more.
+    /// Tells a NameNode that its edits are no longer being acknowledged by a majority.
     pub fn stall(&mut self, nn: usize) {
         self.with(nn, |controller, now| controller.handle_journal_stalled(now));
     }
 
-    /// Whether its driver has confirmed that it left the role.
+    /// Returns whether a NameNode's driver has confirmed that it left the role.
     pub fn resigned(&self, nn: usize) -> bool {
         !self.namenodes[nn].driver.resigning
     }
 
-    /// Its driver learns that a newer writer exists.
+    /// Simulates a NameNode's driver discovering a newer writer.
     pub fn fence(&mut self, nn: usize) {
         let driver = &mut self.namenodes[nn].driver;
         driver.claim = None;
@@ -387,7 +390,7 @@ impl World {
             .insert((self.now + after, self.next_event), event);
     }
 
-    /// Sends a message over the network as it is now.
+    /// Sends a message under the current network conditions.
     fn send(&mut self, event: Event) {
         let slow = match &event {
             Event::Reply { nn, .. } => self.slow_answers[*nn] * MS,
@@ -515,7 +518,7 @@ impl World {
         }
     }
 
-    /// Runs for `ms` milliseconds, or until a violation.
+    /// Runs for `ms` milliseconds or until a violation occurs.
     pub fn run_for(&mut self, ms: u64) {
         let end = self.now + ms * MS;
         while self.violation.is_none() {
@@ -714,7 +717,8 @@ impl World {
         });
     }
 
-    /// One write of a NameNode that considers itself the writer. It commits if a majority has promised its epoch and no higher one.
+    /// Attempts one write from a NameNode that believes it is the writer. The write commits if a
+    /// majority has promised exactly that NameNode's epoch.
     fn write(&mut self, nn: usize) {
         let driver = &mut self.namenodes[nn].driver;
         let Some(epoch) = driver.writes else { return };

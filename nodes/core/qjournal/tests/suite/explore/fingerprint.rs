@@ -1,11 +1,11 @@
-//! Telling states apart.
+//! State fingerprints, used to detect duplicate states.
 
 use crate::world::Wire;
 use hadal_proto::Fault;
 use hadal_proto::qjournal::Response;
 use std::hash::{Hash, Hasher};
 
-/// A fast 128-bit hasher; its states collide by chance only.
+/// A fast, non-cryptographic 128-bit hasher.
 pub(super) struct Wide(pub(super) u128);
 
 impl Hasher for Wide {

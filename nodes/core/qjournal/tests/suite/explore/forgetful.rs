@@ -1,10 +1,11 @@
-//! The exploration with nodes that forget: a disk is lost, or an old image of it is put back, and the node returns as
-//! a learner.
+//! State space exploration with nodes that forget. A node's disk is lost or restored from an old
+//! image, and the node comes back as a learner.
 //!
-//! JournalNodes that can reach each other exchange counts and promises at once; a partition may separate two of them
-//! for a while. Everything a learner and its peers do among themselves is one step ([`Action::RunTimers`]), which a
-//! power cut may end anywhere. Each exploration begins in a state produced by a run of the same code, so that rare
-//! states are only a few steps away.
+//! JournalNodes that can reach each other exchange counts and promises instantly, but a partition
+//! may temporarily separate two of them. All interaction between a learner and its peers is a
+//! single step ([`Action::RunTimers`]), which a power failure may interrupt at any point. Each
+//! exploration starts from a state reached by running the same code, so that rare states are only a
+//! few steps away.
 
 use super::{Budget, Explorer, Fuse, NOW, State};
 use crate::world::disk::Disk;
@@ -13,28 +14,28 @@ use hadal_types::{Tick, TxId};
 use std::hash::{DefaultHasher, Hasher};
 use std::rc::Rc;
 
-/// Longer than every timer of a node.
+/// Longer than any of a node's timers.
 const NODE_PAUSE_MS: u64 = 10_000;
-/// Longer than the retry timers of a writer, shorter than the time-out of its claim.
+/// Longer than a writer's retry timers, but shorter than its claim timeout.
 const WRITER_PAUSE_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Action {
-    /// The disk is lost.
+    /// The node's disk is lost.
     Wipe(u8),
-    /// A copy of the disk is kept.
+    /// A snapshot of the node's disk is taken.
     Image(u8),
-    /// The copy takes the place of the disk.
+    /// The disk is replaced with the snapshot.
     Restore,
-    /// The timers of a node expire until it has nothing more to do.
+    /// The node's timers fire until it has nothing left to do.
     RunTimers(u8),
-    /// As `RunTimers`; it loses power after so many disk operations.
+    /// Like `RunTimers`, but the node loses power after the given number of disk operations.
     RunTimersAndCut(u8, usize),
-    /// The pauses of a writer end.
+    /// A writer's retry timers fire.
     Tick(u8),
-    /// Two nodes cannot talk to each other.
+    /// Two nodes are partitioned from each other.
     Part(u8, u8),
-    /// They can again.
+    /// The partition heals.
     Heal,
 }
 
@@ -48,7 +49,7 @@ impl Explorer {
         let budget = &state.budget;
         let mut add = |action| actions.push(super::Action::Forget(action));
         for jn in 0..3 {
-            // One disk of three may be lost at a time.
+            // Only one of the three disks may be lost at a time.
             let may_forget = (0..3).all(|other| other == jn || !forgetting(state, other));
             if budget.wipes > 0 && may_forget {
                 add(Action::Wipe(jn));
@@ -86,7 +87,7 @@ impl Explorer {
         }
     }
 
-    /// False when nothing came of it.
+    /// Applies an action. Returns `false` if it had no effect.
     pub(super) fn forget(&self, state: &mut State, action: Action) -> Result<bool, String> {
         match action {
             Action::Wipe(jn) => {
@@ -132,7 +133,7 @@ impl Explorer {
         Ok(true)
     }
 
-    /// Delivers what is on its way to these nodes, and what comes of it.
+    /// Delivers all pending requests to these nodes, including any follow-up requests.
     fn deliver_all(&self, state: &mut State, w: u8, to: &[u8]) {
         while let Some(jn) = to
             .iter()
@@ -153,14 +154,14 @@ impl Explorer {
             .expect("a step");
     }
 
-    /// Delivers this many requests to one node.
+    /// Delivers `count` requests to one node.
     fn deliver_some(&self, state: &mut State, w: u8, jn: u8, count: usize) {
         for _ in 0..count {
             self.step(state, super::Action::Deliver(w, jn, true));
         }
     }
 
-    /// A writer in its first segment, at all nodes, with so many edits everywhere.
+    /// Builds a state in which a writer is in its first segment and every node has `edits` edits.
     pub(super) fn writing(&self, edits: u8) -> State {
         let mut state = self.initial(Budget {
             writers: 1,
@@ -177,8 +178,9 @@ impl Explorer {
         state
     }
 
-    /// The last node is wiped under the writer, hears from its peers, and refuses the next edit. Then the writer is
-    /// about to tell it that its acks do not count.
+    /// Wipes the last node while the writer is active. The node hears from its peers and rejects
+    /// the next edit. In the resulting state, the writer is about to tell it that its acks are not
+    /// counted.
     fn wipe_the_last(&self, state: &mut State) {
         state.budget = Budget {
             wipes: 1,
@@ -194,8 +196,9 @@ impl Explorer {
         assert_eq!(state.nodes[2].acceptor.standing(), Standing::Learner);
     }
 
-    /// As [`Self::accepting`], further on: both have accepted, the second has finalised, the third is asked to. What was
-    /// on its way to the first is lost.
+    /// Continues from [`Self::accepting`]. The second and third nodes have accepted, the second has
+    /// finalized, and the third has a finalize request pending. The requests in flight to the first
+    /// node are lost.
     pub(super) fn finalizing(&self) -> State {
         let mut state = self.accepting();
         state.wires.remove(&(1, 0, true));
@@ -206,8 +209,9 @@ impl Explorer {
         state
     }
 
-    /// The second and third node acknowledged one edit that the first lacks (`committed`), or all have it; the third cannot
-    /// read the one before the last, the second is a learner.
+    /// Builds a state in which the third node cannot read its second-to-last edit and the second
+    /// node is a learner. If `committed` is set, only the second and third nodes acknowledged the
+    /// last edit. Otherwise, all three did.
     fn in_doubt(&self, committed: bool) -> State {
         let mut state = self.writing(2);
         state.budget.edits = 1;
@@ -225,7 +229,8 @@ impl Explorer {
         state
     }
 
-    /// An edit everywhere, and the second node a learner: power cuts tear the next ones on one of the two others.
+    /// Builds a state in which one edit was written to every node and the second node is now a
+    /// learner. Power failures can then tear subsequent edits on one of the other two nodes.
     fn writing_beside_a_learner(&self) -> State {
         let mut state = self.writing(1);
         state.budget.wipes = 1;
@@ -234,14 +239,16 @@ impl Explorer {
         state
     }
 
-    /// A learner is being filled by a writer that has an edit on all other nodes.
+    /// Builds a state in which a writer is catching up a learner and the other nodes already have
+    /// an edit.
     fn filling_a_learner(&self) -> State {
         let mut state = self.writing(1);
         self.wipe_the_last(&mut state);
         state
     }
 
-    /// A learner is being filled, while another claimant holds a promise from before the node was wiped.
+    /// Builds a state in which a learner is catching up while a rival claimant holds a promise that
+    /// the node made before it was wiped.
     fn rivals(&self) -> State {
         let mut state = self.writing(0);
         state.budget.writers = 1;
@@ -253,8 +260,9 @@ impl Explorer {
         state
     }
 
-    /// A writer left three edits on the first node and one on the second; the next one has the promises of the second and
-    /// third and is about to make them accept the one edit.
+    /// Builds a state in which a writer left three edits on the first node and one on the second.
+    /// The next writer has promises from the second and third nodes, and is about to make them
+    /// accept the single edit.
     fn accepting(&self) -> State {
         let mut state = self.writing(0);
         state.budget = Budget {
@@ -270,7 +278,7 @@ impl Explorer {
         state.wires.remove(&(0, 1, true));
         state.wires.remove(&(0, 2, true));
         self.step(&mut state, super::Action::Claim);
-        // States, promises, what there is of the segment.
+        // Deliver the GetState, NewEpoch and PrepareRecovery calls.
         for _ in 0..3 {
             self.deliver_some(&mut state, 1, 1, 1);
             self.deliver_some(&mut state, 1, 2, 1);
@@ -283,7 +291,8 @@ fn pause() -> Tick {
     NOW.after_ms(WRITER_PAUSE_MS)
 }
 
-/// Images newer than the last raise of the count that the peers know are outside the guarantee.
+/// Returns whether the image predates the last count that the peers know. Newer images are not
+/// covered by the guarantee.
 fn is_older_than_known(state: &State, jn: u8, image: &Disk) -> bool {
     let count = |disk: &Disk| disk.record.as_ref().map_or(0, |record| record.count);
     let name = super::name(usize::from(jn));
@@ -296,7 +305,7 @@ fn is_older_than_known(state: &State, jn: u8, image: &Disk) -> bool {
         })
 }
 
-/// Lets a node's timers expire until nothing changes any more, here or at its peers.
+/// Fires a node's timers until neither it nor its peers change state.
 fn run_timers(state: &mut State, jn: u8) -> Result<(), String> {
     let all = |state: &State| {
         let mut hasher = DefaultHasher::new();
@@ -316,7 +325,7 @@ fn run_timers(state: &mut State, jn: u8) -> Result<(), String> {
         }
         let after = all(state);
         still = if after == before { still + 1 } else { 0 };
-        // Both peers had their turn.
+        // Both peers have been queried.
         if still == 2 {
             return Ok(());
         }
@@ -325,7 +334,8 @@ fn run_timers(state: &mut State, jn: u8) -> Result<(), String> {
     Err(format!("jn{jn} finds no rest"))
 }
 
-/// As `no_order_of_events_breaks_the_log`, with wipes, old images, partitions between JournalNodes and power cuts of learners.
+/// Like `no_order_of_events_breaks_the_log`, but adds wipes, old disk images, partitions between
+/// JournalNodes, and power failures on learners.
 #[test]
 fn no_order_of_events_breaks_the_log_with_nodes_that_forget() {
     let limit =
@@ -445,7 +455,7 @@ fn no_order_of_events_breaks_the_log_with_nodes_that_forget() {
     }
 }
 
-/// The exploration is not vacuous: with a rule off it finds the violation.
+/// Checks that the exploration is not vacuous: it finds a violation whenever a rule is disabled.
 #[cfg(planted_faults)]
 mod planted {
     use super::super::planted::{Case, finds};

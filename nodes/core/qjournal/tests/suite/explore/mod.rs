@@ -1,10 +1,12 @@
-//! Bounded exploration of the real code, breadth first. It covers all orders of delivery, writers that claim while
-//! others still write, lost connections, and power cuts between any two disk operations of a delivery.
+//! Bounded, breadth-first exploration of the real code. It covers all delivery orders, writers that
+//! claim while others are still writing, lost connections, and power failures between any two disk
+//! operations of a delivery.
 //!
-//! Requests of one connection arrive in order or not at all, because a broken connection takes everything on it. Those
-//! of a deposed writer may arrive at any later time. Answers arrive at once or never. States are told apart by a
-//! 128-bit fingerprint. `HADAL_EXPLORE_STATES` sets how many are visited. [`forgetful`] adds nodes that are wiped or
-//! run on an old disk image.
+//! Requests on a connection arrive in order or not at all, because a broken connection loses
+//! everything in flight. Requests from a deposed writer may arrive at any later time. Responses
+//! arrive immediately or never. States are identified by a 128-bit fingerprint, and
+//! `HADAL_EXPLORE_STATES` sets how many to visit. [`forgetful`] adds nodes that are wiped or run on
+//! an old disk image.
 
 mod fingerprint;
 mod forgetful;
@@ -28,7 +30,8 @@ enum Caller {
     Peer,
 }
 
-/// When a node loses power: after `left` more disk operations. With `torn` the next operation leaves a torn record.
+/// Schedules a power failure after `left` more disk operations. If `torn` is set, the next
+/// operation leaves a torn record.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fuse {
     None,
@@ -41,32 +44,33 @@ struct Node {
     acceptor: Acceptor,
     disk: Disk,
     callers: BTreeMap<Ticket, Caller>,
-    /// Answers to peers.
+    /// Responses to calls from peers.
     told: BTreeMap<Ticket, Result<Response, Fault>>,
     streams: BTreeSet<(u8, StreamId)>,
-    /// Its own clock. What matters of it is which timers are due.
+    /// The node's own clock, which matters only for deciding which timers have expired.
     now: Tick,
-    /// How often it was started.
+    /// Number of times the node has been restarted.
     starts: u8,
     fuse: Fuse,
 }
 
-/// What may still happen.
+/// How many more events of each kind may occur.
 #[derive(Clone, Copy, Hash, Default, Debug)]
 struct Budget {
     writers: u8,
     edits: u8,
     breaks: u8,
     crashes: u8,
-    /// Disks lost, one at a time: until a node votes again no other one is wiped.
+    /// Disk losses. They happen one at a time, so no other disk is wiped until the node votes
+    /// again.
     wipes: u8,
-    /// Images taken, to be put back later.
+    /// Disk snapshots, which may be restored later.
     images: u8,
-    /// Timers of writers.
+    /// Timer expirations on writers.
     ticks: u8,
-    /// Timers of nodes that vote.
+    /// Timer expirations on voting nodes.
     raises: u8,
-    /// Times when two nodes cannot talk to each other.
+    /// Network partitions between two nodes.
     partitions: u8,
 }
 
@@ -74,15 +78,15 @@ struct Budget {
 struct State {
     nodes: Vec<Rc<Node>>,
     writers: Vec<Rc<Writer>>,
-    /// Per (writer, node, towards the node), in order.
+    /// Messages in flight, in order, keyed by (writer, node, is_request).
     wires: BTreeMap<(u8, u8, bool), VecDeque<Wire>>,
-    /// Ends of what was committed or recovered, with the epoch it first was in.
+    /// Committed or recovered log ends, each with the epoch in which it was first decided.
     decided_ends: BTreeMap<TxId, (LogDigest, Epoch)>,
-    /// Where each epoch's recovery found the end of the log.
+    /// The end of the log according to each epoch's recovery.
     recoveries: BTreeMap<Epoch, CommitMark>,
-    /// Two nodes that cannot talk to each other.
+    /// The two nodes that are currently partitioned from each other.
     partition: Option<(u8, u8)>,
-    /// A copy of a disk.
+    /// A snapshot of one node's disk.
     image: Option<(u8, Rc<Disk>)>,
     budget: Budget,
 }
@@ -90,7 +94,8 @@ struct State {
 #[derive(Clone, Copy, Debug)]
 enum Action {
     Deliver(u8, u8, bool),
-    /// As Deliver, to a node that loses power after so many disk operations of it; `true`: tearing the next.
+    /// Like `Deliver`, but the node loses power after the given number of disk operations. If the
+    /// flag is set, the next operation is torn.
     DeliverAndCut(u8, u8, usize, bool),
     Break(u8, u8),
     Claim,
@@ -101,7 +106,7 @@ enum Action {
 type Outcome = Result<Option<State>, String>;
 
 struct Explorer {
-    /// The nodes know each other.
+    /// Whether the nodes are configured as each other's peers.
     peers: bool,
 }
 
@@ -230,7 +235,8 @@ impl Explorer {
         Ok(Some(next))
     }
 
-    /// Answers arrive at once, or never (with their connection).
+    /// Delivers all pending responses. Responses arrive immediately unless their connection is
+    /// lost.
     fn answer(&self, state: &mut State) -> Result<(), String> {
         while let Some(&(w, jn, _)) = state.wires.keys().find(|(_, _, request)| !request) {
             let wire = state.pop(w, jn, false);
@@ -269,7 +275,7 @@ impl Explorer {
         state.run_acceptor(jn)
     }
 
-    /// Restarts a node whose power was cut; returns whether it was.
+    /// Restarts the node if it lost power. Returns whether it did.
     fn blown(&self, state: &mut State, jn: u8) -> Result<bool, String> {
         let node = Rc::make_mut(&mut state.nodes[usize::from(jn)]);
         let blown = node.fuse == Fuse::Blown;
@@ -280,7 +286,7 @@ impl Explorer {
         Ok(blown)
     }
 
-    /// The process of a node starts over its disk.
+    /// Restarts a node's process from its disk.
     fn start_again(&self, state: &mut State, jn: u8) -> Result<(), String> {
         let node = Rc::make_mut(&mut state.nodes[usize::from(jn)]);
         node.disk.fetched.clear();
@@ -297,7 +303,8 @@ impl Explorer {
     }
 }
 
-/// Visits up to `limit` states; what was violated, or how many were visited and whether that was all.
+/// Visits up to `limit` states. Returns the number visited and whether the search was exhaustive,
+/// or the violation that was found.
 fn explore(budget: Budget, limit: usize) -> Result<(usize, bool), String> {
     let explorer = Explorer { peers: false };
     let initial = explorer.initial(budget);
@@ -355,13 +362,13 @@ fn no_order_of_events_breaks_the_log() {
     }
 }
 
-/// The exploration is not vacuous: with a rule off it finds the violation.
+/// Checks that the exploration is not vacuous: it finds a violation whenever a rule is disabled.
 #[cfg(planted_faults)]
 mod planted {
     use super::{Budget, Explorer, State, budget};
     use hadal_types::{Planted, plant};
 
-    /// A fault, the state in which the exploration begins, and its bounds.
+    /// A planted fault, the initial state for the exploration, and its bounds.
     pub(super) type Case = (Planted, fn(&Explorer) -> State, Budget);
 
     pub(super) fn finds(explorer: &Explorer, cases: &[Case]) {
@@ -377,7 +384,7 @@ mod planted {
 
     #[test]
     fn the_exploration_finds_every_fault() {
-        // Nodes that know each other find out by their counts that one of them forgot.
+        // Disable peers, because they would use their counts to detect that a node forgot.
         let explorer = Explorer { peers: false };
         let cases: [Case; 4] = [
             (

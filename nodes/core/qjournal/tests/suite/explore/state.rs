@@ -1,4 +1,5 @@
-//! Steps of the nodes and writers inside one state, and the checks that must hold in every state.
+//! Steps that nodes and writers take within a state, and the invariants that must hold in every
+//! state.
 
 use super::fingerprint::{Wide, hash_wire};
 use super::{Caller, Fuse, NOW, State};
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::rc::Rc;
 
-/// The node with this name.
+/// Returns the index of the node with this name.
 fn peer(found: &str) -> u8 {
     (0..3)
         .find(|jn| name(usize::from(*jn)) == found)
@@ -22,7 +23,7 @@ fn peer(found: &str) -> u8 {
 }
 
 impl State {
-    /// Carries out the outputs of a node until there are none left or its power is cut.
+    /// Processes a node's outputs until there are none left or it loses power.
     pub(super) fn run_acceptor(&mut self, jn: u8) -> Result<(), String> {
         let index = usize::from(jn);
         loop {
@@ -110,7 +111,7 @@ impl State {
         self.partition == Some((a.min(b), a.max(b)))
     }
 
-    /// A call between JournalNodes: answered at once, or the two are apart.
+    /// Makes a call between JournalNodes, which completes immediately unless they are partitioned.
     fn call_peer(
         &mut self,
         from: u8,
@@ -135,7 +136,7 @@ impl State {
         Ok(outcome.unwrap_or_else(|| Err(unreachable())))
     }
 
-    /// The copy is made at once, from what the source has durable.
+    /// Copies a segment instantly from the source's durable state.
     fn copy(&self, to: u8, from: u8, segment: &SegmentState) -> Result<DiskSegment, Fault> {
         let segments = &self.nodes[usize::from(from)].disk.segments;
         let found = segments.get(&segment.first).filter(|found| {
@@ -247,7 +248,8 @@ impl State {
         }
     }
 
-    /// An edit that the recovery of a newer epoch gave up cannot be committed any more. (Acks arrive at once here.)
+    /// Checks that an edit is not committed after a newer epoch's recovery has discarded it. This
+    /// relies on acks arriving immediately.
     fn not_given_up(&self, mark: CommitMark, epoch: Epoch) -> Result<(), String> {
         for (by, end) in self.recoveries.range(epoch.next()..) {
             if mark.txid > end.txid || (mark.txid == end.txid && mark.digest != end.digest) {
@@ -270,8 +272,9 @@ impl State {
         }
     }
 
-    /// Everything committed in lower epochs must be in the recovered log. A claim may get its last promise from a node
-    /// that no newer claim has reached yet. Its recovery is outdated then, and it can start no segment.
+    /// Checks that the recovered log contains everything committed in lower epochs. Higher epochs
+    /// are exempt, because a claim may get its last promise from a node that no newer claim has
+    /// reached yet. Its recovery is then outdated, and it cannot start a segment.
     fn recovered(&mut self, end: CommitMark, by: Epoch) -> Result<(), String> {
         for (txid, (digest, epoch)) in &self.decided_ends {
             if *epoch >= by {
@@ -302,8 +305,8 @@ impl State {
         self.note_decided_end(end, by)
     }
 
-    /// Holds in every state: all nodes serve the same committed log, and no segment is finalised with two different
-    /// ends.
+    /// Checks the invariants that hold in every state: all nodes serve the same committed log, and
+    /// no segment is finalized with two different ends.
     pub(super) fn check(&self) -> Result<(), String> {
         let decided_ends = self.decided_ends.iter();
         let mut ends: BTreeMap<TxId, LogDigest> =

@@ -1,4 +1,5 @@
-//! A JournalNode's disk as the acceptor sees it: operations in order, each atomic but for torn appends.
+//! A model of a JournalNode's disk. Operations are applied in order and are atomic, except for torn
+//! appends.
 
 use super::framing::{digest_of, split};
 use bytes::Bytes;
@@ -15,7 +16,7 @@ pub struct DiskSegment {
     pub digest_before: LogDigest,
     /// Framed records.
     pub records: Vec<Bytes>,
-    /// This one is there and cannot be read.
+    /// A record that is present but unreadable.
     pub bad: Option<TxId>,
 }
 
@@ -34,7 +35,7 @@ impl DiskSegment {
         digest_of(self.digest_before, self.first, &Bytes::from(records)).1
     }
 
-    /// Records `from..=upto` back to back.
+    /// Returns the records `from..=upto`, concatenated.
     pub fn slice(&self, from: TxId, upto: TxId) -> Bytes {
         let at = |txid: TxId| (txid.0 - self.first.0) as usize;
         Bytes::from(self.records[at(from)..=at(upto)].concat())
@@ -44,7 +45,8 @@ impl DiskSegment {
         self.records[..records].iter().map(|r| r.len() as u64).sum()
     }
 
-    /// The bytes of a segment with a bad record end as early as they can: just behind the start of its last one.
+    /// Returns the segment's state. If it has a bad record, its data ends as early as possible, one
+    /// byte into the last record.
     pub fn state(&self) -> SegmentState {
         let last = self.readable_last();
         let readable = (last.0 + 1 - self.first.0) as usize;
@@ -162,7 +164,7 @@ impl Disk {
         }
     }
 
-    /// A power cut while an append was on its way: the first of its records is there, torn.
+    /// Simulates a power failure during an append, which leaves the first record torn.
     pub fn tear(&mut self, op: StoreOp) {
         if let StoreOp::Append { segment, first, .. } = &op {
             let (segment, first) = (*segment, *first);

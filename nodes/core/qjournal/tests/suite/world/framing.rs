@@ -1,4 +1,4 @@
-//! Records and digests for tests: any function that tells logs apart will do.
+//! Record framing and digests for tests. Any function that distinguishes different logs will do.
 
 use bytes::Bytes;
 use hadal_proto::qjournal::{LogDigest, Records};
@@ -12,7 +12,7 @@ fn mix(mut h: u64, bytes: &[u8]) -> u64 {
     h
 }
 
-/// One framed record.
+/// Frames a single record.
 pub fn frame(epoch: Epoch, txid: TxId, op: &[u8]) -> Bytes {
     let mut out = Vec::new();
     out.extend_from_slice(&(op.len() as u32).to_le_bytes());
@@ -24,7 +24,7 @@ pub fn frame(epoch: Epoch, txid: TxId, op: &[u8]) -> Bytes {
     Bytes::from(out)
 }
 
-/// The function handed to acceptors.
+/// The digest function passed to acceptors.
 pub fn digest(before: LogDigest, first: TxId, records: &Bytes) -> Option<(TxId, LogDigest)> {
     let mut at = before;
     let mut next = first;
@@ -54,7 +54,7 @@ pub fn digest_of(before: LogDigest, first: TxId, records: &Bytes) -> (TxId, LogD
     digest(before, first, records).expect("good records")
 }
 
-/// The single records of a payload.
+/// Splits a payload into individual records.
 pub fn split(records: &Bytes) -> Vec<Bytes> {
     let mut walk = Records::new(records.clone());
     let mut out = Vec::new();

@@ -1,5 +1,5 @@
-//! JournalNodes and writers that run the real code in one thread. The test controls every message and every disk
-//! operation.
+//! Runs real JournalNode and writer code on a single thread. The test controls every message and
+//! every disk operation.
 
 pub mod disk;
 pub mod framing;
@@ -33,7 +33,7 @@ pub fn namenode() -> Principal {
     }
 }
 
-/// Any digest, but the right one before the first edit.
+/// Returns an arbitrary digest, except before the first edit, where it returns the correct one.
 pub fn digest_before(first: u64) -> LogDigest {
     if first == 1 {
         LogDigest::default()
@@ -46,7 +46,7 @@ pub fn name(jn: usize) -> String {
     format!("jn{jn}")
 }
 
-/// What is on its way between a writer and a JournalNode.
+/// A message in flight between a writer and a JournalNode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Wire {
     Call(RequestId, Request),
@@ -68,29 +68,29 @@ pub struct Message {
     pub wire: Wire,
 }
 
-/// What the test makes of a message.
+/// What the simulated network does with a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fate {
     Deliver,
-    /// Lost, and the connection with it; both sides notice, and connect again.
+    /// Drops the message and breaks the connection. Both sides notice and reconnect.
     Break,
-    /// Never arrives, and nobody notices.
+    /// Drops the message without either side noticing.
     Swallow,
-    /// A call only: the caller is told that it failed, with an error that is not worth a retry.
+    /// Fails the call with a non-retryable error. Applies to calls only.
     Refuse,
 }
 
-/// Decides about messages, given how many went that way before.
+/// Decides what happens to a message, given the number of earlier messages in the same direction.
 pub type Judge = Box<dyn FnMut(&Message, usize) -> Fate>;
 
-/// When a JournalNode loses power.
+/// The point at which a JournalNode loses power.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cut {
-    /// Before its n-th disk operation takes effect.
+    /// Before the nth disk operation takes effect.
     Before,
-    /// An append leaves a torn record behind.
+    /// In the middle of an append, leaving a torn record.
     Torn,
-    /// After it, before anybody hears of it.
+    /// After the operation takes effect, but before it is acknowledged.
     After,
 }
 
@@ -105,12 +105,12 @@ enum Caller {
 pub struct Node {
     pub acceptor: Option<Acceptor>,
     pub disk: Disk,
-    /// Reachable (while it runs).
+    /// Whether the node is reachable while it is running.
     pub up: bool,
     callers: BTreeMap<Ticket, Caller>,
     direct: Option<(Ticket, Result<Response, Fault>)>,
     streams: BTreeSet<(usize, StreamId)>,
-    /// Disk operations so far.
+    /// The number of disk operations so far.
     pub operations: usize,
     pub cut: Option<(usize, Cut)>,
 }
@@ -123,25 +123,26 @@ pub struct World {
     pub wire: VecDeque<Message>,
     pub now: Tick,
     pub catch_up: bool,
-    /// Judges every message; the count is per JournalNode and direction (request, reply), from 0.
+    /// Decides what happens to each message. Messages are counted from 0, per JournalNode and
+    /// direction (request or reply).
     pub fate: Option<Judge>,
     pub counts: BTreeMap<(usize, bool), usize>,
-    /// Restart JournalNodes that lost power as soon as nothing else can happen.
+    /// Whether to restart JournalNodes that lost power once there is nothing else to do.
     pub auto_restart: bool,
-    /// Records that some writer saw committed.
+    /// Records that at least one writer saw committed.
     pub acked: BTreeMap<TxId, Bytes>,
-    /// The longest log any recovery has decided.
+    /// The longest log that any recovery has decided on.
     pub decided: Vec<Bytes>,
     pub sent: Vec<BTreeMap<TxId, Bytes>>,
     pub log: Vec<String>,
-    /// A standby that follows the log.
+    /// A standby that tails the log.
     pub standby: Option<standby::Standby>,
     with_peers: bool,
     seed: u64,
 }
 
 impl World {
-    /// `n` formatted JournalNodes without counting among peers.
+    /// Creates `n` formatted JournalNodes that do not exchange counts with their peers.
     pub fn new(n: usize) -> Self {
         Self::with(n, false)
     }
@@ -207,7 +208,7 @@ impl World {
 
     // --- JournalNodes ---
 
-    /// Starts the process of a JournalNode over its disk.
+    /// Starts a JournalNode process from the contents of its disk.
     pub fn start(&mut self, jn: usize) {
         assert!(self.nodes[jn].acceptor.is_none());
         let peers = if self.with_peers {
@@ -233,7 +234,7 @@ impl World {
         }
     }
 
-    /// Power cut: what is durable stays.
+    /// Simulates a power failure. Only durable state survives.
     pub fn crash(&mut self, jn: usize) {
         let node = &mut self.nodes[jn];
         node.acceptor = None;
@@ -249,7 +250,7 @@ impl World {
         self.start(jn);
     }
 
-    /// The disk is gone, the process starts on an empty one.
+    /// Restarts the process with an empty disk.
     pub fn wipe(&mut self, jn: usize) {
         self.crash(jn);
         self.nodes[jn].disk = Disk::default();
@@ -265,7 +266,7 @@ impl World {
         }
     }
 
-    /// Cuts a running node off the network, or brings it back.
+    /// Disconnects a running node from the network, or reconnects it.
     pub fn set_up(&mut self, jn: usize, up: bool) {
         if self.nodes[jn].up == up {
             return;
@@ -278,7 +279,7 @@ impl World {
         }
     }
 
-    /// Only these nodes are reachable.
+    /// Makes the given nodes reachable and all others unreachable.
     pub fn only(&mut self, up: &[usize]) {
         for jn in 0..self.nodes.len() {
             self.set_up(jn, up.contains(&jn));
@@ -289,7 +290,7 @@ impl World {
         self.nodes[jn].acceptor.as_ref().expect("runs")
     }
 
-    /// Carries out the outputs of an acceptor until there are none left.
+    /// Processes all pending outputs of an acceptor.
     fn run_acceptor(&mut self, jn: usize) {
         while let Some(output) = self.nodes[jn]
             .acceptor
@@ -463,7 +464,7 @@ impl World {
         }
     }
 
-    /// Calls a JournalNode as a NameNode, at once.
+    /// Calls a JournalNode synchronously, acting as a NameNode.
     pub fn call(&mut self, jn: usize, call: Call) -> Result<Response, Fault> {
         let request = Request {
             namespace_id: info().namespace_id,
@@ -493,7 +494,7 @@ impl World {
         }
     }
 
-    /// Hands a frame to a JournalNode; the txid it acknowledges.
+    /// Passes a frame to a JournalNode and returns the acknowledged txid.
     pub fn frame(
         &mut self,
         jn: usize,
@@ -523,7 +524,7 @@ impl World {
 
     // --- messages ---
 
-    /// Delivers one message. False when there was none.
+    /// Delivers one message. Returns false if none was in flight.
     pub fn step(&mut self) -> bool {
         let Some(message) = self.wire.pop_front() else {
             return false;
@@ -552,7 +553,7 @@ impl World {
         true
     }
 
-    /// The connection between a writer and a node breaks and is made again.
+    /// Breaks the connection between a writer and a node, then reconnects them.
     pub fn break_connection(&mut self, w: usize, jn: usize) {
         self.wire.retain(|m| m.writer != w || m.jn != jn);
         self.nodes[jn].streams.retain(|(writer, _)| *writer != w);
@@ -599,7 +600,8 @@ impl World {
         }
     }
 
-    /// Delivers until nothing moves, then lets time pass to the next deadline; until `done` or nothing is left.
+    /// Delivers all messages in flight, then advances the clock to the next deadline. Repeats until
+    /// `done` returns true or there is nothing left to do.
     pub fn run(&mut self, mut done: impl FnMut(&mut Self) -> bool) -> bool {
         let end = self.now.after_ms(60_000);
         for _ in 0..200_000 {
@@ -647,7 +649,7 @@ impl World {
         panic!("no end: {:?}", self.wire);
     }
 
-    /// The timer of a JournalNode goes off.
+    /// Fires a JournalNode's timer.
     pub fn pass_time(&mut self, jn: usize) {
         if let Some(acceptor) = self.nodes[jn].acceptor.as_mut() {
             acceptor.handle_timeout(self.now);
@@ -655,12 +657,12 @@ impl World {
         }
     }
 
-    /// Delivers everything on its way, without letting time pass.
+    /// Delivers all messages in flight without advancing the clock.
     pub fn quiesce(&mut self) {
         while self.step() {}
     }
 
-    /// Last txid of the newest non-empty segment on each disk.
+    /// Returns the last txid of the newest non-empty segment on each disk.
     pub fn ends(&self) -> Vec<u64> {
         self.nodes
             .iter()

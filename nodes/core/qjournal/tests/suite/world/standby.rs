@@ -1,4 +1,4 @@
-//! A standby: a tail, and what it has read.
+//! A simulated standby that tails the log and records what it reads.
 
 use super::{Caller, World, framing, info, namenode};
 use bytes::Bytes;
@@ -10,17 +10,17 @@ use std::collections::VecDeque;
 
 pub struct Standby {
     pub tail: Tail,
-    /// Records read, from the first on.
+    /// All records read so far, starting at the first txid.
     pub read: Vec<Bytes>,
-    /// How often edits were missing.
+    /// The number of times the tail reported missing edits.
     pub missing: usize,
-    /// Whom it asked.
+    /// The JournalNodes that the standby called, in order.
     pub asked: Vec<usize>,
     pub(super) replies: VecDeque<(TailCallId, Result<Response, Fault>)>,
 }
 
 impl World {
-    /// A standby that has applied nothing yet.
+    /// Adds a standby that has not applied any edits yet.
     pub fn follow(&mut self) {
         let config = TailConfig::new(self.names(), info().namespace_id, framing::digest);
         self.standby = Some(Standby {
@@ -32,7 +32,7 @@ impl World {
         });
     }
 
-    /// Does what the standby asks for until it waits.
+    /// Processes the standby's replies and outputs until it is idle.
     pub(super) fn pump_standby(&mut self) {
         loop {
             let now = self.now;
@@ -63,7 +63,7 @@ impl World {
                 Some(Output::Edits(edits)) => {
                     assert_eq!(edits.first.0, standby.read.len() as u64 + 1, "in order");
                     standby.read.extend(framing::split(&edits.records));
-                    // A standby applies committed edits only.
+                    // A standby must only apply committed edits.
                     let last = TxId(standby.read.len() as u64);
                     let read = standby.read.clone();
                     self.check_committed(last, &read);
@@ -73,7 +73,8 @@ impl World {
         }
     }
 
-    /// Every one of these records stands on a majority, or some writer was told that it does, or a recovery kept it.
+    /// Asserts that each record is stored on a majority, was acknowledged to a writer, or was kept
+    /// by a recovery.
     fn check_committed(&self, last: TxId, read: &[Bytes]) {
         for (index, record) in read.iter().enumerate() {
             let txid = TxId(index as u64 + 1);
@@ -95,7 +96,7 @@ impl World {
         }
     }
 
-    /// Runs until the standby has read up to `last`; false when it does not get there.
+    /// Runs until the standby has read up to `last`. Returns false if it never gets that far.
     pub fn followed(&mut self, last: u64) -> bool {
         self.run(|world| {
             let standby = world.standby.as_ref().expect("follows");

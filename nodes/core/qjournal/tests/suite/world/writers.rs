@@ -1,4 +1,4 @@
-//! What writers and readers of the world do.
+//! Helpers that drive the simulated writers and readers.
 
 use super::{Message, Wire, World, framing, info, namenode};
 use bytes::Bytes;
@@ -19,7 +19,7 @@ impl World {
         self.writer_of(info(), config)
     }
 
-    /// The writer of a NameNode with this identity.
+    /// Adds a writer for a NameNode with the given namespace identity.
     pub fn writer_of(&mut self, info: NamespaceInfo, config: WriterConfig) -> usize {
         self.seed += 1;
         let mut writer = Writer::new(config, info, self.seed);
@@ -85,7 +85,7 @@ impl World {
         );
     }
 
-    /// Claims and recovers.
+    /// Claims an epoch and recovers the log.
     pub fn claim(&mut self, w: usize) -> Result<CommitMark, ClaimError> {
         self.events[w].clear();
         self.writers[w].start_claim(self.now);
@@ -108,14 +108,15 @@ impl World {
         })
     }
 
-    /// Claims, and checks that nothing acknowledged is lost.
+    /// Claims an epoch and checks that no acknowledged edit was lost.
     pub fn recover(&mut self, w: usize) -> Result<CommitMark, ClaimError> {
         let end = self.claim(w)?;
         self.check_recovered(end);
         Ok(end)
     }
 
-    /// The recovered log must hold every acknowledged edit, and everything an earlier recovery decided.
+    /// Asserts that the recovered log contains every acknowledged edit and everything an earlier
+    /// recovery decided on.
     pub fn check_recovered(&mut self, end: CommitMark) {
         let log = match self.read(TxId(0), Until::End(end)) {
             Ok((log, _)) => log,
@@ -129,7 +130,7 @@ impl World {
         self.decided = log;
     }
 
-    /// Runs a claim until a call of this name is on the wire, then the writer dies.
+    /// Runs a claim until the named call is in flight, then kills the writer.
     pub fn recover_up_to(&mut self, w: usize, call: &str) {
         self.writers[w].start_claim(self.now);
         self.drain_writer(w);
@@ -142,7 +143,7 @@ impl World {
         self.kill_writer(w);
     }
 
-    /// Starts the first segment; true when a majority did.
+    /// Starts the first segment. Returns true if a majority started it.
     pub fn begin(&mut self, w: usize) -> bool {
         self.events[w].clear();
         self.writers[w].begin(self.now).expect("recovered");
@@ -150,7 +151,7 @@ impl World {
         self.wait(w, |event| matches!(event, Event::SegmentStarted { .. }))
     }
 
-    /// Waits for an event; false when the writer ended first, or got stuck.
+    /// Waits for a matching event. Returns false if the writer stops first or gets stuck.
     pub fn wait(&mut self, w: usize, wanted: impl Fn(&Event) -> bool) -> bool {
         let mut found = false;
         self.run(|world| {
@@ -172,7 +173,7 @@ impl World {
         found
     }
 
-    /// The next `count` records of a writer.
+    /// Builds a batch of the writer's next `count` records.
     pub fn batch(&mut self, w: usize, count: u64) -> EditBatch {
         let before = self.writers[w].appended().expect("writes");
         let epoch = self.writers[w].epoch();
@@ -193,7 +194,7 @@ impl World {
         }
     }
 
-    /// Hands in records without waiting.
+    /// Appends records without waiting for them to commit.
     pub fn append(&mut self, w: usize, count: u64) -> bool {
         if !self.writers[w].is_writing() {
             return false;
@@ -204,7 +205,7 @@ impl World {
         taken
     }
 
-    /// Writes records and waits; true when they were committed.
+    /// Appends records and waits. Returns true if they were committed.
     pub fn write(&mut self, w: usize, count: u64) -> bool {
         self.events[w].clear();
         if !self.append(w, count) {
@@ -219,7 +220,7 @@ impl World {
         )
     }
 
-    /// Finalises the segment and starts the next; true when a majority did.
+    /// Finalizes the current segment and starts the next one. Returns true if a majority did so.
     pub fn roll(&mut self, w: usize) -> bool {
         self.events[w].clear();
         if self.writers[w].roll(self.now).is_err() {
@@ -229,7 +230,7 @@ impl World {
         self.wait(w, |event| matches!(event, Event::SegmentStarted { .. }))
     }
 
-    /// The writer is gone, without a word.
+    /// Kills the writer without notifying the JournalNodes.
     pub fn kill_writer(&mut self, w: usize) {
         self.wire.retain(|message| message.writer != w);
         self.writers[w].resign();
@@ -240,7 +241,7 @@ impl World {
         self.events[w].clear();
     }
 
-    /// A writer that has claimed and begun.
+    /// Adds a writer that has claimed an epoch and started a segment.
     pub fn active(&mut self) -> usize {
         let w = self.writer();
         self.recover(w).expect("claims");
