@@ -1,4 +1,4 @@
-//! Writes the audit log of a NameNode to its files, on a thread of its own.
+//! Writes a NameNode's audit log to disk on a dedicated thread.
 
 use anyhow::{Context, Result};
 use chrono::{Local, TimeZone};
@@ -9,10 +9,10 @@ use std::io::{self, ErrorKind, Write as _};
 use std::path::PathBuf;
 use std::thread::JoinHandle;
 
-/// Most events that wait for the disk. They take a few megabytes.
+/// Maximum number of events waiting to be written. A full queue takes a few megabytes.
 const EVENTS_MAX: usize = 16 * 1024;
 
-/// A running writer. Dropping it writes what is left.
+/// A running audit log writer. Dropping it flushes the remaining events.
 pub(crate) struct AuditWriter {
     pub(crate) log: AuditLog,
     thread: Option<JoinHandle<()>>,
@@ -27,7 +27,7 @@ impl Drop for AuditWriter {
     }
 }
 
-/// Starts the writer for the NameNode `id`; `None` if there is to be no audit log.
+/// Starts the writer for NameNode `id`. Returns `None` if audit logging is disabled.
 pub(crate) fn start(settings: &Audit, id: &str) -> Result<Option<AuditWriter>> {
     if !settings.enabled {
         return Ok(None);
@@ -42,19 +42,19 @@ pub(crate) fn start(settings: &Audit, id: &str) -> Result<Option<AuditWriter>> {
     }))
 }
 
-/// Takes the lines of a log to its files.
+/// Writes lines from an audit log's queue to its files.
 pub struct AuditLines {
     log: AuditLog,
     files: Files,
     text: AuditText,
     stamps: Stamps,
-    /// Lines that could not be written since the last one that could.
+    /// Number of lines lost since the last successful write.
     missing: u64,
     is_failing: bool,
 }
 
 impl AuditLines {
-    /// Those of the NameNode `id`.
+    /// Creates a writer for the audit log of NameNode `id`.
     #[must_use]
     pub fn new(log: AuditLog, settings: &Audit, id: &str) -> Self {
         Self {
@@ -71,8 +71,9 @@ impl AuditLines {
         }
     }
 
-    /// Waits for lines and writes them. `false` if the log has ended. What cannot be written is counted, and the next line says
-    /// so: a full disk must not stop the NameNode.
+    /// Waits for lines and writes them. Returns `false` once the log is closed. A full disk must
+    /// not stop the NameNode, so lines that cannot be written are dropped, and the next successful
+    /// write records how many were lost.
     pub fn write_next(&mut self) -> bool {
         let Some(dropped) = self.log.take(&mut self.text) else {
             if self.missing > 0 {
@@ -121,7 +122,8 @@ impl AuditLines {
     }
 }
 
-/// Times as log4j writes them. The last one is kept: the next line mostly has the same, or at least the same second.
+/// Formats timestamps the way log4j does. Caches the last one, because consecutive lines usually
+/// fall within the same second.
 struct Stamps {
     second: i64,
     text: [u8; 23],
@@ -137,7 +139,7 @@ impl Default for Stamps {
 }
 
 impl Stamps {
-    /// A time in milliseconds since 1970, as in `2020-08-15 04:08:44,462`.
+    /// Formats milliseconds since the Unix epoch, for example as `2020-08-15 04:08:44,462`.
     fn text(&mut self, at_ms: u64) -> &[u8; 23] {
         let second = i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX);
         if second != self.second {
@@ -157,16 +159,17 @@ impl Stamps {
     }
 }
 
-/// The log's file, and older ones with `.1`, `.2` ... behind the name.
+/// The current log file and its rotated predecessors, which have the suffixes `.1`, `.2` and so on.
 struct Files {
     path: PathBuf,
-    /// With more, a new file begins.
+    /// The file is rotated when it would exceed this size.
     bytes_max: u64,
     old_max: u32,
 }
 
 impl Files {
-    /// Appends whole lines, all or none. The file is opened each time, so that others may rename or remove it, as `logrotate` does.
+    /// Appends complete lines, either all of them or none. Reopens the file on every call, so that
+    /// tools such as `logrotate` can rename or remove it.
     fn append(&self, parts: &[&[u8]]) -> io::Result<()> {
         let (mut file, mut length) = self.open()?;
         let more: usize = parts.iter().map(|lines| lines.len()).sum();
@@ -176,7 +179,7 @@ impl Files {
         }
         let written = parts.iter().try_for_each(|lines| file.write_all(lines));
         written.inspect_err(|_| {
-            // Half a line would spoil the next one.
+            // Roll back a partial line, which would corrupt the next one.
             drop(file.set_len(length));
         })
     }
@@ -205,7 +208,7 @@ impl Files {
         Ok(())
     }
 
-    /// The file that is `number` rotations old.
+    /// Returns the path of the file that is `number` rotations old.
     fn old(&self, number: u32) -> PathBuf {
         let mut path = self.path.clone().into_os_string();
         if number > 0 {
@@ -264,7 +267,7 @@ mod tests {
         assert_eq!(read_to_string(&files.path).unwrap(), "two\n");
     }
 
-    /// The log hears of an answered call.
+    /// Records a completed call in the log.
     fn note(log: &AuditLog) {
         let (clock, address) = (ShardClock::new(), [127, 0, 0, 1].into());
         let ann = Principal {

@@ -1,4 +1,4 @@
-//! The settings of the client library, from the configuration.
+//! Builds the client library's options from the configuration.
 
 use anyhow::{Context, Result, bail};
 use hadal_client::{ClientOptions, ReadFrom, ReplacePolicy};
@@ -6,10 +6,10 @@ use hadal_config::config::{self, ReplaceDatanode};
 use hadal_config::{Config, Period};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// The settings of a client of the cluster. Nodes are clients, too, when they serve WebHDFS.
+/// Builds the options for a cluster client. Nodes also act as clients when they serve WebHDFS.
 ///
 /// # Errors
-/// If a value is invalid, or no NameNode is configured.
+/// Fails if a value is invalid or no NameNode is configured.
 pub fn client_options(config: &Config) -> Result<ClientOptions> {
     let Some(first) = config.cluster.namenodes.first() else {
         bail!("no NameNode is configured: cluster.namenodes is empty");
@@ -56,7 +56,8 @@ pub fn client_options(config: &Config) -> Result<ClientOptions> {
     Ok(options)
 }
 
-/// The address that this host uses to reach `peer`. DataNodes on this host are known by the same address.
+/// Returns the local address that this host uses to reach `peer`. DataNodes on this host are known
+/// by the same address.
 fn own_address(peer: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = if peer.is_ipv6() {
         Ipv6Addr::UNSPECIFIED.into()

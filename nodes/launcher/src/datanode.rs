@@ -1,4 +1,4 @@
-//! `hadal datanode`.
+//! Implements `hadal datanode`.
 
 use crate::process::{
     Endpoints, SideShard, identity, load, run_beside, run_daemon, transport, warn_of_strangers,
@@ -19,7 +19,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use store_replica::StoreOptions;
 
-/// `hadal datanode -acceptVolume`. Each of `dirs` is a data directory, or that of one nameservice in it.
+/// Runs `hadal datanode -acceptVolume`. Each entry in `dirs` is either a data directory or one
+/// nameservice's subdirectory within it.
 pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
     let config = load(args)?;
     let known = &config.datanode.dirs;
@@ -46,7 +47,8 @@ pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
         }
         let accepted = empty.iter().map(|dir| hadal_datanode::accept_volume(dir));
         let (accepted, refused): (Vec<_>, Vec<_>) = accepted.partition(Result::is_ok);
-        // Of several nameservices, some may still have their volume there.
+        // With several nameservices, some may still have a volume here, so fail only if none was
+        // accepted.
         if let Some(Err(reason)) = refused.into_iter().next().filter(|_| accepted.is_empty()) {
             return Err(anyhow::Error::msg(reason));
         }
@@ -58,17 +60,18 @@ pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
     Ok(0)
 }
 
-/// Most shards of a DataNode whose number is not configured: enough for the disks and the network of any host.
+/// Upper bound on the default shard count. This is enough to saturate the disks and network of any
+/// host.
 const SHARDS_USUAL: usize = 16;
 
-/// Least size of a shard's buffer pool in bytes, if the total allows it.
+/// Minimum size of a shard's buffer pool in bytes, provided that the total pool is large enough.
 const BUFFERS_LEAST: usize = 16 << 20;
 
-/// The number of shards of a DataNode with this configuration. Shard k listens k ports above that of
-/// `datanode.address`.
+/// Returns the number of shards for a DataNode with this configuration. Shard k listens on the port
+/// of `datanode.address` plus k.
 ///
 /// # Errors
-/// If so many are not possible.
+/// Fails if the shard count exceeds the number of block partitions or available ports.
 pub fn datanode_shards(section: &Datanode) -> Result<u16> {
     let shards = match section.shards {
         0 => Cores.parallelism().clamp(1, SHARDS_USUAL) as u16,
@@ -86,7 +89,7 @@ pub fn datanode_shards(section: &Datanode) -> Result<u16> {
     Ok(shards)
 }
 
-/// The processors to which shards are pinned; empty if they are not.
+/// Returns the CPUs to pin the shards to, or an empty list if pinning is disabled.
 fn pins(section: &Datanode, shards: u16) -> Result<Vec<usize>> {
     if !section.pin_shards {
         return Ok(Vec::new());
@@ -123,7 +126,7 @@ fn scanner_config(section: &Datanode) -> ScannerConfig {
     }
 }
 
-/// `datanode.background_share`.
+/// Validates and returns `datanode.background_share`.
 fn background_percent(section: &Datanode) -> Result<u8> {
     let share = section.background_share;
     let percent = u8::try_from(share).ok();
@@ -142,12 +145,13 @@ fn peers(config: &Config) -> Vec<NamenodePeer> {
     config.cluster.namenodes.iter().map(peer).collect()
 }
 
-/// Reads the NameNodes of a nameservice again. The `served` nameservices are fixed: each has state on every thread.
+/// Returns a function that reloads a nameservice's NameNode list. The set of `served` nameservices
+/// cannot change at runtime, because each one has state on every thread.
 fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
     Rc::new(move |nameservice: &str| {
         let config = load(&args).map_err(|error| format!("{error:#}"))?;
         let all = config.of_each_nameservice();
-        // It may have got a name meanwhile.
+        // A lone nameservice may have been given a name since startup, so do not compare names.
         if let ([only], [_]) = (&all[..], &served[..]) {
             return Ok(peers(only));
         }
@@ -168,14 +172,15 @@ fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
     })
 }
 
-/// The settings of a DataNode for a nameservice. `seen` is `config` as that sees it.
+/// Builds the DataNode's settings for one nameservice. `seen` is that nameservice's view of
+/// `config`.
 fn settings(config: &Config, seen: &Config, id: &str, shards: u16) -> Result<DatanodeConfig> {
     let section = &config.datanode;
     let nameservice = &seen.cluster.nameservice;
     let place = |dir: &PathBuf| config.cluster.dir_of(nameservice, dir);
     let state_dir = Some(&section.state_dir).filter(|dir| !dir.as_os_str().is_empty());
     let scanner = scanner_config(section);
-    // The configured rate is for the disk, which all nameservices share.
+    // The configured rate applies to the disk, which all nameservices share.
     let nameservices = 1 + config.cluster.nameservices.len() as u64;
     Ok(DatanodeConfig {
         name: id.to_owned(),
@@ -214,7 +219,7 @@ fn settings(config: &Config, seen: &Config, id: &str, shards: u16) -> Result<Dat
     })
 }
 
-/// `hadal datanode`.
+/// Runs `hadal datanode`.
 pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let config = load(args)?;
     let id = args
@@ -295,7 +300,8 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
 mod tests {
     use super::*;
 
-    /// Simulated clusters run with the defaults of the crates, and users with those of the configuration.
+    /// Simulated clusters use each crate's defaults while real clusters use the configuration's, so
+    /// the two must match.
     #[test]
     fn both_lists_of_defaults_agree() {
         let section = Datanode::default();

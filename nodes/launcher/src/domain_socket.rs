@@ -1,4 +1,5 @@
-//! The Unix socket over which readers on a DataNode's host get descriptors of replica files (short-circuit reads).
+//! The Unix socket that passes replica file descriptors to readers on the DataNode's host
+//! (short-circuit reads).
 
 use anyhow::{Context, Result, ensure};
 use hadal_datanode::LocalReads;
@@ -20,17 +21,18 @@ use store_replica::meta_path;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
-/// Readers served at once. Further ones wait in the socket's queue.
+/// Maximum number of readers served concurrently. Additional readers wait in the socket's backlog.
 const READERS_MAX: u32 = 256;
 /// Time limit for a reader to present its ticket.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Opens the socket under a random name that nobody can guess or take first. Without it, readers use the network.
+/// Opens the socket under a random name, so that other processes cannot guess it or claim it first.
+/// If this fails, readers fall back to the network.
 pub(crate) fn open<E: Env>(env: &E) -> Option<LocalReads> {
     let name = format!("hadal-{:016x}{:016x}", env.random_u64(), env.random_u64());
     match bind(&name) {
         Ok(listener) => {
-            // The page cache may use half of the memory; the other half is for processes.
+            // Allow the page cache half of the memory, and leave the other half for processes.
             let reads = LocalReads::new(&name, (machine_memory_bytes() / 2) as u64);
             env.spawn(
                 "short-circuit reads",
@@ -65,7 +67,8 @@ async fn serve<E: Env>(env: E, reads: LocalReads, listener: tokio::net::UnixList
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                // Out of file descriptors. Readers use the network until some are free again.
+                // The process is out of file descriptors. Readers fall back to the network until
+                // some are freed.
                 tracing::warn!("a local reader was not served: {error}");
                 env.sleep_until(env.now().after_ms(1_000)).await;
                 continue;
@@ -132,7 +135,8 @@ mod tests {
         async fn sleep_until(&self, _: Tick) {}
     }
 
-    /// Whoever is on this host can connect. A ticket that was never issued, was used or has expired gets nothing.
+    /// Any local process can connect, so a ticket that was never issued, was already used or has
+    /// expired must not grant access.
     #[tokio::test]
     async fn only_a_good_ticket_opens_a_file_and_only_once() {
         let dir = tempfile::tempdir().unwrap();
@@ -160,7 +164,7 @@ mod tests {
             reader.write_u128_le(ticket).await.unwrap();
             let handed = hand_out(&At(Tick::from_ms(ms)), &reads, stream).await;
             assert_eq!(handed.is_ok(), is_good, "{case}");
-            // The byte that comes with the descriptor.
+            // Read the byte that accompanies the descriptors.
             let mut got = Vec::new();
             reader.read_to_end(&mut got).await.unwrap();
             assert_eq!(got.len(), usize::from(is_good), "{case}");

@@ -1,4 +1,4 @@
-//! The groups of users: from the `cluster.groups` file, or from the operating system.
+//! Looks up users' groups in the `cluster.groups` file or through the operating system.
 
 use crate::watch::Watch;
 use anyhow::{Context, Result, bail};
@@ -10,18 +10,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-/// How long an answer of the operating system is cached (HDFS `hadoop.security.groups.cache.secs`: 300 s).
+/// How long to cache a lookup from the operating system (`hadoop.security.groups.cache.secs` in
+/// HDFS, 300 s by default).
 const CACHE: Duration = Duration::from_secs(300);
-/// How long the answer "in no group" is cached (HDFS `hadoop.security.groups.negative-cache.secs`: 30 s).
+/// How long to cache a lookup that found no groups (`hadoop.security.groups.negative-cache.secs` in
+/// HDFS, 30 s by default).
 const CACHE_NONE: Duration = Duration::from_secs(30);
-/// Most users in the cache. It is emptied when it is full.
+/// Maximum number of cached users. The cache is cleared when it fills up.
 const CACHE_MAX: usize = 10_000;
 
-/// Reads the groups again.
+/// A function that reloads the group mappings.
 pub type GroupRefresh = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 
-/// The lookup for a `cluster.groups` file, which is read again when it changes; for an empty path, that of the
-/// operating system. The second value makes either forget what it knows.
+/// Returns a lookup backed by the `cluster.groups` file, which is reloaded when it changes, or by
+/// the operating system if the path is empty. The second return value refreshes the lookup's cached
+/// data.
 pub fn lookup(file: &Path) -> Result<(GroupLookup, GroupRefresh)> {
     if file.as_os_str().is_empty() {
         return Ok(from_os());
@@ -49,8 +52,8 @@ pub fn lookup(file: &Path) -> Result<(GroupLookup, GroupRefresh)> {
     ))
 }
 
-/// The groups of one user, without a cache. For DataNodes, which rarely need them, and which must
-/// start even if their host has no `cluster.groups` file.
+/// Looks up one user's groups without caching. DataNodes use this because they rarely need groups
+/// and must start even if their host has no `cluster.groups` file.
 pub(crate) fn read_now(file: &Path, user: &str) -> Result<Vec<String>, String> {
     if file.as_os_str().is_empty() {
         return Ok(os_groups(user));
@@ -59,7 +62,7 @@ pub(crate) fn read_now(file: &Path, user: &str) -> Result<Vec<String>, String> {
     Ok(users.remove(user).unwrap_or_default())
 }
 
-/// A `cluster.groups` file, and the groups of each user in it.
+/// A `cluster.groups` file, parsed into a list of groups for each user.
 struct GroupsFile {
     path: PathBuf,
     users: RwLock<BTreeMap<String, Vec<String>>>,
@@ -71,7 +74,7 @@ impl GroupsFile {
         users.get(user).cloned().unwrap_or_default()
     }
 
-    /// On an error, the groups read before stay in force.
+    /// Reloads the file. On error, the previously loaded groups remain in effect.
     fn refresh(&self) -> Result<(), String> {
         let users = read(&self.path).map_err(|error| format!("{error:#}"))?;
         *self.users.write().unwrap_or_else(PoisonError::into_inner) = users;
@@ -85,7 +88,8 @@ fn read(file: &Path) -> Result<BTreeMap<String, Vec<String>>> {
     parse(&text).with_context(|| format!("in cluster.groups {}", file.display()))
 }
 
-/// Lines `group: user, user`; `#` starts a comment. Returns the groups of each user.
+/// Parses lines of the form `group: user, user` and returns each user's groups. `#` starts a
+/// comment.
 fn parse(text: &str) -> Result<BTreeMap<String, Vec<String>>> {
     let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (number, line) in text.lines().enumerate() {
@@ -113,7 +117,7 @@ fn parse(text: &str) -> Result<BTreeMap<String, Vec<String>>> {
     Ok(users)
 }
 
-/// The groups of users, and when they were looked up.
+/// Maps each user to the time of the last lookup and the groups it found.
 type Cache = HashMap<String, (Instant, Vec<String>)>;
 
 fn from_os() -> (GroupLookup, GroupRefresh) {
@@ -137,11 +141,12 @@ fn from_os() -> (GroupLookup, GroupRefresh) {
         if let Some(groups) = cached {
             return groups;
         }
-        // Asked without the lock: a directory service may be slow, and lookups of other users must not wait.
+        // Do the lookup without holding the lock. A directory service may be slow and must not
+        // block lookups for other users.
         let before = refreshes.load(Ordering::Relaxed);
         let groups = os_groups(user);
         let mut cache = locked();
-        // What was asked before a refresh may be out of date.
+        // A lookup that started before a refresh may be stale, so do not cache it.
         if refreshes.load(Ordering::Relaxed) == before {
             if cache.len() >= CACHE_MAX {
                 cache.clear();

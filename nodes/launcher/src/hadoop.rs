@@ -1,5 +1,5 @@
-//! The front ends for Hadoop's clients, which run on a node's shards. They listen on the TCP port
-//! with the number of the node's own UDP port.
+//! Sets up the front ends for Hadoop clients. They run on a node's shards and listen on the TCP
+//! port that has the same number as the node's UDP port.
 
 use crate::{groups, host_names};
 use anyhow::{Context, Result};
@@ -21,7 +21,8 @@ pub(crate) type NamenodeFrontEnd = Box<dyn FnOnce(Env, LocalCalls) + Send>;
 /// Starts a DataNode's front end on the calling shard.
 pub(crate) type DatanodeFrontEnd = Box<dyn FnOnce(LocalShard<Env>) + Send>;
 
-/// One for each of the `shards` that serve clients; none if Hadoop's protocols are disabled.
+/// Creates one front end for each of the `shards` that serve clients, or none if the Hadoop
+/// protocols are disabled.
 pub(crate) fn of_namenode(
     config: &Config,
     member: &Member,
@@ -51,7 +52,8 @@ pub(crate) fn of_namenode(
     Ok(servers.into_iter().map(starter).collect())
 }
 
-/// One for each of the DataNode's `shards`; none if Hadoop's protocols are disabled.
+/// Creates one front end for each of the DataNode's `shards`, or none if the Hadoop protocols are
+/// disabled.
 pub(crate) fn of_datanode(config: &Config, shards: u16) -> Result<Vec<DatanodeFrontEnd>> {
     if !config.hadoop.enabled {
         return Ok(Vec::new());
@@ -85,7 +87,8 @@ pub(crate) fn of_datanode(config: &Config, shards: u16) -> Result<Vec<DatanodeFr
     Ok(servers.into_iter().map(starter).collect())
 }
 
-/// Clients fall back to TCP, so a DataNode also starts without its socket.
+/// Binds the short-circuit socket. Failure does not stop the DataNode, because clients fall back to
+/// TCP.
 fn domain_socket(path: &Path) -> Option<DomainSocket> {
     let bound = DomainSocket::bind(path);
     let path = path.display();
@@ -116,8 +119,8 @@ pub(crate) fn cannot_listen(address: SocketAddr) -> String {
     )
 }
 
-/// A DataNode decides by its own configuration, as in HDFS, so that it can be shut down while no
-/// NameNode answers.
+/// As in HDFS, a DataNode identifies superusers from its own configuration, so it can be shut down
+/// even when no NameNode is reachable.
 fn superuser_check(config: &Config) -> Option<SuperuserCheck> {
     let cluster = config.cluster.clone();
     let check = move |user: &str| {
@@ -130,7 +133,7 @@ fn superuser_check(config: &Config) -> Option<SuperuserCheck> {
         .then(|| Arc::new(check) as SuperuserCheck)
 }
 
-/// Which clients are let in.
+/// Builds the access rules for Hadoop clients.
 pub(crate) fn access(settings: &Hadoop) -> Access {
     Access {
         networks: settings.networks.iter().map(|network| network.0).collect(),

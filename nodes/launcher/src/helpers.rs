@@ -1,4 +1,4 @@
-//! The threads that help a NameNode's block map with large reports.
+//! Helper threads that the NameNode's block map uses to process large block reports.
 
 use anyhow::{Context, Result};
 use hadal_blocks::{Helpers, Piece};

@@ -1,4 +1,4 @@
-//! The names of this host.
+//! Determines this host's names.
 
 use hadal_webhdfs::Hosts;
 use std::fs::read_to_string;
@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 
-/// The name of this host, for a node that listens on `address`.
+/// Returns the host name to use for a node that listens on `address`.
 pub(crate) fn of_address(address: IpAddr) -> String {
     if address.is_loopback() {
         return "localhost".into();
@@ -14,7 +14,8 @@ pub(crate) fn of_address(address: IpAddr) -> String {
     read_to_string(HOST_NAME_FILE).map_or_else(|_| address.to_string(), |name| name.trim().into())
 }
 
-/// The names by which browsers may call this host: the system's host name, its aliases, and `more` from the configuration.
+/// Returns the names that browsers may use to reach this host: the system host name, its aliases,
+/// and the configured names in `more`.
 pub(crate) fn of_this_host(more: &[String]) -> Hosts {
     let read = |file| read_to_string(file).unwrap_or_default();
     let (own, hosts) = (read(HOST_NAME_FILE), read("/etc/hosts"));
@@ -22,7 +23,8 @@ pub(crate) fn of_this_host(more: &[String]) -> Hosts {
     Hosts::new(names.into_iter().chain(more.iter().cloned()))
 }
 
-/// The host name, those beside it in hosts(5), and with the domains of resolv.conf(5).
+/// Returns the host name, its aliases in hosts(5), and the host name qualified with each domain in
+/// resolv.conf(5).
 fn names(own: &str, hosts: &str, resolver: &str) -> Vec<String> {
     if own.is_empty() {
         return Vec::new();

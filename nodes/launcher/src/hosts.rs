@@ -1,5 +1,5 @@
-//! Which DataNodes may register, and which are to leave: the files `namenode.hosts`, `namenode.hosts_exclude` and
-//! `namenode.hosts_maintenance`.
+//! Reads the `namenode.hosts`, `namenode.hosts_exclude` and `namenode.hosts_maintenance` files,
+//! which control which DataNodes may register and which are taken out of service.
 
 use crate::watch::Watch;
 use anyhow::Result;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Longest file that is read, in bytes.
+/// Maximum size of a hosts file, in bytes.
 const FILE_MAX: u64 = 4 << 20;
 
 fn now_ms() -> u64 {
@@ -21,8 +21,9 @@ fn now_ms() -> u64 {
     since.map_or(0, |since| since.as_millis() as u64)
 }
 
-/// Returns a function that reads all files on each call; an empty path is an empty list. The files are also read once
-/// here, so that a wrong path stops the start-up rather than failing the first refresh.
+/// Returns a function that rereads all the files on every call. An empty path counts as an empty
+/// list. The files are also read once here, so that a bad path fails at startup instead of at the
+/// first refresh.
 pub(crate) fn lookup(include: &Path, exclude: &Path, maintenance: &Path) -> Result<HostLookup> {
     let (include, exclude) = (include.to_owned(), exclude.to_owned());
     let maintenance = maintenance.to_owned();
@@ -40,7 +41,8 @@ pub(crate) fn lookup(include: &Path, exclude: &Path, maintenance: &Path) -> Resu
     Ok(Arc::new(lookup))
 }
 
-/// Returns a function that says whether a file has changed since its last call; `None` if no file is configured.
+/// Returns a function that reports whether any file has changed since the previous call, or `None`
+/// if no files are configured.
 pub(crate) fn changes(files: [&Path; 3]) -> Option<Arc<dyn Fn() -> bool + Send + Sync>> {
     let files = files
         .into_iter()
@@ -78,8 +80,9 @@ fn read(key: &str, file: &Path) -> Result<String, String> {
     Ok(text)
 }
 
-/// One DataNode per line: node id, address or `address:port`. After it, optionally, the end of its maintenance in
-/// milliseconds since 1970 (HDFS `maintenanceExpireTimeInMS`). `#` starts a comment.
+/// Parses one DataNode per line, given as a node ID, an address or `address:port`. The DataNode may
+/// be followed by the time its maintenance ends, in milliseconds since the Unix epoch (HDFS:
+/// `maintenanceExpireTimeInMS`). `#` starts a comment.
 fn parse_maintenance(text: &str, now_ms: u64) -> Result<BTreeMap<String, Option<u64>>, String> {
     let mut list = BTreeMap::new();
     for line in text.lines() {
@@ -108,7 +111,8 @@ fn bad_line(line: &str) -> String {
     )
 }
 
-/// DataNodes separated by blanks or newlines: node id, address or `address:port`. `#` starts a comment.
+/// Parses a whitespace-separated list of DataNodes, each given as a node ID, an address or
+/// `address:port`. `#` starts a comment.
 fn parse(text: &str) -> BTreeSet<String> {
     text.lines()
         .flat_map(|line| {
@@ -118,7 +122,8 @@ fn parse(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// The NameNode compares entries as text, and an IPv6 address has many spellings.
+/// Normalizes an entry. The NameNode compares entries as text, and an IPv6 address can be written
+/// in many ways.
 fn canonical(entry: &str) -> String {
     if let Ok(address) = entry.parse::<SocketAddr>() {
         return address.to_string();

@@ -1,5 +1,5 @@
-//! The thread that serves HTTP for a node: WebHDFS, the web UI and metrics. It reaches its own node
-//! through memory ([`Identity::in_process`]), and other nodes as any client does.
+//! The thread that serves a node's HTTP endpoints: WebHDFS, the web UI and metrics. It talks to its
+//! own node in process ([`Identity::in_process`]) and to other nodes like any other client.
 
 use crate::hadoop::{access, cannot_listen};
 use crate::{client_options, host_names};
@@ -87,7 +87,7 @@ pub(crate) fn beside_datanode(config: &Config, id: &str, identity: &Identity) ->
     )
 }
 
-/// Serves browsers and monitoring for a JournalNode.
+/// Serves the web UI and metrics for a JournalNode.
 pub(crate) fn beside_journalnode(
     config: &Config,
     member: &Member,
@@ -145,7 +145,8 @@ fn console_options(
 
 fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_webhdfs::Options> {
     let cluster = &config.cluster;
-    // Without a nameservice, URIs name the NameNode. Hadoop's client rejects an empty authority.
+    // Without a nameservice, URIs use the NameNode's address, because Hadoop clients reject an
+    // empty authority.
     let authority = match cluster.namenodes.first() {
         Some(namenode) if cluster.nameservice.is_empty() => namenode.address.to_string(),
         _ => cluster.nameservice.clone(),
@@ -159,8 +160,9 @@ fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_web
     })
 }
 
-/// Serves `routes` for the life of the process. Returns once the server listens. The node starts only
-/// after that, so a port that is taken stops the start-up and not a running node.
+/// Serves `routes` for the lifetime of the process, and returns once the server is listening. The
+/// node only starts afterward, so a port conflict aborts startup instead of stopping a running
+/// node.
 fn start(
     node: &str,
     address: SocketAddr,

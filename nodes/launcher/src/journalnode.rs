@@ -1,4 +1,4 @@
-//! `hadal journalnode`.
+//! Implements `hadal journalnode`.
 
 use crate::process::{
     Endpoints, SideShard, identity, load, member, run_beside, run_daemon, transport_of_calls,
@@ -13,18 +13,18 @@ use hadal_quic::Identity;
 use hadal_shard::ShardOptions;
 use hadal_types::Role;
 
-/// The journal of one nameservice.
+/// The journal for one nameservice.
 struct Journal {
-    /// The configuration as this nameservice sees it.
+    /// This nameservice's view of the configuration.
     config: Config,
-    /// The JournalNode, with the addresses for this journal.
+    /// The JournalNode's ID and the addresses it uses for this journal.
     member: Member,
     settings: JournalnodeConfig,
     endpoints: Endpoints,
 }
 
 impl Journal {
-    /// `seen` is `config` as the nameservice sees it.
+    /// `seen` is the nameservice's view of `config`.
     fn new(config: &Config, seen: &Config, member: &Member, identity: &Identity) -> Result<Self> {
         let peers = seen.cluster.journalnodes.iter();
         let peers = peers
@@ -49,12 +49,12 @@ impl Journal {
         })
     }
 
-    /// Serves browsers and monitoring, if the configuration says so.
+    /// Serves the web UI and metrics, if they are enabled.
     fn show(&self) -> Result<()> {
         http::beside_journalnode(&self.config, &self.member, &self.endpoints.identity)
     }
 
-    /// Serves it on a thread of its own.
+    /// Serves this journal on a dedicated thread.
     fn run_beside(self) -> Result<SideShard> {
         self.show()?;
         let name = format!("{}/{}", self.member.id, self.config.cluster.nameservice);
@@ -71,7 +71,8 @@ impl Journal {
     }
 }
 
-/// `hadal journalnode`. It serves the journals of all nameservices that name it, each on a port and a thread of its own.
+/// Runs `hadal journalnode`. The process serves a journal for every nameservice that lists it, each
+/// on its own port and thread.
 pub fn journalnode(args: &NodeArgs) -> Result<i32> {
     let config = load(args)?;
     let all = config.of_each_nameservice();
@@ -79,7 +80,8 @@ pub fn journalnode(args: &NodeArgs) -> Result<i32> {
         let mut members = seen.cluster.journalnodes.iter();
         members.any(|member| Some(&member.id) == args.id.as_ref())
     };
-    // Without an id it is the only one of the first nameservice. That also says what is wrong with an unknown id.
+    // Without an ID, use the first nameservice's only JournalNode. The same fallback produces the
+    // error message for an unknown ID.
     let first = all.iter().find(is_named).unwrap_or(&config);
     let members = &first.cluster.journalnodes;
     let id = &member(members, args.id.as_deref(), "journalnode")?.id;

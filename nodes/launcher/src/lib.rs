@@ -1,7 +1,7 @@
-//! Runs nodes as processes: from a configuration to a daemon that runs until SIGTERM.
+//! Runs nodes as processes, turning a configuration into a daemon that runs until SIGTERM.
 //!
-//! The crates of the nodes are generic over their environment, for the simulator. This crate instantiates them for
-//! the real one, once for all programs and tests.
+//! The node crates are generic over their environment so that they can run in the simulator. This
+//! crate instantiates them for the real environment, once, on behalf of all binaries and tests.
 
 mod audit;
 mod client;
@@ -32,13 +32,13 @@ pub use startup_options::{
 
 use std::path::PathBuf;
 
-/// Which configuration and node a daemon command refers to.
+/// Selects the configuration and the node for a daemon command.
 #[derive(Clone, Debug, Default)]
 pub struct NodeArgs {
-    /// Configuration file.
+    /// The path to the configuration file.
     pub config: Option<PathBuf>,
-    /// Node id. May be omitted if the file names only one node of the role.
+    /// The node ID. May be omitted if the configuration lists only one node with this role.
     pub id: Option<String>,
-    /// Keys set on the command line.
+    /// Configuration overrides from the command line, as key-value pairs.
     pub set: Vec<(String, String)>,
 }

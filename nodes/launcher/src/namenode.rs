@@ -1,4 +1,4 @@
-//! `hadal namenode`: its settings, and the threads that it runs on.
+//! Implements `hadal namenode`: builds the NameNode's settings and starts its threads.
 
 use crate::hadoop::NamenodeFrontEnd;
 use crate::process::{
@@ -42,8 +42,8 @@ fn namenode_peers(config: &Config, id: &str) -> Vec<hadal_namenode::NamenodePeer
     others.map(peer).collect()
 }
 
-/// The shared directory for edits, if one is configured. Without a fencing command it is refused: JournalNodes reject
-/// a deposed writer, a directory does not.
+/// Returns the shared edits directory, if one is configured. A fencing command is required because
+/// a directory, unlike JournalNodes, cannot reject a deposed writer.
 fn shared_edits_dir(config: &Config) -> Result<Option<PathBuf>> {
     let dir = &config.cluster.shared_edits_dir;
     if dir.as_os_str().is_empty() {
@@ -68,13 +68,14 @@ fn shared_edits_dir(config: &Config) -> Result<Option<PathBuf>> {
     Ok(Some(dir.clone()))
 }
 
-/// Names this host until it is started again, in containers, too. Empty if the kernel does not tell.
+/// Returns an ID that identifies this host until it reboots, even from inside a container. Returns
+/// an empty string if the kernel does not provide one.
 fn boot_id() -> String {
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
     id.unwrap_or_default().trim().to_owned()
 }
 
-/// For how long a block token is valid at least (HDFS: `dfs.block.access.token.lifetime`).
+/// The minimum lifetime of a block token (HDFS: `dfs.block.access.token.lifetime`).
 const TOKEN_LIFE_MS: u64 = 10 * 3_600_000;
 
 fn block_config(config: &Config) -> BlockConfig {
@@ -99,7 +100,7 @@ fn block_config(config: &Config) -> BlockConfig {
     }
 }
 
-/// The canonical form of an entry in `namenode.protected_directories`.
+/// Normalizes an entry in `namenode.protected_directories`.
 fn protected_directory(path: &str) -> Result<String> {
     if !path.starts_with('/') || path.starts_with("/.reserved/") {
         bail!("namenode.protected_directories: `{path}' is not a plain absolute path");
@@ -147,7 +148,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         );
     }
     let (groups, refresh_groups) = groups::lookup(&config.cluster.groups)?;
-    // Watched before they are read, so that no change is missed.
+    // Start watching the files before reading them, so that no change is missed.
     let hosts_changed = hosts::changes([
         &section.hosts,
         &section.hosts_exclude,
@@ -197,13 +198,14 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
     })
 }
 
-/// Most threads that accept clients and DataNodes.
+/// Maximum number of threads that accept client and DataNode connections.
 const NETWORK_SHARDS_MAX: u8 = 15;
-/// Most shards by default. The namespace has one thread, which more than these cannot keep busier.
+/// Upper bound on the default shard count. The namespace runs on a single thread, which this many
+/// shards already saturate.
 const SHARDS_USUAL: usize = 8;
-/// Streams that may wait for the shard of the namespace.
+/// Maximum number of streams queued for the namespace shard.
 const ARRIVALS_MAX: usize = 1024;
-/// Size of the buffer pool of shards that use no disk, in bytes.
+/// Buffer pool size for shards that do no disk I/O, in bytes.
 const NO_DISK: usize = 1 << 20;
 
 type Arrivals = async_channel::Receiver<Arrival<<QuicNet as Net>::Conn>>;
@@ -235,7 +237,7 @@ fn start_network_shards(
     Ok((running, arrivals))
 }
 
-/// A thread for a part of the NameNode, with connections of its own.
+/// A dedicated thread for one NameNode component, with its own connections.
 struct Thread {
     name: String,
     endpoints: Endpoints,
@@ -243,7 +245,7 @@ struct Thread {
 }
 
 impl Thread {
-    /// Starts it once that part is there.
+    /// Returns a function that starts the thread once the component has been created.
     fn start<Keeper: Send + 'static, F: Future<Output = ()> + 'static>(
         self,
         run: impl FnOnce(Keeper, ShardEnv<QuicNet>) -> F + Send + 'static,
@@ -259,14 +261,14 @@ impl Thread {
     }
 }
 
-/// `hadal namenode`.
+/// Runs `hadal namenode`.
 pub fn namenode(args: &NodeArgs) -> Result<i32> {
     let config = load_of_namenode(args)?;
     let member = member(&config.cluster.namenodes, args.id.as_deref(), "namenode")?;
     let mut settings = namenode_config(&config, &member.id)?;
     let identity = identity(&config, Role::Namenode, &member.id)?;
     let groups = Arc::clone(&settings.groups);
-    // It ends after the NameNode, and writes the last lines.
+    // The audit writer outlives the NameNode, so it can write the final lines.
     let audit = audit::start(&config.audit, &member.id)?;
     settings.audit = audit.as_ref().map(|writer| writer.log.clone());
     let endpoints = Endpoints {
@@ -295,7 +297,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         Some(_) => endpoints.dialling(),
         None => endpoints.listening(0),
     };
-    // They end after the NameNode.
+    // These threads outlive the NameNode.
     let keepers = Rc::new(RefCell::new(Vec::new()));
     let thread = |name: &str| Thread {
         name: format!("{} {name}", member.id),
@@ -319,7 +321,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         || false,
         |env| async {
             http::beside_namenode(&config, member, &endpoints.identity)?;
-            // One is left if there are no network shards.
+            // If there are no network shards, one front end is left over and runs on this shard.
             threads.front_end = front_ends.pop().map(|front_end| on_shard(front_end, &env));
             Ok(hadal_namenode::run_with(env, settings, threads).await?)
         },
@@ -332,7 +334,8 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
 mod tests {
     use super::*;
 
-    /// Simulated clusters run with the defaults of the crates, and users with those of the configuration.
+    /// Simulated clusters use each crate's defaults while real clusters use the configuration's, so
+    /// the two must match.
     #[test]
     fn both_lists_of_defaults_agree() {
         let config = Config::default();

@@ -1,4 +1,5 @@
-//! What all daemons share: loading the configuration and the certificate, making the endpoint, and stopping.
+//! Code shared by all daemons: loading the configuration and certificate, creating endpoints, and
+//! shutting down.
 
 use crate::NodeArgs;
 use anyhow::{Context, Result, bail};
@@ -20,13 +21,14 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
-/// The configuration, with the settings of the environment and of the command line.
+/// Loads the configuration and applies overrides from the environment and the command line.
 pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
     hide_files();
     Ok(hadal_config::load(args.config.as_deref(), std::env::vars(), &args.set)?.config)
 }
 
-/// As [`load`], as the nameservice of this NameNode sees it. Nodes of other roles may have the same id.
+/// Like [`load`], but returns the view of this NameNode's nameservice. Nodes with other roles may
+/// have the same ID.
 pub(crate) fn load_of_namenode(args: &NodeArgs) -> Result<Config> {
     let config = load(args)?;
     Ok(match &args.id {
@@ -35,7 +37,7 @@ pub(crate) fn load_of_namenode(args: &NodeArgs) -> Result<Config> {
     })
 }
 
-/// Warns of data in a node's directory that nobody serves.
+/// Warns about data in a node's directory that belongs to no configured nameservice.
 pub(crate) fn warn_of_strangers(cluster: &Cluster, dir: &Path) {
     for stranger in cluster.strangers_in(dir) {
         tracing::warn!(
@@ -45,14 +47,14 @@ pub(crate) fn warn_of_strangers(cluster: &Cluster, dir: &Path) {
     }
 }
 
-/// From now on this process creates files that others on this host cannot read: the data of all users are in them (HDFS:
-/// `dfs.datanode.data.dir.perm`).
+/// Sets the umask so that other users on this host cannot read the files this process creates,
+/// since those files hold every user's data (HDFS: `dfs.datanode.data.dir.perm`).
 fn hide_files() {
     let before = umask(Mode::S_IRWXO);
     umask(before | Mode::S_IRWXO);
 }
 
-/// The node's certificate. It must name this role and id, because peers would not accept another one.
+/// Loads the node's certificate. It must match this role and ID, or peers would reject it.
 pub(crate) fn identity(config: &Config, role: Role, id: &str) -> Result<Identity> {
     let dir = &config.tls.dir;
     let path = dir.join(format!("{id}.pem"));
@@ -66,12 +68,13 @@ pub(crate) fn identity(config: &Config, role: Role, id: &str) -> Result<Identity
             dir.display()
         );
     }
-    // This starts the thread that watches the files, before a shard pins its own. It says at once if the certificate ends soon.
+    // Start the thread that watches the certificate files now, before a shard pins the current
+    // thread. It also warns right away if the certificate is about to expire.
     identity.refresh_soon();
     Ok(identity)
 }
 
-/// The member with this id; without an id, the only member there is.
+/// Returns the member with this ID or, if no ID is given, the only member.
 pub(crate) fn member<'a>(
     members: &'a [Member],
     id: Option<&str>,
@@ -98,7 +101,7 @@ pub(crate) fn member<'a>(
     }
 }
 
-/// The transport settings of this cluster.
+/// Returns the cluster's transport settings.
 pub fn transport(cluster: &Cluster) -> TransportOptions {
     let timeout_ms = cluster.connection_timeout.0;
     let idle_timeout_ms = u32::try_from(timeout_ms).unwrap_or(u32::MAX).max(300);
@@ -111,12 +114,13 @@ pub fn transport(cluster: &Cluster) -> TransportOptions {
     }
 }
 
-/// Streams that a user may have open on a connection to a node that only answers calls. Clients need one.
+/// Maximum number of streams a user may open per connection to an RPC-only node. A client needs
+/// just one.
 const USER_STREAMS_MAX: u32 = 64;
-/// Unread bytes on all of them together.
+/// Maximum number of unread bytes across all of those streams.
 const USER_WINDOW: u32 = 8 << 20;
 
-/// The transport settings of a node that only answers calls: a NameNode or a JournalNode.
+/// Returns the transport settings for an RPC-only node, that is, a NameNode or a JournalNode.
 pub(crate) fn transport_of_calls(cluster: &Cluster) -> TransportOptions {
     TransportOptions {
         concurrent_streams: USER_STREAMS_MAX,
@@ -125,7 +129,8 @@ pub(crate) fn transport_of_calls(cluster: &Cluster) -> TransportOptions {
     }
 }
 
-/// What a node needs to make the endpoints of its threads. Each endpoint is made on the thread that uses it.
+/// The settings a node needs to create endpoints for its threads. Each endpoint is created on the
+/// thread that uses it.
 #[derive(Clone)]
 pub(crate) struct Endpoints {
     pub(crate) address: SocketAddr,
@@ -134,7 +139,7 @@ pub(crate) struct Endpoints {
 }
 
 impl Endpoints {
-    /// An endpoint that listens, `above` ports above that of the address.
+    /// Creates an endpoint that listens on the configured port plus `above`.
     pub(crate) fn listening(&self, above: u16) -> Result<QuicNet> {
         let (ip, port) = (self.address.ip(), self.address.port());
         let port = port
@@ -145,7 +150,7 @@ impl Endpoints {
         Ok(net)
     }
 
-    /// Sockets for `count` threads that all listen on the port of the address.
+    /// Binds sockets for `count` threads that all listen on the configured port.
     pub(crate) fn lanes(&self, count: NonZeroU8) -> Result<Vec<LaneSocket>> {
         let bound = udp::bind_lanes(self.address, udp::BUFFER_BYTES, count);
         let bound = bound.with_context(|| cannot_listen(self.address))?;
@@ -161,14 +166,14 @@ impl Endpoints {
         tracing::info!("{} listens on {address}", self.identity.principal());
     }
 
-    /// An endpoint that only dials.
+    /// Creates an endpoint for outgoing connections only.
     pub(crate) fn dialling(&self) -> Result<QuicNet> {
         let any = (self.address.ip(), 0).into();
         endpoint(any, &self.identity, &self.transport, false)
     }
 }
 
-/// Binds the node's UDP port and makes its endpoint. Runs on the shard's thread.
+/// Binds the node's UDP port and creates its endpoint. Runs on the shard's thread.
 pub fn endpoint(
     address: SocketAddr,
     identity: &Identity,
@@ -203,8 +208,8 @@ fn warn_of_small_buffers(bound: &udp::Bound) {
     }
 }
 
-/// Raises the limit of open files to what the system allows: every client connection takes a descriptor, and the
-/// limit of a shell is far too low.
+/// Raises the open file limit to the hard limit. Every client connection uses a descriptor, and a
+/// shell's default limit is far too low.
 fn allow_open_files() {
     let raised = getrlimit(Resource::RLIMIT_NOFILE)
         .and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
@@ -213,7 +218,8 @@ fn allow_open_files() {
     }
 }
 
-/// A further shard of a node, on its own thread. Dropping this tells its peers and waits for its end.
+/// An additional shard that runs on its own thread. Dropping it notifies the shard's peers and
+/// waits for the thread to exit.
 pub(crate) struct SideShard {
     stop: Option<watch::Sender<()>>,
     shard: Option<Shard<()>>,
@@ -228,8 +234,8 @@ impl Drop for SideShard {
     }
 }
 
-/// Runs a part of a daemon on a shard with its own thread, where its endpoint is made, too. Returns once the endpoint
-/// exists.
+/// Runs a daemon component on a shard with a dedicated thread, and creates the component's endpoint
+/// on that thread. Returns once the endpoint exists.
 pub(crate) fn run_beside<F>(
     shard: ShardOptions,
     endpoint: impl FnOnce() -> Result<QuicNet> + Send + 'static,
@@ -260,25 +266,26 @@ where
     })
 }
 
-/// How long a thread goes on after it has closed its connections.
+/// How long a thread keeps running after it closes its connections.
 const CLOSE_WAIT: Duration = Duration::from_millis(10);
 
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
-/// Whether any shard of this process has begun to close its connections.
+/// Returns whether any shard in this process has started closing its connections.
 pub(crate) fn is_stopping() -> bool {
     IS_STOPPING.load(Ordering::Relaxed)
 }
 
-/// Closes all connections, so that peers need not wait for a time-out.
+/// Closes all connections, so that peers do not have to wait for a timeout.
 async fn tell_peers(net: &QuicNet) {
     IS_STOPPING.store(true, Ordering::Relaxed);
     net.close(0, "stopping");
-    // Each connection's own task sends the last datagram, at its next turn. The endpoint becomes idle much later.
+    // Each connection's task sends its final datagram the next time it is polled. The endpoint only
+    // becomes idle much later, so just wait briefly.
     drop(tokio::time::timeout(CLOSE_WAIT, net.wait_idle()).await);
 }
 
-/// Has the certificates read again at each SIGHUP.
+/// Reloads the certificates on every SIGHUP.
 async fn refresh_on(mut hangup: Signal, identity: &Identity) -> Infallible {
     while hangup.recv().await.is_some() {
         tracing::info!(
@@ -290,11 +297,12 @@ async fn refresh_on(mut hangup: Signal, identity: &Identity) -> Infallible {
     std::future::pending().await
 }
 
-/// How long a signal waits for a daemon that is already shutting down.
+/// How long to wait after a signal for a daemon that is already shutting down.
 const SHUTDOWN_GRACE: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// Runs a daemon's future on a shard until it ends, or until SIGTERM or SIGINT. A signal lets a
-/// daemon that `is_shutting_down` finish first.
+/// Runs a daemon's future on a shard until it completes or the process receives SIGTERM or SIGINT.
+/// If `is_shutting_down` returns true when the signal arrives, the daemon gets time to finish
+/// first.
 pub(crate) fn run_daemon<F>(
     shard: ShardOptions,
     identity: &Identity,
@@ -313,7 +321,8 @@ where
         let mut terminate = signal(SignalKind::terminate()).context("cannot watch for SIGTERM")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot watch for SIGINT")?;
         let hangup = signal(SignalKind::hangup()).context("cannot watch for SIGHUP")?;
-        // It keeps its directories locked for as long as the tasks that it spawned run.
+        // Keep the daemon future alive, so that its directories stay locked while the tasks it
+        // spawned are running.
         let mut daemon = pin!(daemon(env));
         let signal = tokio::select! {
             ended = &mut daemon => return ended,

@@ -1,11 +1,12 @@
-//! Turns `hadoop.proxy_users` into the rules that the namespace checks.
+//! Converts `hadoop.proxy_users` into the rules that the namespace enforces.
 
 use hadal_config::{Network, config};
 use hadal_hadoop::access::IpNet;
 use hadal_namesystem::{Allowed, ProxyUser};
 use std::net::ToSocketAddrs;
 
-/// The rule for one service. Host names are resolved now, so that no call waits for a name server.
+/// Builds the rule for one service. Host names are resolved up front, so that calls never wait for
+/// DNS.
 pub(crate) fn rule(service: &config::ProxyUser) -> ProxyUser {
     let hosts = match allowed(&service.hosts) {
         Allowed::Any => Allowed::Any,
@@ -35,7 +36,7 @@ fn networks(service: &str, host: &str) -> Vec<IpNet> {
     }
     match (host, 0).to_socket_addrs() {
         Ok(addresses) => addresses.map(|address| address.ip().into()).collect(),
-        // A host that was retired must not keep a NameNode from starting.
+        // A retired host must not prevent the NameNode from starting.
         Err(error) => {
             tracing::warn!(
                 "hadoop.proxy_users: {service} cannot connect from `{host}', which is not an \

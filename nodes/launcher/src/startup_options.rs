@@ -1,4 +1,5 @@
-//! What `hadal namenode` does instead of serving, with options such as `-format` (HDFS's `StartupOption`).
+//! Startup options such as `-format`, which make `hadal namenode` perform a one-time task instead
+//! of serving (HDFS's `StartupOption`).
 
 use crate::NodeArgs;
 use crate::namenode::namenode_config;
@@ -12,18 +13,18 @@ use hadal_types::Role;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Options of `namenode -format`.
+/// Options for `namenode -format`.
 #[derive(Clone, Debug, Default)]
 pub struct FormatArgs {
-    /// Name of the cluster.
+    /// The cluster ID to assign.
     pub cluster_id: Option<String>,
-    /// Replace an existing namespace.
+    /// Whether to overwrite an existing namespace.
     pub force: bool,
-    /// Never ask.
+    /// Whether to suppress confirmation prompts.
     pub non_interactive: bool,
 }
 
-/// A NameNode that does not serve.
+/// A NameNode that runs a one-time task instead of serving requests.
 struct Node {
     member: Member,
     identity: Identity,
@@ -43,7 +44,8 @@ impl Node {
         Ok((node, settings))
     }
 
-    /// Runs `work` on a shard of this name. It can connect to other nodes, which cannot connect to it.
+    /// Runs `work` on a shard called `name`. The shard can connect to other nodes but does not
+    /// accept connections.
     fn run<T>(&self, name: &str, work: impl AsyncFnOnce(ShardEnv<QuicNet>) -> T) -> Result<T> {
         let any: SocketAddr = (self.member.address.ip(), 0).into();
         run_on_this_thread(ShardOptions::new(name), |shard| async move {
@@ -53,7 +55,7 @@ impl Node {
     }
 }
 
-/// `hadal namenode -format`.
+/// Runs `hadal namenode -format`.
 pub fn format(args: &NodeArgs, format: &FormatArgs) -> Result<i32> {
     let (node, settings) = Node::load(args)?;
     let force = format.force || (!format.non_interactive && asked_to_reformat(&settings.dir)?);
@@ -71,13 +73,13 @@ pub fn format(args: &NodeArgs, format: &FormatArgs) -> Result<i32> {
     Ok(0)
 }
 
-/// Exit codes of `-bootstrapStandby`, HDFS's.
+/// Exit codes for `-bootstrapStandby`, matching those of HDFS.
 const NO_NAMENODE: i32 = 2;
 const OTHER_VERSION: i32 = 3;
 const ALREADY_FORMATTED: i32 = 5;
 const EDITS_UNAVAILABLE: i32 = 6;
 
-/// `hadal namenode -bootstrapStandby`.
+/// Runs `hadal namenode -bootstrapStandby`.
 pub fn bootstrap_standby(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i32> {
     let (node, settings) = Node::load(args)?;
     let force = force || (!non_interactive && asked_to_reformat(&settings.dir)?);
@@ -108,7 +110,7 @@ pub fn bootstrap_standby(args: &NodeArgs, force: bool, non_interactive: bool) ->
     })
 }
 
-/// `hadal namenode -initializeSharedEdits`.
+/// Runs `hadal namenode -initializeSharedEdits`.
 pub fn initialize_shared_edits(args: &NodeArgs, force: bool) -> Result<i32> {
     let (node, settings) = Node::load(args)?;
     let done = node.run("initialize", async move |env| {
@@ -121,7 +123,7 @@ pub fn initialize_shared_edits(args: &NodeArgs, force: bool) -> Result<i32> {
     Ok(0)
 }
 
-/// `hadal namenode -recover`.
+/// Runs `hadal namenode -recover`.
 pub fn recover(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i32> {
     use std::io::IsTerminal;
     let (node, settings) = Node::load(args)?;
@@ -158,7 +160,7 @@ pub fn recover(args: &NodeArgs, force: bool, non_interactive: bool) -> Result<i3
     }
 }
 
-/// `hadal namenode -rollingUpgrade rollback`.
+/// Runs `hadal namenode -rollingUpgrade rollback`.
 pub fn roll_back(args: &NodeArgs) -> Result<i32> {
     let (node, settings) = Node::load(args)?;
     let done = node.run("rollback", async move |env| {
@@ -171,7 +173,7 @@ pub fn roll_back(args: &NodeArgs) -> Result<i32> {
     Ok(0)
 }
 
-/// Asks on the terminal.
+/// Prompts for a yes or no answer on the terminal.
 fn asked(question: &str) -> Result<bool> {
     use std::io::Write;
     print!("{question} (Y or N) ");
@@ -181,7 +183,8 @@ fn asked(question: &str) -> Result<bool> {
     Ok(answer.trim().eq_ignore_ascii_case("y"))
 }
 
-/// On a terminal, asks before an existing namespace is replaced, as HDFS does.
+/// Asks for confirmation before overwriting an existing namespace, as HDFS does. Only prompts if
+/// stdin is a terminal.
 fn asked_to_reformat(dir: &Path) -> Result<bool> {
     use std::io::IsTerminal;
     if !dir.join("VERSION").exists() || !std::io::stdin().is_terminal() {

@@ -1,13 +1,13 @@
-//! Watches files that a configuration names, to read them again when they change.
+//! Watches files referenced by the configuration, so that they can be reloaded when they change.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Pause between two checks.
+/// The interval between checks.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Distinguishes versions of a file; `None` if there is no file.
+/// Identifies a version of a file. `None` means that the file does not exist.
 type Version = Option<(u64, u64, u64, i64, i64)>;
 
 fn version(file: &Path) -> Version {
@@ -16,29 +16,30 @@ fn version(file: &Path) -> Version {
         metadata.dev(),
         metadata.ino(),
         metadata.len(),
-        // The change time follows every change of the content, and unlike the modification time it cannot be set
-        // back.
+        // The ctime is updated on every content change and, unlike the mtime, cannot be reset to an
+        // earlier value.
         metadata.ctime(),
         metadata.ctime_nsec(),
     ))
 }
 
-/// Watched files and the versions last seen.
+/// The watched files and their last observed versions.
 pub(crate) struct Watch {
     files: Vec<PathBuf>,
     seen: Vec<Version>,
 }
 
 impl Watch {
-    /// Create this before reading the files, so that no change is missed.
+    /// Records the files' current versions. Call this before reading the files, so that no change
+    /// is missed.
     pub(crate) fn new(files: Vec<PathBuf>) -> Self {
         let seen = files.iter().map(|file| version(file)).collect();
         Self { files, seen }
     }
 
-    /// Calls `changed` when a file has changed and then stayed the same for a period, so that nobody reads a
-    /// half-written file. Runs on a thread of its own, where a slow disk delays no calls, until `changed` returns
-    /// `false`.
+    /// Calls `changed` once a file has changed and then stayed the same for one period, which
+    /// avoids reading half-written files. Runs until `changed` returns `false`, on a dedicated
+    /// thread so that a slow disk cannot delay calls.
     pub(crate) fn start(mut self, changed: impl Fn() -> bool + Send + 'static) {
         let look = move || {
             let mut before = self.seen.clone();

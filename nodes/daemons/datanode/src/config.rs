@@ -1,4 +1,4 @@
-//! The settings of a DataNode. `nodes/launcher` makes them from the configuration file.
+//! DataNode settings, which `nodes/launcher` builds from the configuration file.
 
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use std::net::SocketAddr;
@@ -8,69 +8,75 @@ use store_replica::StoreOptions;
 /// A NameNode to serve.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NamenodePeer {
-    /// Node id, the name in its certificate.
+    /// The node ID, which is also the name in the NameNode's certificate.
     pub name: String,
-    /// Its QUIC address.
+    /// The NameNode's QUIC address.
     pub address: SocketAddr,
 }
 
-/// Reads again which NameNodes the nameservice of this name has, for `dfsadmin -refreshNamenodes`. The error says what is wrong with the
-/// configuration.
+/// Reloads the NameNodes of the named nameservice for `dfsadmin -refreshNamenodes`. On failure,
+/// returns a description of the configuration error.
 pub type NamenodeList = std::rc::Rc<dyn Fn(&str) -> Result<Vec<NamenodePeer>, String>>;
 
-/// Settings of a DataNode for one nameservice.
+/// A DataNode's settings for one nameservice.
 #[derive(Clone, Debug)]
 pub struct DatanodeConfig {
-    /// Node id, the name in its certificate.
+    /// The node ID, which is also the name in the DataNode's certificate.
     pub name: String,
-    /// The nameservice that it serves with them. Empty if that has no name.
+    /// The nameservice that these settings apply to. Empty if the nameservice is unnamed.
     pub nameservice: String,
-    /// Data directories, one storage each.
+    /// The data directories, each of which holds one storage.
     pub dirs: Vec<PathBuf>,
-    /// A directory on another disk, where it also remembers its volumes. So it notices when all its disks are missing.
+    /// A directory on a separate disk that holds an extra copy of the volume list. This lets the
+    /// DataNode detect that all of its disks are missing.
     pub state_dir: Option<PathBuf>,
-    /// Address of the first shard, as others connect to it. Shard k listens on that port plus k.
+    /// The advertised address of the first shard. Shard k listens on this port plus k.
     pub address: SocketAddr,
-    /// How many shards it has, at least one.
+    /// The number of shards. At least 1.
     pub shards: u16,
     /// Address of the HTTP server, if there is one.
     pub http_address: Option<SocketAddr>,
-    /// Rack, `/default-rack` unless configured.
+    /// The DataNode's rack. Defaults to `/default-rack`.
     pub rack: String,
     /// All NameNodes of the nameservice.
     pub namenodes: Vec<NamenodePeer>,
-    /// Periods and limits of heartbeats and reports.
+    /// Intervals and limits for heartbeats and reports.
     pub actor: ActorConfig,
-    /// Settings of the replica store.
+    /// Replica store settings.
     pub store: StoreOptions,
-    /// Settings of the scanners.
+    /// Block scanner settings.
     pub scanner: ScannerConfig,
-    /// Volumes that may fail before the process ends (HDFS `dfs.datanode.failed.volumes.tolerated`, default 0). It always ends when
-    /// the last one fails.
+    /// The number of volumes that may fail without stopping the process (HDFS
+    /// `dfs.datanode.failed.volumes.tolerated`, default 0). The process always exits when the last
+    /// volume fails.
     pub failed_volumes_tolerated: u32,
-    /// How long a peer of a block stream may take to answer before it counts as failed.
+    /// How long to wait for the peer on a block stream to respond before considering it failed.
     pub stream_timeout_ms: u64,
-    /// Limit of open block streams (writes, reads, copies). Further ones are refused (HDFS
-    /// `dfs.datanode.max.transfer.threads`).
+    /// The maximum number of open block streams (writes, reads, and transfers). Additional streams
+    /// are rejected (HDFS `dfs.datanode.max.transfer.threads`).
     pub streams_max: u32,
-    /// After a restart for an upgrade, writers can continue their open replicas if it took no longer than this.
+    /// The longest an upgrade restart may take for writers to still be able to resume their open
+    /// replicas.
     pub restart_replica_expiration_ms: u64,
-    /// If a write or flush takes longer, this node tells the writer that it is slow. 0: never.
+    /// If a write or flush takes longer than this, the DataNode reports itself as slow to the
+    /// writer. 0 disables this.
     pub slow_write_ms: u64,
-    /// Bytes per second that the balancer may use, until a NameNode orders another limit. At least 1.
+    /// The balancer bandwidth in bytes per second, until a NameNode sets a different limit. At
+    /// least 1.
     pub balance_bytes_per_s: u64,
-    /// The share of each volume's time, in percent, that copies of lost replicas, copies for the balancer and scans get while clients
-    /// use this DataNode. 100: no limit.
+    /// The percentage of each volume's time available to re-replication, balancer moves, and scans
+    /// while clients are using this DataNode. 100 means no limit.
     pub background_percent: u8,
-    /// Limit of copies for the balancer that run at once, as source or target. Further ones are refused.
+    /// The maximum number of concurrent balancer moves, as either source or target. Additional
+    /// moves are rejected.
     pub balance_moves_max: u32,
-    /// Whether clients need a token of a NameNode to access a block.
+    /// Whether clients need a token from a NameNode to access a block.
     pub block_tokens: bool,
-    /// Software version, for `dfsadmin -report`.
+    /// The software version shown by `dfsadmin -report`.
     pub software: String,
 }
 
-/// The directory of the replica store in a data directory.
+/// Returns the replica store's directory inside a data directory.
 pub(crate) fn volume_dir(dir: &Path) -> PathBuf {
     dir.join("current")
 }

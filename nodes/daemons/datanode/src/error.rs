@@ -1,4 +1,4 @@
-//! Errors that end a DataNode, and the faults that peers get for errors of the replica store.
+//! Fatal DataNode errors, and the mapping from replica store errors to the faults sent to peers.
 
 use hadal_env::DiskError;
 use hadal_proto::{Fault, FaultClass};
@@ -6,16 +6,16 @@ use store_record::RecordError;
 use store_replica::StoreError;
 use thiserror::Error;
 
-/// Why a DataNode could not start or had to stop.
+/// An error that prevents a DataNode from starting or forces it to stop.
 #[derive(Debug, Error)]
 pub enum RunError {
     /// A data directory cannot be used.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Another process serves the directory.
+    /// Another process is using the data directory.
     #[error("{dir} is in use by another process: stop it, or give this DataNode another directory")]
     Locked {
-        /// Which directory.
+        /// The path of the locked directory.
         dir: String,
     },
     /// The replica store cannot be opened.
@@ -24,34 +24,34 @@ pub enum RunError {
     /// The record of the acknowledged epoch cannot be read.
     #[error("{0}")]
     Record(#[from] RecordError),
-    /// The record of the acknowledged epoch is damaged in every data directory.
+    /// The record of the acknowledged epoch is corrupt in every data directory.
     #[error(
         "{path}: the record of the acknowledged epoch is damaged; restore it from a backup, or empty the data directories of this DataNode and let the cluster replicate"
     )]
     Damaged {
-        /// Which file.
+        /// The path of the corrupt file.
         path: String,
     },
-    /// More data directories cannot be used than are tolerated.
+    /// More data directories have failed than the configuration tolerates.
     #[error(
         "{failed} of {volumes} volumes failed, datanode.failed_volumes_tolerated is {tolerated}: {why}"
     )]
     VolumesFailed {
-        /// How many failed.
+        /// The number of failed volumes.
         failed: usize,
-        /// How many are configured.
+        /// The number of configured volumes.
         volumes: usize,
-        /// How many may fail, from the configuration.
+        /// The configured number of failures to tolerate.
         tolerated: usize,
-        /// The failed directories with their reasons.
+        /// Each failed directory and the reason it failed.
         why: String,
     },
-    /// The configuration is wrong.
+    /// The configuration is invalid.
     #[error("{0}")]
     Config(String),
 }
 
-/// The fault that a peer gets for an error of the replica store.
+/// Converts a replica store error into the fault to send to a peer.
 pub(crate) fn fault_of(error: &StoreError) -> Fault {
     let class = match error {
         StoreError::NotFound { .. } | StoreError::OutOfRange { .. } => FaultClass::NotFound,
@@ -76,6 +76,7 @@ pub const EXIT_EPOCH_RECORD: i32 = 74;
 /// Exit code when more volumes failed than `datanode.failed_volumes_tolerated` allows.
 pub const EXIT_VOLUMES_FAILED: i32 = 75;
 
-/// Exit code when this DataNode can serve nobody as it is configured: a data directory is of another DataNode or cluster than the
-/// others, or of a newer version. If NameNodes refuse it, it keeps asking.
+/// Exit code when this DataNode cannot run as configured, because one data directory belongs to a
+/// different DataNode or cluster than the others, or was written by a newer version. A DataNode
+/// that is rejected by the NameNodes keeps retrying instead of exiting.
 pub const EXIT_REFUSED: i32 = 76;

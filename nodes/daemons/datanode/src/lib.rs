@@ -1,17 +1,21 @@
-//! The DataNode daemon: carries out what `hadal-blockpool` decides, on the replica store and the network.
-//! `nodes/daemons/datanode/README.md` explains it.
+//! The DataNode daemon, which executes the decisions of `hadal-blockpool` against the replica store
+//! and the network. See `nodes/daemons/datanode/README.md` for an overview.
 //!
-//! A shard is a thread that owns a part of the blocks, and serves them from its own port to the disk:
+//! A shard is a thread that owns a subset of the blocks and handles them all the way from its own
+//! port to the disk:
 //!
-//! * `serve` accepts streams. `receive`, `read` or `calls` serves each of them.
-//! * Front ends for other protocols run on the same thread, and reach these through `local_shard`.
-//! * `shard` has what they share, and the replica store.
+//! * `serve` accepts streams and hands each one to `receive`, `read`, or `calls`.
+//! * Front ends for other protocols run on the same thread and reach these modules through
+//!   `local_shard`.
+//! * `shard` holds the replica store and the state that these modules share.
 //!
-//! The first shard also has the `block_pool_service`: the connections to the NameNodes (`actors`, `answers`), and the volumes. It sends
-//! closures to all shards (`jobs`), and they tell it what happened (`notice`, `handle_notices`). All share counters, budgets and keys (`common`). No
-//! module uses one that is nearer to the network.
+//! The first shard also runs the `block_pool_service`, which manages the volumes and the NameNode
+//! connections (`actors`, `answers`). The service sends closures to the shards (`jobs`), and the
+//! shards send events back (`notice`, `handle_notices`). All shards share counters, budgets, and
+//! keys (`common`). No module depends on a module that is closer to the network.
 //!
-//! With several nameservices, each has a service and shards of its own, on the same threads, ports and disks (`pools`).
+//! With multiple nameservices, each has its own service and shards, but they share the same
+//! threads, ports, and disks (`pools`).
 #![forbid(unsafe_code)]
 
 mod common;

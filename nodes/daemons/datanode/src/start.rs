@@ -1,4 +1,4 @@
-//! Starts a DataNode, which has one thread for each shard.
+//! Starts a DataNode, which runs one thread per shard.
 
 use crate::common::Common;
 use crate::config::{DatanodeConfig, NamenodeList};
@@ -17,13 +17,14 @@ use hadal_types::DatanodeUuid;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The first shard of a DataNode. It opens the volumes and talks to the NameNodes on behalf of all shards.
+/// The first shard of a DataNode. It opens the volumes and talks to the NameNodes on behalf of all
+/// shards.
 pub struct FirstShard<E: Env> {
-    /// One for each nameservice.
+    /// One per nameservice.
     parts: Vec<FirstPart<E>>,
 }
 
-/// What the first shard does for one nameservice.
+/// The first shard's state for one nameservice.
 struct FirstPart<E: Env> {
     config: DatanodeConfig,
     common: Arc<Common>,
@@ -32,14 +33,14 @@ struct FirstPart<E: Env> {
     others: Vec<JobSender<Shard<E>>>,
 }
 
-/// Another shard of a DataNode, to be moved to a thread of its own.
+/// Any shard other than the first. The caller moves it to its own thread.
 pub struct OtherShard<E: Env> {
     index: u16,
-    /// One for each nameservice.
+    /// One per nameservice.
     parts: Vec<OtherPart<E>>,
 }
 
-/// What another shard does for one nameservice.
+/// The state of an [`OtherShard`] for one nameservice.
 struct OtherPart<E: Env> {
     config: DatanodeConfig,
     common: Arc<Common>,
@@ -47,16 +48,17 @@ struct OtherPart<E: Env> {
     notice_sender: NoticeSender,
 }
 
-/// Makes the `config.shards` shards of a DataNode. The caller must run all of them, each with an endpoint of its own: shard k
-/// listens on the port of `config.address` plus k.
+/// Creates a DataNode's `config.shards` shards. The caller must run all of them, each with its own
+/// endpoint. Shard k listens on the port of `config.address` plus k.
 #[must_use]
 pub fn shards<E: Env>(config: DatanodeConfig) -> (FirstShard<E>, Vec<OtherShard<E>>) {
     federated_shards(vec![config])
 }
 
-/// Like [`shards`], for a DataNode that serves several nameservices, each with its entry in `configs`. The entries differ in the
-/// nameservice, its NameNodes and the directories, of which each must have as many as the others: the first ones are on one disk, and so
-/// on.
+/// Like [`shards`], but for a DataNode that serves multiple nameservices, with one entry in
+/// `configs` for each. The entries differ in their nameservice, NameNodes, and directories. All
+/// entries must have the same number of directories, and directories at the same position are on
+/// the same disk.
 #[must_use]
 pub fn federated_shards<E: Env>(
     configs: Vec<DatanodeConfig>,
@@ -97,10 +99,10 @@ pub fn federated_shards<E: Env>(
     (FirstShard { parts }, others)
 }
 
-/// Runs a DataNode of one shard until the process ends.
+/// Runs a single-shard DataNode until the process exits.
 ///
 /// # Errors
-/// [`RunError`] when it cannot start.
+/// Returns a [`RunError`] if the DataNode cannot start.
 pub async fn run<E: Env>(env: E, config: DatanodeConfig) -> Result<(), RunError> {
     let config = DatanodeConfig {
         shards: 1,
@@ -124,8 +126,9 @@ fn check(config: &DatanodeConfig) -> Result<(), RunError> {
 }
 
 impl<E: Env> FirstShard<E> {
-    /// Returns a function that tells whether `dfsadmin -shutdownDatanode` is in progress. If so, the
-    /// DataNode ends the process within seconds, and its writers depend on it getting that far.
+    /// Returns a function that reports whether `dfsadmin -shutdownDatanode` is in progress. If it
+    /// is, the DataNode exits on its own within seconds, and its writers depend on that shutdown
+    /// running to completion.
     pub fn is_shutting_down(&self) -> impl Fn() -> bool + use<E> {
         let shutdown = self
             .parts
@@ -134,11 +137,12 @@ impl<E: Env> FirstShard<E> {
         move || shutdown.as_ref().is_some_and(|it| it.get().is_some())
     }
 
-    /// Runs until the process ends. `namenodes` reads the configured NameNodes again, for `dfsadmin -refreshNamenodes`; `local`
-    /// has the tickets for short-circuit reads. Both are optional.
+    /// Runs until the process exits. `namenodes` reloads the list of NameNodes for
+    /// `dfsadmin -refreshNamenodes`, and `local` holds the tickets for short-circuit reads. Both
+    /// are optional.
     ///
     /// # Errors
-    /// [`RunError`] when the DataNode cannot start.
+    /// Returns a [`RunError`] if the DataNode cannot start.
     pub async fn run(
         self,
         env: E,
@@ -148,10 +152,10 @@ impl<E: Env> FirstShard<E> {
         self.run_with(env, namenodes, local, drop).await
     }
 
-    /// As [`Self::run`], and calls `front_end` once the shard can take requests.
+    /// Like [`Self::run`], but also calls `front_end` once the shard can accept requests.
     ///
     /// # Errors
-    /// As [`Self::run`].
+    /// Fails for the same reasons as [`Self::run`].
     pub async fn run_with(
         self,
         env: E,
@@ -206,18 +210,19 @@ impl<E: Env> FirstShard<E> {
 }
 
 impl<E: Env> OtherShard<E> {
-    /// Its number, from 1 on.
+    /// The shard's index, which is at least 1.
     #[must_use]
     pub fn index(&self) -> u16 {
         self.index
     }
 
-    /// Runs until the process ends. It serves its blocks once the first shard has opened the volumes.
+    /// Runs until the process exits. The shard starts serving its blocks once the first shard has
+    /// opened the volumes.
     pub async fn run(self, env: E) {
         self.run_with(env, drop).await;
     }
 
-    /// As [`Self::run`], and calls `front_end` once the shard can take requests.
+    /// Like [`Self::run`], but also calls `front_end` once the shard can accept requests.
     pub async fn run_with(self, env: E, front_end: impl FnOnce(LocalShard<E>)) {
         let mut shards = Vec::new();
         for part in self.parts {
@@ -237,8 +242,8 @@ impl<E: Env> OtherShard<E> {
     }
 }
 
-/// Waits until a NameNode has a report of every storage, which is what a starting cluster needs first. Then starts the scanners
-/// of every shard.
+/// Starts the scanners on every shard once a NameNode has received a report for every storage. The
+/// reports take priority because a starting cluster needs them first.
 async fn start_scanners<E: Env>(service: Rc<BlockPoolService<E>>) {
     loop {
         let mark = service.answered.mark();

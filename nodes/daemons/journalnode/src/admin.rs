@@ -1,4 +1,4 @@
-//! What operators and tests may ask of a JournalNode.
+//! Handles the admin requests that operators and tests send to a JournalNode.
 
 use crate::node::Node;
 use hadal_env::Env;

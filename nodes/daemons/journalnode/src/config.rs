@@ -1,4 +1,4 @@
-//! Settings of a JournalNode, and the reasons why it may not start.
+//! JournalNode settings and startup errors.
 
 use hadal_env::DiskError;
 use hadal_types::{FormatRange, FormatVersion};
@@ -8,26 +8,29 @@ use store_journal::JournalError;
 use store_record::RecordError;
 use thiserror::Error;
 
-/// Settings of a JournalNode.
+/// Settings for a JournalNode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JournalnodeConfig {
-    /// Node id, as in its certificate and in the other nodes' configurations.
+    /// The node ID, as it appears in this node's certificate and in the other nodes'
+    /// configurations.
     pub name: String,
-    /// Data directory; created when missing.
+    /// The data directory, which is created if it does not exist.
     pub dir: PathBuf,
-    /// The other JournalNodes of the quorum: id and address. List all of them. A node votes only after enough of them
-    /// have confirmed that its disk is no old copy.
+    /// The ID and address of every other JournalNode in the quorum. The list must be complete,
+    /// because a node only votes after enough peers have confirmed that its disk was not restored
+    /// from an old backup.
     pub peers: Vec<(String, SocketAddr)>,
-    /// How long a lease of the active role lasts, in milliseconds (`ha.lease_ttl`).
+    /// The duration of the active NameNode's lease, in milliseconds (`ha.lease_ttl`).
     pub lease_ttl_ms: u32,
-    /// Software version shown to operators.
+    /// The software version shown to operators.
     pub software: String,
-    /// Space for records in a new segment, in bytes; a multiple of 4096. A full segment grows.
+    /// The space allocated for records in a new segment, in bytes. Must be a multiple of 4096. A
+    /// segment grows when it fills up.
     pub segment_bytes: u64,
 }
 
 impl JournalnodeConfig {
-    /// Defaults for this node.
+    /// Creates a configuration for this node with default settings.
     #[must_use]
     pub fn new(name: String, dir: PathBuf, peers: Vec<(String, SocketAddr)>) -> Self {
         Self {
@@ -41,52 +44,52 @@ impl JournalnodeConfig {
     }
 }
 
-/// Why a JournalNode could not start.
+/// An error that prevents a JournalNode from starting.
 #[derive(Debug, Error)]
 pub enum RunError {
     /// The directory cannot be used.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Another process serves the directory.
+    /// Another process is using the directory.
     #[error("{dir} is in use by another process: stop it, or give this JournalNode another directory", dir = .dir.display())]
     Locked {
-        /// Which directory.
+        /// The path of the locked directory.
         dir: PathBuf,
     },
-    /// The promises cannot be read any more.
+    /// The promises file is no longer readable.
     #[error(
         "{path}: the promises of this JournalNode are damaged ({what}). Move the data directory away: the node then joins as a learner and is filled again",
         path = .path.display()
     )]
     Damaged {
-        /// Which file.
+        /// The path of the corrupt file.
         path: PathBuf,
-        /// What was found.
+        /// A description of the corruption.
         what: String,
     },
-    /// The directory was written by software that is too new, or too old.
+    /// The directory was written by software that is too new or too old.
     #[error(
         "{dir} is stored in format version {found}, and this software reads {readable}: start the software that wrote it",
         dir = .dir.display()
     )]
     Version {
-        /// Which directory.
+        /// The path of the data directory.
         dir: PathBuf,
-        /// The version found.
+        /// The format version found in the directory.
         found: FormatVersion,
-        /// What this software reads.
+        /// The format versions that this software can read.
         readable: FormatRange,
     },
-    /// There are segments, but no record of promises: the file was removed.
+    /// The directory has segments but no promises file, which means that the file was deleted.
     #[error(
         "{dir} holds edits but no promises file: it was removed by hand. Move the data directory away: the node then joins as a learner",
         dir = .dir.display()
     )]
     PromisesMissing {
-        /// Which directory.
+        /// The path of the data directory.
         dir: PathBuf,
     },
-    /// The file of the promises failed.
+    /// The promises file could not be accessed.
     #[error(transparent)]
     Record(#[from] RecordError),
     /// The segments cannot be opened.

@@ -1,5 +1,6 @@
-//! An open data directory: performs the acceptor's writes to promises and segments, and reads segments. A JournalNode
-//! uses it for its own directory, a NameNode for one shared between NameNodes.
+//! An open data directory, which performs the acceptor's promise and segment writes and serves
+//! segment reads. A JournalNode uses this for its own directory, and a NameNode uses it for a
+//! directory shared between NameNodes.
 
 use crate::load::{edits_dir, options};
 use crate::records::edits;
@@ -18,12 +19,12 @@ use std::rc::Rc;
 use store_journal::{Batch, Journal, JournalError, Place, SegmentCopy, Start};
 use store_record::Record;
 
-/// The version in which the directory is written: that of the namespace. Each edit begins with the version it is stored in, so the
-/// edits themselves tell.
+/// The directory's format version, which follows that of the namespace. Every edit starts with its
+/// format version, so the version can be derived from the edits.
 #[derive(Clone, Copy)]
 pub(crate) struct Version {
     present: FormatVersion,
-    /// No newer one can be written by this software.
+    /// The newest version that this software can write.
     newest: FormatVersion,
 }
 
@@ -35,7 +36,7 @@ impl Version {
         }
     }
 
-    /// Follows the first of these records.
+    /// Advances to the version of the first of these records.
     fn follow(self, records: &Bytes) -> Self {
         let first = Records::new(records.clone()).next().and_then(Result::ok);
         let found = first.and_then(|record| kept_version(&record.op).ok());
@@ -55,16 +56,18 @@ pub struct Directory<D: Disk> {
     version: Cell<Version>,
     /// `None` while unformatted.
     journal: RefCell<Option<Rc<Journal<D>>>>,
-    /// The promises. `None` while they are being written, and for good if that write was abandoned.
+    /// The promises record. `None` while it is being written, and permanently if that write was
+    /// canceled.
     record: RefCell<Option<Record<D>>>,
-    /// Complete copies that are not installed yet. At most one per fetch, and there is one fetch at a time.
+    /// Fetched segments that are complete but not installed yet. There is at most one per fetch,
+    /// and only one fetch runs at a time.
     copies: RefCell<BTreeMap<FetchId, SegmentCopy<D>>>,
-    /// A sweep is under way, and the signal for its end.
+    /// Whether a sweep is in progress. `swept` is notified when it ends.
     sweeping: Cell<bool>,
     swept: Notify,
 }
 
-/// Resets [`Directory::sweeping`] when dropped, so also when the sweep is abandoned.
+/// Resets [`Directory::sweeping`] on drop, which also covers a canceled sweep.
 struct Sweeping<'a, D: Disk>(&'a Directory<D>);
 
 impl<D: Disk> Drop for Sweeping<'_, D> {
@@ -99,24 +102,24 @@ impl<D: Disk> Directory<D> {
         }
     }
 
-    /// The version in which the namespace is stored, as far as its edits tell.
+    /// Returns the namespace's format version, as derived from its edits.
     #[must_use]
     pub fn version(&self) -> FormatVersion {
         self.version.get().present
     }
 
-    /// The segments; `None` while unformatted.
+    /// Returns the journal, or `None` if the directory is not formatted.
     #[must_use]
     pub fn journal(&self) -> Option<Rc<Journal<D>>> {
         self.journal.borrow().clone()
     }
 
-    /// A complete copy of a segment, for the [`StoreOp::Install`] of that fetch.
+    /// Holds a fetched segment until the [`StoreOp::Install`] for that fetch.
     pub(crate) fn keep_copy(&self, fetch: FetchId, copy: SegmentCopy<D>) {
         self.copies.borrow_mut().insert(fetch, copy);
     }
 
-    /// Drops a copy that is not needed any more.
+    /// Drops a fetched segment that is no longer needed.
     pub(crate) fn drop_copy(&self, fetch: FetchId) {
         self.copies.borrow_mut().remove(&fetch);
     }
@@ -125,18 +128,20 @@ impl<D: Disk> Directory<D> {
         self.journal().ok_or_else(|| "no journal is open".into())
     }
 
-    /// Performs one write of the acceptor. It is durable on return. The exception is a purge: its files are gone by
-    /// the end of the next [`Directory::sweep`]. Appends to the open segment may run concurrently and then share a
-    /// sync. Everything else must run alone.
+    /// Performs one write for the acceptor. The write is durable when this returns, except for a
+    /// purge, whose files are removed by the end of the next [`Directory::sweep`]. Appends to the
+    /// open segment may run concurrently, in which case they share a sync. Every other operation
+    /// must run exclusively.
     ///
     /// # Errors
-    /// What failed. It is not known then what is durable, so nothing may be tried again.
+    /// Returns a description of the failure. The durable state is then unknown, so the caller must
+    /// not retry.
     pub async fn perform(&self, op: StoreOp) -> Result<(), String> {
         match op {
             StoreOp::Record(content) => self.store(&content).await,
             StoreOp::Format { namespace_id } => {
                 let dir = edits_dir(&self.dir);
-                // A sweep still works on the files of the old journal.
+                // A sweep may still be working on the old journal's files.
                 self.until_swept().await;
                 *self.journal.borrow_mut() = None;
                 Journal::erase(&self.disk, &dir).await.map_err(text)?;
@@ -176,7 +181,7 @@ impl<D: Disk> Directory<D> {
                 }
                 self.version.set(self.version.get().follow(&records));
                 journal.set_version(self.version());
-                // The acceptor has checked each record and the digest.
+                // The acceptor has already verified each record and the digest.
                 let batch = Batch::verified(records, first, digest_before.0, last, digest_end.0);
                 journal.append(batch).await.map_err(text).map(|_| ())
             }
@@ -205,18 +210,19 @@ impl<D: Disk> Directory<D> {
         }
     }
 
-    /// Whether there is work for [`Directory::sweep`].
+    /// Returns whether [`Directory::sweep`] has work to do.
     #[must_use]
     pub fn has_leftovers(&self) -> bool {
         let leftovers = |journal: Rc<Journal<D>>| journal.has_leftovers();
         !self.sweeping.get() && self.journal().is_some_and(leftovers)
     }
 
-    /// Background work: removes purged files, releases unused space and prepares the file of the next segment. May run
-    /// beside any [`Directory::perform`]. Returns at once when another sweep is under way.
+    /// Removes purged files, releases unused space, and prepares the file for the next segment.
+    /// This is background work that may run concurrently with any [`Directory::perform`]. Returns
+    /// immediately if another sweep is in progress.
     ///
     /// # Errors
-    /// What failed: nothing may be written any more.
+    /// Returns a description of the failure. No further writes are allowed after an error.
     pub async fn sweep(&self) -> Result<(), String> {
         let Some(journal) = self.journal() else {
             return Ok(());
@@ -246,11 +252,12 @@ impl<D: Disk> Directory<D> {
         Ok(())
     }
 
-    /// Records from `from` on, with the first txid of their segment. Ends at `upto` or after about `max_bytes`, with
-    /// at least one record. `None` when `from` is not here.
+    /// Reads records starting at `from`, and returns them with the first txid of their segment.
+    /// Stops at `upto` or after roughly `max_bytes`, but always reads at least one record. Returns
+    /// `None` if `from` is not stored here.
     ///
     /// # Errors
-    /// [`JournalError`].
+    /// Returns a [`JournalError`] if the read fails.
     pub async fn read(
         &self,
         from: TxId,
@@ -266,11 +273,11 @@ impl<D: Disk> Directory<D> {
     }
 }
 
-/// Stores a payload in a record. The slot is empty meanwhile, and stays empty if the caller drops this future: then it
-/// is not known what is on the disk.
+/// Stores a payload in a record. The slot is empty during the write. It stays empty if the caller
+/// drops this future, because the state on disk is then unknown.
 ///
 /// # Errors
-/// What failed.
+/// Returns a description of the failure.
 pub async fn store_record<D: Disk>(
     slot: &RefCell<Option<Record<D>>>,
     payload: &[u8],

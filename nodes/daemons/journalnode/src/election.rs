@@ -1,4 +1,4 @@
-//! The lease of the active role at this JournalNode.
+//! Handles this JournalNode's side of the active NameNode's lease.
 
 use crate::node::Node;
 use hadal_env::Env;
@@ -9,8 +9,9 @@ use hadal_proto::qjournal::Standing;
 use hadal_types::Principal;
 use std::rc::Rc;
 
-/// Answers at once, because leases are not written down: a node that restarted grants none until old ones have
-/// expired. A promise counts here even before it is durable. That only makes the node refuse earlier.
+/// Handles an election request. The response is immediate because leases are not persisted.
+/// Instead, a restarted node grants no leases until any old ones have expired. Promises take effect
+/// here before they are durable, which only makes the node reject requests earlier.
 pub(crate) fn answer<E: Env>(
     node: &Rc<Node<E>>,
     from: &Principal,

@@ -1,4 +1,4 @@
-//! Copying a segment from a peer into a file beside the present segment.
+//! Fetches a segment from a peer into a file next to the existing segment.
 
 use crate::node::Node;
 use crate::peers;
@@ -36,7 +36,7 @@ pub(crate) async fn run<E: Env>(
         .borrow_mut()
         .handle_fetched(now, fetch, outcome);
     node.pump();
-    // The acceptor did not ask for its installation, so the copy is not needed.
+    // The copy is only needed if the acceptor has asked to install it.
     let wanted =
         node.writes.borrow().iter().any(
             |(_, op)| matches!(op, StoreOp::Install { fetch: wanted, .. } if *wanted == fetch),
@@ -47,11 +47,11 @@ pub(crate) async fn run<E: Env>(
 }
 
 enum Stop {
-    /// This disk failed.
+    /// The local disk failed.
     Disk(String),
-    /// The peer cannot help, or helped wrongly.
+    /// The peer could not provide the segment, or provided bad data.
     Peer(Fault),
-    /// A newer fetch is under way.
+    /// A newer fetch has superseded this one.
     Replaced,
 }
 
@@ -88,7 +88,7 @@ async fn copy<E: Env>(
     };
     let client = peers::client(node, peer).await.map_err(retry)?;
     let journal = node.directory.journal().ok_or(Stop::Replaced)?;
-    // A copy may repair a finalised segment, but must not move its end.
+    // A fetch may repair a finalized segment, but must not change where it ends.
     if let Some(own) = journal.segment(segment.first)
         && own.finalised
         && own.last != Some(segment.last)

@@ -1,16 +1,17 @@
-//! The JournalNode daemon: it connects the decisions of `hadal-qjournal` with the disk and the network.
+//! The JournalNode daemon, which connects the logic in `hadal-qjournal` to the disk and the
+//! network.
 //!
-//! [`Acceptor`](hadal_qjournal::acceptor::Acceptor) decides, and this crate carries it out. One task performs the
-//! writes in order (appends that wait share a sync) and reports each one back. Replies leave when the acceptor
-//! releases them.
+//! [`Acceptor`](hadal_qjournal::acceptor::Acceptor) makes the decisions, and this crate executes
+//! them. A single task performs the writes in order and reports each result back to the acceptor.
+//! Queued appends share a sync. Replies are sent when the acceptor releases them.
 //!
-//! Files below the data directory:
+//! The data directory contains:
 //!
-//! | name | holds |
+//! | Name | Contents |
 //! |---|---|
-//! | `in_use.lock` | locked while a process serves the directory |
-//! | `promises` | a [`store_record::Record`] with the [`hadal_qjournal::acceptor::AcceptorRecord`] |
-//! | `edits/` | the segments, see [`store_journal`] |
+//! | `in_use.lock` | locked while a process is using the directory |
+//! | `promises` | a [`store_record::Record`] containing the [`hadal_qjournal::acceptor::AcceptorRecord`] |
+//! | `edits/` | the segments (see [`store_journal`]) |
 #![forbid(unsafe_code)]
 
 mod admin;
@@ -35,16 +36,16 @@ use hadal_env::Env;
 use node::Node;
 use std::rc::Rc;
 
-/// Exit code of a process that stopped because its disk failed. After a failed write nobody knows what is durable, so
-/// the node stops answering.
+/// Exit code when the process stops because its disk failed. After a failed write, the durable
+/// state is unknown, so the node must stop responding.
 pub const EXIT_DISK_FAILED: i32 = 75;
 
-/// Opens the data directory and serves it until the endpoint closes. An unformatted directory is served, too, so that
-/// a NameNode can format it.
+/// Opens the data directory and serves it until the endpoint closes. An unformatted directory is
+/// served too, so that a NameNode can format it.
 ///
 /// # Errors
-/// [`RunError`] when the directory cannot be opened. Later failures of the disk stop the process with
-/// [`EXIT_DISK_FAILED`].
+/// Returns a [`RunError`] if the directory cannot be opened. Later disk failures stop the process
+/// with [`EXIT_DISK_FAILED`].
 pub async fn run<E: Env>(env: E, config: JournalnodeConfig) -> Result<(), RunError> {
     let lock = load::lock(&env, &config).await?;
     let opened = load::open(&env, &config).await?;
@@ -56,8 +57,8 @@ pub async fn run<E: Env>(env: E, config: JournalnodeConfig) -> Result<(), RunErr
         env.spawn("journalnode peer", peers::run(Rc::clone(&node), peer));
     }
     node.pump();
-    // Until then it grants no lease. Who restarts one JournalNode after the other must not go on earlier, or the active NameNode loses
-    // its lease.
+    // The node grants no leases before this time, so do not report readiness earlier. If a rolling
+    // restart moved on to the next JournalNode too soon, the active NameNode would lose its lease.
     let grants_at = env.now().after_ms(lease_ttl_ms.into());
     let later = env.clone();
     env.spawn("journalnode readiness", async move {

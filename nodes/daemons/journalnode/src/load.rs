@@ -1,4 +1,4 @@
-//! Opening the data directory.
+//! Opens the data directory.
 
 use crate::config::{JournalnodeConfig, RunError};
 use crate::directory::{Directory, Version};
@@ -13,39 +13,40 @@ use std::path::{Path, PathBuf};
 use store_journal::{End, Journal, Options, SegmentInfo};
 use store_record::{Contents, Record};
 
-/// The data directory, opened.
+/// An open data directory and the state loaded from it.
 pub struct Opened<D: Disk> {
-    /// Promises and segments.
+    /// The directory that holds the promises and segments.
     pub directory: Directory<D>,
-    /// What the acceptor starts from.
+    /// The acceptor's initial state.
     pub loaded: Loaded,
 }
 
-/// Where the segments are.
+/// Returns the directory that holds the segments.
 #[must_use]
 pub fn edits_dir(dir: &Path) -> PathBuf {
     dir.join("edits")
 }
 
-/// The file of the promises.
+/// Returns the path of the promises file.
 #[must_use]
 pub fn promises_path(dir: &Path) -> PathBuf {
     dir.join("promises")
 }
 
-/// What the file of the promises holds.
+/// The contents of the promises file.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Promises {
-    /// The promises.
+    /// The acceptor's durable state.
     pub record: AcceptorRecord,
-    /// The version in which they are stored: that of the namespace.
+    /// The record's format version, which follows that of the namespace.
     pub version: FormatVersion,
 }
 
-/// The promises in what the file holds; `None` when nothing was ever stored.
+/// Decodes the contents of the promises file. Returns `None` if nothing has ever been stored.
 ///
 /// # Errors
-/// [`RunError::Damaged`], [`RunError::Version`].
+/// Returns [`RunError::Damaged`] if the file is corrupt, or [`RunError::Version`] if its format is
+/// not supported.
 pub fn promises(
     dir: &Path,
     contents: Contents,
@@ -75,7 +76,7 @@ pub fn promises(
     }
 }
 
-/// Locks the data directory, so that no second process writes to it.
+/// Locks the data directory so that no other process can write to it.
 pub(crate) async fn lock<E: Env>(
     env: &E,
     config: &JournalnodeConfig,
@@ -101,10 +102,11 @@ pub(crate) async fn open<E: Env>(
     open_directory(env.disk(), &config.dir, config.segment_bytes, readable).await
 }
 
-/// Zeros are written this far ahead of the records, in initial segment lengths: usually 4 MiB.
+/// How far ahead of the records the file is zero-filled, in multiples of the initial segment size.
+/// This is usually 4 MiB.
 const RUNWAY_SEGMENTS: u64 = 4;
 
-/// How the journal of a JournalNode lays out its files.
+/// Returns the file layout options for a JournalNode's journal.
 pub(crate) fn options(namespace_id: u64, segment_bytes: u64) -> Options {
     Options {
         initial_bytes: segment_bytes,
@@ -113,10 +115,11 @@ pub(crate) fn options(namespace_id: u64, segment_bytes: u64) -> Options {
     }
 }
 
-/// Opens a data directory that the caller has locked: a JournalNode's own, or one that NameNodes share.
+/// Opens a data directory that the caller has locked. This is either a JournalNode's own directory
+/// or one shared between NameNodes.
 ///
 /// # Errors
-/// [`RunError`].
+/// Returns a [`RunError`] if the promises or segments cannot be loaded.
 pub async fn open_directory<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -153,7 +156,7 @@ pub async fn open_directory<D: Disk>(
     let mut segments = Vec::new();
     for mut segment in journal.segments() {
         if segment.end.is_none() {
-            // Also finds what rotted in old segments, before anybody asks for it.
+            // The scan also detects bit rot in old segments before a reader requests them.
             segment = journal.scan(segment.first).await?;
         }
         if let Some(gap) = segment.closed_gap {
@@ -182,7 +185,8 @@ pub fn loaded(info: &SegmentInfo) -> LoadedSegment {
         Some(End::Clean | End::Gap(_)) | None => (None, false),
     };
     let written = info.last.unwrap_or(TxId(info.first.0 - 1));
-    // The name of a finalised segment gives its end, even if less of it can be read.
+    // The file name of a finalized segment gives its last txid, even if only part of the segment is
+    // readable.
     let last = doubtful_from.map_or(written, |from| written.min(TxId(from.0 - 1)));
     LoadedSegment {
         state: SegmentState {

@@ -1,4 +1,4 @@
-//! The state shared by the driver's tasks, and the loop that carries out the acceptor's outputs.
+//! The state shared by the driver's tasks, and the loop that executes the acceptor's outputs.
 
 use crate::config::JournalnodeConfig;
 use crate::directory::Directory;
@@ -24,19 +24,20 @@ use std::rc::Rc;
 
 pub(crate) type NetConn<E> = <<E as Runtime>::Net as Net>::Conn;
 
-/// Most writes that wait at once: the frames in flight of a writer and of a deposed one that does not know it yet,
-/// calls, and what peers reported meanwhile. Checked by the simulator.
+/// The maximum number of queued writes. This covers in-flight frames from the current writer and
+/// from one that does not yet know it was deposed, plus calls and reports from peers. The simulator
+/// checks this bound.
 const WRITES_MAX: usize = 64;
-/// Most acks that wait for one append stream: the newest one, and a refusal.
+/// The maximum number of queued acks per append stream: the newest ack and a rejection.
 const ACKS_MAX: usize = 2;
 
-/// Acks waiting for one append stream. Acks are cumulative, so only the newest is kept, and the refusal that ends the
-/// stream.
+/// The queued acks for one append stream. Acks are cumulative, so the queue keeps only the newest
+/// one, plus any rejection that ends the stream.
 #[derive(Default)]
 pub(crate) struct AckQueue {
     pub(crate) acks: RefCell<VecDeque<Ack>>,
     pub(crate) wake: Notify,
-    /// The spans of traced batches, by frame. Each ends with the frame's acknowledgment.
+    /// The spans of traced batches, by frame. Each span ends when its frame is acknowledged.
     pub(crate) spans: RefCell<VecDeque<(u64, tracing::Span)>>,
 }
 
@@ -48,7 +49,7 @@ impl AckQueue {
         let mut acks = self.acks.borrow_mut();
         let last_refuses = acks.back().map(|last| last.fault.is_some());
         match (last_refuses, &ack.fault) {
-            // Nothing follows a refusal.
+            // No ack may follow a rejection.
             (Some(true), _) => return,
             (Some(false), None) => drop(acks.pop_back()),
             (Some(false), Some(_)) | (None, _) => {}
@@ -63,20 +64,21 @@ pub(crate) struct Node<E: Env> {
     pub(crate) env: E,
     pub(crate) config: JournalnodeConfig,
     pub(crate) acceptor: RefCell<Acceptor>,
-    /// Grants the lease of the active role.
+    /// Grants the active NameNode's lease.
     pub(crate) grantor: RefCell<Grantor>,
     pub(crate) directory: Directory<E::Disk>,
-    /// Writes not begun yet. Bounded because the number of frames on open streams and of calls is.
+    /// Writes that have not started yet. The queue is bounded because the numbers of calls and
+    /// in-flight frames are bounded.
     pub(crate) writes: RefCell<VecDeque<(WriteId, StoreOp)>>,
     pub(crate) write_wake: Notify,
     pub(crate) responders: RefCell<BTreeMap<Ticket, Responder<QjournalProtocol>>>,
     pub(crate) streams: RefCell<BTreeMap<StreamKey, Rc<AckQueue>>>,
     pub(crate) next_stream: Cell<u64>,
-    /// The fetch under way.
+    /// The fetch in progress, if any.
     pub(crate) fetching: Cell<Option<FetchId>>,
     pub(crate) peers: Vec<peers::Peer>,
     timer_wake: Notify,
-    /// The time the timer task sleeps until.
+    /// The deadline that the timer task is sleeping until.
     timer_at: Cell<Option<Tick>>,
 }
 
@@ -122,7 +124,8 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// Carries out all outputs of the acceptor. Must be called after every call of one of its `handle_*` functions.
+    /// Executes all of the acceptor's pending outputs. Must be called after every call to one of
+    /// the acceptor's `handle_*` methods.
     pub(crate) fn pump(self: &Rc<Self>) {
         loop {
             let Some(output) = self.acceptor.borrow_mut().poll_output() else {
@@ -187,7 +190,8 @@ impl<E: Env> Node<E> {
                 Output::Stop { reason } => self.disk_failed(&reason),
             }
         }
-        // Wake the timer task only for an earlier time. It looks again by itself when it wakes.
+        // Wake the timer task only if the deadline moved earlier. It rechecks the deadline whenever
+        // it wakes up.
         let next = self.acceptor.borrow().poll_timeout();
         if next.is_some_and(|next| self.timer_at.get().is_none_or(|at| next < at)) {
             self.timer_wake.notify();
@@ -207,21 +211,21 @@ impl<E: Env> Node<E> {
             .queue_length("acks of an append stream", length, ACKS_MAX);
     }
 
-    /// Counts a refusal because a newer writer exists.
+    /// Counts the rejection if it was caused by a newer writer.
     pub(crate) fn note_fenced(&self, fault: &Fault) {
         if fault.class == FaultClass::Fenced {
             self.env.count_event("fenced writes");
         }
     }
 
-    /// Stops the process; nothing is answered any more.
+    /// Stops the process. No further requests are answered.
     pub(crate) fn disk_failed(&self, reason: &str) {
         tracing::error!("JournalNode {} stops: {reason}", self.config.name);
         self.env.stop(EXIT_DISK_FAILED, reason);
     }
 }
 
-/// Calls the acceptor whenever one of its timers is due.
+/// Calls the acceptor whenever one of its timers expires.
 pub(crate) async fn run_timers<E: Env>(node: Rc<Node<E>>) {
     loop {
         let mark = node.timer_wake.mark();
@@ -246,7 +250,7 @@ mod tests {
     use hadal_proto::frame::Ack;
     use hadal_proto::{Fault, FaultClass};
 
-    /// Of the acks that wait only the newest is kept, and nothing after a refusal.
+    /// Only the newest queued ack is kept, and nothing is queued after a rejection.
     #[test]
     fn waiting_acks_do_not_pile_up() {
         let queue = AckQueue::default();

@@ -12,7 +12,7 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-/// A peer that does not answer within this time counts as unreachable, in milliseconds.
+/// How long to wait for a response before considering a peer unreachable, in milliseconds.
 const ANSWER_MS: u64 = 5_000;
 
 /// Another JournalNode.
@@ -20,10 +20,10 @@ pub(crate) struct Peer {
     pub(crate) name: String,
     address: SocketAddr,
     client: RefCell<Option<CallClient<QjournalProtocol>>>,
-    /// The newest exchange of counts to send. It replaces one that was not sent yet.
+    /// The next count exchange to send. A newer request replaces one that has not been sent yet.
     pending: RefCell<Option<Request>>,
     wake: Notify,
-    /// The log already says that this peer belongs to another namespace.
+    /// Whether this node has already logged that the peer belongs to another namespace.
     foreign: Cell<bool>,
 }
 
@@ -45,7 +45,7 @@ impl Peer {
     }
 }
 
-/// The call stream to a peer, opened when there is none.
+/// Returns the call stream to a peer, opening one if necessary.
 pub(crate) async fn client<E: Env>(
     node: &Rc<Node<E>>,
     peer: usize,
@@ -66,7 +66,7 @@ pub(crate) async fn client<E: Env>(
     Ok(client)
 }
 
-/// Exchanges counts with one peer whenever there is something to tell.
+/// Exchanges counts with a peer whenever there is an update to send.
 pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, index: usize) {
     loop {
         let peer = &node.peers[index];
@@ -84,7 +84,7 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, index: usize) {
     }
 }
 
-/// Sends one call of the acceptor to a peer.
+/// Sends a call from the acceptor to a peer.
 pub(crate) async fn ask<E: Env>(node: Rc<Node<E>>, id: AskId, name: String, request: Request) {
     let answer = within(&node.env, ANSWER_MS, call(&node, &name, &request)).await;
     let outcome = answer.unwrap_or_else(|| Err(unanswered(&name, "no answer in time")));
@@ -138,7 +138,8 @@ async fn exchange_counts<E: Env>(
         Err(error) => {
             let name = &node.peers[peer].name;
             let fault = error.fault().map(|fault| fault.class);
-            // This does not stop the node. While a cluster is formatted anew, its JournalNodes differ for a moment.
+            // This is not fatal, because JournalNodes briefly disagree while a cluster is being
+            // reformatted.
             if fault == Some(FaultClass::IdentityMismatch)
                 && !node.peers[peer].foreign.replace(true)
             {

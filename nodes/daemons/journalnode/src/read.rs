@@ -1,4 +1,4 @@
-//! Answering calls that read records.
+//! Handles calls that read records.
 
 use crate::load::loaded;
 use crate::node::Node;
@@ -10,7 +10,7 @@ use hadal_quic::Responder;
 use hadal_types::TxId;
 use std::rc::Rc;
 
-/// What the acceptor allows to be read.
+/// A range of records that the acceptor has approved for reading.
 pub(crate) struct Run {
     pub(crate) segment: TxId,
     pub(crate) from: TxId,
@@ -35,7 +35,7 @@ pub(crate) async fn answer<E: Env>(
     }
 }
 
-/// Scans a segment that could not be read, and tells the acceptor which part of it is damaged.
+/// Rescans a segment after a read error and tells the acceptor which part is corrupt.
 async fn scan_again<E: Env>(node: &Rc<Node<E>>, first: TxId) {
     let Some(journal) = node.directory.journal() else {
         return;

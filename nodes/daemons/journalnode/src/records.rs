@@ -6,14 +6,16 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_types::TxId;
 use store_journal::{Batch, JournalError};
 
-/// Verifies framed records and gives the digest behind them: the [`hadal_qjournal::DigestFn`] of every cluster.
+/// Verifies framed records and returns the digest after the last one. This is the
+/// [`hadal_qjournal::DigestFn`] that every cluster uses.
 #[must_use]
 pub fn log_digest(before: LogDigest, first: TxId, records: &Bytes) -> Option<(TxId, LogDigest)> {
     let batch = Batch::verify(records.clone(), first, before.0).ok()?;
     Some((batch.last(), LogDigest(batch.digest())))
 }
 
-/// Builds the answer for a run of records, of a node that holds nothing behind `committed`.
+/// Builds the response for a range of records, on behalf of a node that holds nothing past
+/// `committed`.
 #[must_use]
 pub fn edits(batch: &Batch, committed: CommitMark) -> Edits {
     let count = batch.last().0 + 1 - batch.first().0;
@@ -28,7 +30,7 @@ pub fn edits(batch: &Batch, committed: CommitMark) -> Edits {
     }
 }
 
-/// The fault that tells a caller of a failure of the store.
+/// Converts a store error into the fault to send to the caller.
 #[must_use]
 pub fn journal_fault(error: &JournalError) -> Fault {
     let class = match error {

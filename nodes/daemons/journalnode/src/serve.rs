@@ -1,4 +1,4 @@
-//! Connections, calls and append streams.
+//! Serves connections, calls, and append streams.
 
 use crate::node::{AckQueue, NetConn, Node};
 use crate::{admin, election};
@@ -157,7 +157,7 @@ async fn read_frames<E: Env>(
     }
 }
 
-/// Joins the pieces of a batch: it is verified and written as one.
+/// Joins the pieces of a batch, since a batch is verified and written as a unit.
 fn join(mut pieces: Vec<Bytes>) -> Bytes {
     if pieces.len() == 1 {
         return pieces.remove(0);

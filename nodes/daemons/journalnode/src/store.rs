@@ -1,4 +1,4 @@
-//! The task that writes to the disk: one operation after the other, appends together.
+//! The task that writes to disk. Operations run one at a time, except that appends are grouped.
 
 use crate::node::Node;
 use futures_util::future::{Either, LocalBoxFuture, select};
@@ -10,14 +10,14 @@ use std::rc::Rc;
 
 type Appends = FuturesOrdered<LocalBoxFuture<'static, (WriteId, Result<(), String>)>>;
 
-/// Carries out the acceptor's writes until the process ends.
+/// Executes the acceptor's writes until the process exits.
 pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
     let mut appends: Appends = FuturesOrdered::new();
     loop {
         let mark = node.write_wake.mark();
         admit_appends(&node, &mut appends);
         if !appends.is_empty() {
-            // More may join the group commit while it is under way.
+            // More appends may join the group commit while it is in progress.
             let changed = pin!(node.write_wake.changed(mark));
             if let Either::Left((Some((write, outcome)), _)) = select(appends.next(), changed).await
             {
@@ -39,7 +39,7 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
     }
 }
 
-/// Work that takes long, and that appends need not wait for.
+/// Performs slow cleanup work that appends do not need to wait for.
 async fn sweep<E: Env>(node: Rc<Node<E>>) {
     if let Err(reason) = node.directory.sweep().await {
         node.disk_failed(&reason);
@@ -51,15 +51,15 @@ fn stored<E: Env>(node: &Rc<Node<E>>, write: WriteId, outcome: Result<(), String
     node.pump();
 }
 
-/// Hands the appends at the head of the queue to the journal, which writes them together.
+/// Passes the appends at the head of the queue to the journal, which writes them together.
 fn admit_appends<E: Env>(node: &Rc<Node<E>>, appends: &mut Appends) {
     loop {
         let mut writes = node.writes.borrow_mut();
         if !matches!(writes.front(), Some((_, StoreOp::Append { .. }))) {
             return;
         }
-        // After a restart the segment must be opened for appending first. That must run alone, so the append goes the
-        // ordinary way.
+        // After a restart, the segment first has to be reopened for appending. That must run
+        // exclusively, so the append takes the regular path.
         let open = node.directory.journal().and_then(|journal| journal.tail());
         let Some((_, StoreOp::Append { segment, .. })) = writes.front() else {
             return;

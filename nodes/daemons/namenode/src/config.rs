@@ -1,4 +1,4 @@
-//! Settings of a NameNode.
+//! NameNode settings.
 
 use crate::audit::AuditLog;
 use hadal_blocks::{BlockConfig, Helpers, HostLists};
@@ -7,37 +7,39 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A JournalNode.
+/// The name and address of a JournalNode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JournalnodePeer {
-    /// Node id, the name in its certificate.
+    /// The node ID, which is also the name in the JournalNode's certificate.
     pub name: String,
-    /// Its QUIC address.
+    /// The JournalNode's QUIC address.
     pub address: SocketAddr,
 }
 
-/// Another NameNode of the cluster.
+/// Another NameNode in the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NamenodePeer {
-    /// Node id, the name in its certificate.
+    /// The node ID, which is also the name in the NameNode's certificate.
     pub name: String,
-    /// Its QUIC address.
+    /// The NameNode's QUIC address.
     pub address: SocketAddr,
 }
 
-/// Returns the groups of a user: from the `cluster.groups` file, else from the operating system. May block.
+/// Returns a user's groups from the `cluster.groups` file, falling back to the operating system.
+/// May block.
 pub type GroupLookup = Arc<dyn Fn(&str) -> Vec<String> + Send + Sync>;
 
-/// Settings of the election and the lease of the active role.
+/// Settings for electing the active NameNode and for its lease.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HaSettings {
-    /// Stand for election without an operator's command (`ha.automatic`).
+    /// Whether to run for election without an operator command (`ha.automatic`).
     pub automatic: bool,
-    /// How long a lease lasts, as the JournalNodes count it.
+    /// The lease duration, as measured by the JournalNodes.
     pub lease_ttl_ms: u32,
-    /// Interval between two renewals of the lease.
+    /// The interval between lease renewals.
     pub renew_interval_ms: u64,
-    /// Do not become active while in safe mode. Ignored without other NameNodes.
+    /// Whether to avoid becoming active while in safe mode. Ignored if there are no other
+    /// NameNodes.
     pub not_become_active_in_safe_mode: bool,
 }
 
@@ -52,67 +54,75 @@ impl Default for HaSettings {
     }
 }
 
-/// Reads the include and exclude lists; the error says what is wrong with them.
+/// Reads the include and exclude lists. On failure, returns a description of the problem.
 pub type HostLookup = Arc<dyn Fn() -> Result<HostLists, String> + Send + Sync>;
 
-/// What is read again while the NameNode runs.
+/// Hooks for reloading configuration while the NameNode is running.
 #[derive(Clone, Default)]
 pub struct Refreshes {
-    /// Reads the `cluster.groups` file again. On an error, which says what is wrong, the old groups stay.
+    /// Reloads the `cluster.groups` file. On failure, keeps the old groups and returns a
+    /// description of the problem.
     pub groups: Option<Arc<dyn Fn() -> Result<(), String> + Send + Sync>>,
-    /// Whether the lists that [`NamenodeConfig::hosts`] reads changed since the last call.
+    /// Returns whether the lists that [`NamenodeConfig::hosts`] reads have changed since the last
+    /// call.
     pub hosts_changed: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
 }
 
-/// Settings of a NameNode.
+/// Settings for a NameNode.
 #[derive(Clone)]
 pub struct NamenodeConfig {
-    /// Node id, the name in its certificate.
+    /// The node ID, which is also the name in the NameNode's certificate.
     pub name: String,
-    /// Directory for identity and images.
+    /// The directory for the identity file and images.
     pub dir: PathBuf,
     /// All JournalNodes.
     pub journalnodes: Vec<JournalnodePeer>,
-    /// The directory all NameNodes share for their edits, in place of JournalNodes (`cluster.shared_edits_dir`); then only
-    /// operators move the active role.
+    /// A directory that all NameNodes share for their edits instead of using JournalNodes
+    /// (`cluster.shared_edits_dir`). If set, failover is manual only.
     pub shared_edits_dir: Option<PathBuf>,
-    /// Names this host until it is started again. A lock in the shared directory excludes only NameNodes on the same host.
+    /// Identifies this host until it reboots. A lock in the shared directory only excludes
+    /// NameNodes on the same host.
     pub boot_id: String,
-    /// The other NameNodes; empty for one that serves alone.
+    /// The other NameNodes. Empty for a standalone NameNode.
     pub peers: Vec<NamenodePeer>,
-    /// Election and lease.
+    /// Election and lease settings.
     pub ha: HaSettings,
-    /// Namespace settings; identity, name and software are filled in at start.
+    /// Namespace settings. The identity, name, and software version are filled in at startup.
     pub namesystem: NamesystemConfig,
     /// Block settings.
     pub blocks: BlockConfig,
-    /// For how long a block token is valid at least, in milliseconds; `None`: there are none (`cluster.block_tokens`). A
-    /// DataNode without a heartbeat for that long must count as dead, or clients get tokens whose keys it does not know.
+    /// The minimum lifetime of a block token in milliseconds, or `None` if block tokens are
+    /// disabled (`cluster.block_tokens`). A DataNode that has not sent a heartbeat for this long
+    /// must be considered dead, or clients would get tokens signed with keys that it does not know.
     pub token_life_ms: Option<u64>,
-    /// Looks up the groups of a user.
+    /// Looks up a user's groups.
     pub groups: GroupLookup,
-    /// Which DataNodes may register and which are decommissioned. Read at start and by `-refreshNodes`.
+    /// Determines which DataNodes may register and which are decommissioned. Read at startup and on
+    /// `-refreshNodes`.
     pub hosts: HostLookup,
-    /// How changed groups and lists are read again.
+    /// Hooks for reloading the groups and host lists.
     pub refreshes: Refreshes,
-    /// Most batches of edits in flight to the JournalNodes. Edits made meanwhile form the next batch (group commit).
+    /// The maximum number of edit batches in flight to the JournalNodes. Edits made in the meantime
+    /// form the next batch (group commit).
     pub batches_in_flight: usize,
     /// Software version.
     pub software: String,
-    /// How many images are kept; older ones are deleted.
+    /// The number of images to keep. Older ones are deleted.
     pub images_retained: usize,
-    /// How many edits older than the oldest kept image stay in the journal (HDFS: 1 000 000).
+    /// The number of edits to keep in the journal from before the oldest retained image (HDFS:
+    /// 1,000,000).
     pub extra_edits_retained: u64,
-    /// When a standby saves images.
+    /// Controls when a standby saves images.
     pub checkpoint: CheckpointConfig,
-    /// Most bytes per second at which a standby writes an image, or a NameNode sends one; 0 for no limit.
+    /// The maximum rate in bytes per second at which a standby writes an image or a NameNode sends
+    /// one. 0 means no limit.
     pub image_bytes_per_second: u64,
-    /// Where files for people go, such as those of `dfsadmin -metasave`.
+    /// The directory for human-readable output, such as that of `dfsadmin -metasave`.
     pub log_dir: PathBuf,
-    /// Where the audit log goes; `None`: there is none.
+    /// The audit log, or `None` if auditing is disabled.
     pub audit: Option<AuditLog>,
-    /// Threads that help with large block reports; `None`: there are none.
+    /// Helper threads for processing large block reports, if any.
     pub helpers: Option<Arc<dyn Helpers>>,
-    /// A client's call that takes at least so many milliseconds is logged; 0: none is.
+    /// Client calls that take at least this many milliseconds are logged. 0 disables this.
     pub slow_call_ms: u64,
 }

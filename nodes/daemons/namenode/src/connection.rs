@@ -1,4 +1,4 @@
-//! Connections to JournalNodes: each thread that talks to them keeps its own.
+//! Connections to JournalNodes. Each thread that talks to them keeps its own.
 
 use crate::config::JournalnodePeer;
 use hadal_env::{Env, Expect, Net, NetError, Runtime, pause};
@@ -8,20 +8,21 @@ use hadal_types::Role;
 
 pub(crate) type NetConn<E> = <<E as Runtime>::Net as Net>::Conn;
 
-/// Average pause between two attempts to connect to a JournalNode.
+/// The average delay between attempts to connect to a JournalNode.
 const REDIAL_MS: u64 = 200;
 
-/// What happened to a connection.
+/// A change in the state of a connection.
 pub(crate) enum Change<C> {
-    /// There is one.
+    /// The connection was established.
     Connected(C),
-    /// It ended.
+    /// The connection was lost.
     Lost(NetError),
-    /// There is none, and this attempt to get one failed.
+    /// An attempt to connect failed.
     Unreachable(NetError),
 }
 
-/// Keeps a connection with a call stream to a JournalNode, for ever, and tells `on` of each change.
+/// Maintains a connection and call stream to a JournalNode forever, and calls `on` with each state
+/// change.
 pub(crate) async fn keep<E: Env, P: Protocol>(
     env: &E,
     peer: &JournalnodePeer,

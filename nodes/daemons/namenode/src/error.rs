@@ -1,4 +1,4 @@
-//! Errors of a NameNode, and of the commands that set one up.
+//! Errors from a NameNode and from the commands that set one up.
 
 use hadal_env::DiskError;
 use hadal_proto::{DecodeError, Fault};
@@ -7,131 +7,131 @@ use store_fsimage::ImageError;
 use store_record::RecordError;
 use thiserror::Error;
 
-/// Why a NameNode could not start, or stopped.
+/// An error that prevents a NameNode from starting or forces it to stop.
 #[derive(Debug, Error)]
 pub enum RunError {
     /// The directory cannot be used.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Another process serves the directory.
+    /// Another process is using the directory.
     #[error("{dir} is in use by another process: stop it, or give this NameNode another directory")]
     Locked {
-        /// Which directory.
+        /// The path of the locked directory.
         dir: String,
     },
-    /// There is no namespace in the directory.
+    /// The directory does not contain a namespace.
     #[error("{dir} is not formatted: run `hadal namenode -format` once for a new cluster")]
     NotFormatted {
-        /// Which directory.
+        /// The path of the NameNode's directory.
         dir: String,
     },
-    /// The directory was written by software that is too new, or too old.
+    /// The directory was written by software that is too new or too old.
     #[error(
         "{dir} is stored in format version {found}, and this software reads {readable}: start the software that wrote it"
     )]
     Version {
-        /// Which directory.
+        /// The path of the NameNode's directory.
         dir: String,
-        /// The version found.
+        /// The format version found in the directory.
         found: FormatVersion,
-        /// What this software reads.
+        /// The format versions that this software can read.
         readable: FormatRange,
     },
-    /// A rollback was interrupted: there may be no journal.
+    /// A rollback was interrupted, so the journal may not exist.
     #[error(
         "{dir}: a rolling upgrade is being taken back, and that was interrupted: repeat `hadal namenode -rollingUpgrade rollback`"
     )]
     RollbackUnfinished {
-        /// Which directory.
+        /// The path of the NameNode's directory.
         dir: String,
     },
-    /// The network endpoint of the process is closed, so no client can connect any more.
+    /// The process's network endpoint is closed, so clients can no longer connect.
     #[error(
         "no connections are accepted any more: the network endpoint of this process is closed; start it again"
     )]
     EndpointClosed,
-    /// A thread could not be started, so nobody would renew the lease or write the journal.
+    /// The thread that renews the lease or writes the journal could not be started.
     #[error("a thread of the NameNode does not start: {reason}")]
     Thread {
-        /// Why.
+        /// The reason the thread could not be started.
         reason: String,
     },
-    /// The identity cannot be read.
+    /// The identity file is unreadable.
     #[error(
         "{path}: the identity of the namespace is damaged ({what}); restore the file from a backup or from the other NameNode"
     )]
     Damaged {
-        /// Which file.
+        /// The path of the corrupt file.
         path: String,
-        /// What was found.
+        /// A description of the corruption.
         what: String,
     },
-    /// A small record failed.
+    /// A record file could not be read or written.
     #[error(transparent)]
     Record(#[from] RecordError),
     /// No image could be loaded.
     #[error(transparent)]
     Image(#[from] ImageError),
-    /// An edit of the journal cannot be decoded.
+    /// An edit in the journal cannot be decoded.
     #[error(
         "edit {txid} of the journal cannot be decoded: {source}; it was written by a newer version, or is damaged in a way its checksum does not show"
     )]
     Edit {
-        /// Which.
+        /// The txid of the edit.
         txid: u64,
-        /// Why.
+        /// The decoding error.
         source: DecodeError,
     },
-    /// The journal does not hold what the image needs.
+    /// The journal is missing edits that follow the image.
     #[error(
         "There appears to be a gap in the edit log. We expected txid {expected}, but the JournalNodes ({asked}) have none up to txid {end}; restore the missing segments on a JournalNode or start from a newer image"
     )]
     Gap {
-        /// First missing.
+        /// The first missing txid.
         expected: u64,
-        /// End of the recovered log.
+        /// The last txid of the recovered log.
         end: u64,
-        /// Who was asked.
+        /// The JournalNodes that were queried.
         asked: String,
     },
-    /// The journal ends before what the image here holds.
+    /// The journal ends before the last edit in the local image.
     #[error(
         "the journal ends at txid {end}, this NameNode is at txid {applied}: if the JournalNodes were restored from a backup, bring their newer data back, or have this NameNode take the older state of another one (`hadal namenode -bootstrapStandby -force`); if the journal is new, run `hadal namenode -initializeSharedEdits` once"
     )]
     JournalBehind {
-        /// Last edit applied here.
+        /// The last txid applied by this NameNode.
         applied: u64,
-        /// End of the recovered log.
+        /// The last txid of the recovered log.
         end: u64,
     },
-    /// An image is broken inside.
+    /// An image has invalid contents.
     #[error("image at txid {txid} cannot be loaded: {what}")]
     BrokenImage {
-        /// Which.
+        /// The txid of the image.
         txid: u64,
-        /// Why.
+        /// A description of the problem.
         what: String,
     },
 }
 
-/// Formatting failed; nothing was changed unless the message says so.
+/// An error from formatting. Nothing was changed unless the message says otherwise.
 #[derive(Debug, Error)]
 pub enum FormatError {
-    /// The directory cannot be used, or holds a namespace.
+    /// The directory cannot be used or already holds a namespace.
     #[error(transparent)]
     Run(#[from] RunError),
-    /// There is a namespace already.
+    /// A namespace already exists.
     #[error("{dir} already holds a namespace: pass -force to give it up")]
     Exists {
-        /// Which directory.
+        /// The path of the NameNode's directory.
         dir: String,
     },
     /// The shared directory could not be formatted.
     #[error("the shared directory {dir} could not be formatted: {reason}")]
     Shared {
-        /// Which.
+        /// The path of the shared directory.
         dir: String,
-        /// Why.
+        /// The reason formatting failed.
         reason: String,
     },
     /// A JournalNode could not be formatted.
@@ -139,75 +139,78 @@ pub enum FormatError {
         "JournalNode {name} at {address} could not be formatted: {reason}; all JournalNodes must be up while a cluster is formatted"
     )]
     Journalnode {
-        /// Who.
+        /// The JournalNode's name.
         name: String,
-        /// Where.
+        /// The JournalNode's address.
         address: String,
-        /// Why.
+        /// The reason formatting failed.
         reason: String,
     },
-    /// Too few JournalNodes could be formatted for a new history of the namespace.
+    /// Too few JournalNodes could be formatted to start a new namespace history.
     #[error("a majority of the JournalNodes must be up: {reasons}")]
     NoMajority {
-        /// Those that were not formatted, each with the reason.
+        /// Each JournalNode that was not formatted, with the reason.
         reasons: String,
     },
 }
 
-/// A damaged namespace could not be recovered. Nothing was changed, except with [`Self::NotBegun`]: then the image is saved, and
-/// `-initializeSharedEdits -force` completes the recovery.
+/// An error from recovering a corrupt namespace. Nothing was changed, except in the case of
+/// [`Self::NotBegun`], where the image has been saved and `-initializeSharedEdits -force` completes
+/// the recovery.
 #[derive(Debug, Error)]
 pub enum RecoverError {
-    /// The directory cannot be used, no image verifies, or the journal ends before the image.
+    /// The directory cannot be used, no image passes verification, or the journal ends before the
+    /// image.
     #[error(transparent)]
     Run(#[from] RunError),
-    /// No majority of JournalNodes, or a shared directory that cannot be claimed.
+    /// No majority of JournalNodes is available, or the shared directory cannot be claimed.
     #[error(
         "the journal could not be claimed; the log says why: a majority of JournalNodes must be up, and every NameNode stopped"
     )]
     NotClaimed,
-    /// The image of what was read could not be saved.
+    /// The image of the recovered namespace could not be saved.
     #[error("the namespace up to the damage could not be saved: {0}")]
     NotSaved(Fault),
-    /// The new journal could not be begun.
+    /// The new journal could not be started.
     #[error("the namespace up to the damage is saved, but no journal was begun behind it: {0}")]
     NotBegun(#[from] InitializeError),
 }
 
-/// A rolling upgrade could not be taken back. It can be tried again.
+/// An error from rolling back a rolling upgrade. The rollback can be retried.
 #[derive(Debug, Error)]
 pub enum RollbackError {
-    /// The directory cannot be used, or the image for the rollback cannot be read. Nothing was changed.
+    /// The directory cannot be used, or the rollback image cannot be read. Nothing was changed.
     #[error(transparent)]
     Run(#[from] RunError),
-    /// Another NameNode runs. Nothing was changed.
+    /// Another NameNode is running. Nothing was changed.
     #[error("NameNode {name} is running: stop all NameNodes, then repeat this command")]
     Running {
-        /// Which.
+        /// The name of the running NameNode.
         name: String,
     },
-    /// No upgrade is open, or its image is not here. Nothing was changed.
+    /// No upgrade is in progress, or this NameNode does not have its rollback image. Nothing was
+    /// changed.
     #[error(
         "{dir} has no image for a rollback: either no rolling upgrade is open, or this NameNode was not running when it was prepared; then try the other one"
     )]
     NoImage {
-        /// The directory of the images.
+        /// The path of the image directory.
         dir: String,
     },
-    /// Another NameNode has done it. Nothing was changed.
+    /// Another NameNode has already performed the rollback. Nothing was changed.
     #[error(
         "the rolling upgrade was taken back already, on another NameNode: start that one, and run `hadal namenode -bootstrapStandby -force` for this one"
     )]
     TakenBack,
-    /// The journal cannot be reached. Nothing was changed.
+    /// The journal is unreachable. Nothing was changed.
     #[error(transparent)]
     NoJournal(#[from] FormatError),
-    /// The journal could not be begun anew.
+    /// A new journal could not be started.
     #[error("the old journal may be gone, and a new one was not begun: {0}; repeat this command")]
     NotBegun(#[from] InitializeError),
 }
 
-/// A journal could not be begun after an image. It is empty or unchanged.
+/// An error from starting a journal after an image. The journal is either empty or unchanged.
 #[derive(Debug, Error)]
 pub enum InitializeError {
     /// The directory cannot be used.
@@ -216,15 +219,15 @@ pub enum InitializeError {
     /// The journal could not be formatted.
     #[error(transparent)]
     Format(#[from] FormatError),
-    /// There is a journal already.
+    /// A journal already exists.
     #[error(
         "the journal holds edits up to txid {end} already, and keeps them: pass -force to give them up"
     )]
     HoldsEdits {
-        /// Its end.
+        /// The last txid in the existing journal.
         end: u64,
     },
-    /// There is no image to begin after.
+    /// There is no image to start from.
     #[error(
         "{dir} has no image, so the namespace would be empty: save one first (`hadal dfsadmin -safemode enter`, `-saveNamespace`), or pass -force to begin with nothing"
     )]
@@ -232,55 +235,55 @@ pub enum InitializeError {
         /// The NameNode's directory.
         dir: String,
     },
-    /// The journal did not take the first segment.
+    /// The journal did not accept the first segment.
     #[error("the journal behind txid {txid} could not be begun: {reason}")]
     NotBegun {
-        /// The image's.
+        /// The txid of the image.
         txid: u64,
-        /// Why.
+        /// The reason the segment could not be started.
         reason: String,
     },
 }
 
-/// No image could be fetched. Partial files were removed.
+/// An error from fetching an image. Any partial files have been removed.
 #[derive(Debug, Error)]
 pub enum FetchError {
-    /// The other NameNode refused, or the disk here failed.
+    /// The other NameNode rejected the request, or the local disk failed.
     #[error("no image from {name}: {fault}")]
     Refused {
-        /// Who.
+        /// The name of the other NameNode.
         name: String,
-        /// What it said.
+        /// The rejection or local disk error.
         fault: Fault,
     },
-    /// It does not answer, or the connection broke at each attempt.
+    /// The other NameNode did not respond, or the connection broke on every attempt.
     #[error("no image from {name} at {address}: {reason}; is it running?")]
     Unreachable {
-        /// Who.
+        /// The name of the other NameNode.
         name: String,
-        /// Where.
+        /// The address of the other NameNode.
         address: String,
-        /// What happened last.
+        /// The error from the last attempt.
         reason: String,
     },
 }
 
-/// A NameNode could not be set up from another one.
+/// An error from bootstrapping a NameNode from another one.
 #[derive(Debug, Error)]
 pub enum BootstrapError {
     /// The directory cannot be used.
     #[error(transparent)]
     Run(#[from] RunError),
-    /// There is a namespace already.
+    /// A namespace already exists.
     #[error("{dir} already holds a namespace: pass -force to give it up")]
     Exists {
-        /// Which directory.
+        /// The path of the NameNode's directory.
         dir: String,
     },
-    /// No other NameNode answers.
+    /// No other NameNode responded.
     #[error("no other NameNode to start from: {reasons}")]
     NoNamenode {
-        /// The NameNodes that were asked, each with the reason why it did not help.
+        /// Each NameNode that was tried, with the reason it failed.
         reasons: String,
     },
     /// The image could not be fetched.
@@ -293,14 +296,15 @@ pub enum BootstrapError {
     MissingEdits {
         /// The image's txid.
         image: u64,
-        /// First missing.
+        /// The first missing txid.
         from: u64,
-        /// Last needed.
+        /// The last required txid.
         to: u64,
-        /// Who was asked.
+        /// The JournalNodes that were queried.
         asked: String,
     },
 }
 
-/// Exit code when a majority of JournalNodes holds another namespace than this NameNode's directory.
+/// Exit code when a majority of JournalNodes hold a different namespace than this NameNode's
+/// directory.
 pub const EXIT_REFUSED: i32 = 76;

@@ -1,5 +1,5 @@
-//! The identity of the namespace on disk: the file `VERSION`, a durable record with the version in which the namespace is stored, and
-//! the encoded [`NamespaceInfo`].
+//! The on-disk identity of the namespace. The `VERSION` file is a durable record that holds the
+//! namespace's format version and the encoded [`NamespaceInfo`].
 
 use crate::error::RunError;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ fn path(dir: &Path) -> PathBuf {
     dir.join("VERSION")
 }
 
-/// Locks the directory against other processes.
+/// Locks the directory so that no other process can use it.
 pub(crate) async fn lock<D: Disk>(disk: &D, dir: &Path) -> Result<D::Lock, RunError> {
     disk.create_dir_all(dir).await?;
     match disk.lock(&dir.join("in_use.lock")).await {
@@ -26,15 +26,17 @@ pub(crate) async fn lock<D: Disk>(disk: &D, dir: &Path) -> Result<D::Lock, RunEr
     }
 }
 
-/// Which namespace a directory holds.
+/// Identifies the namespace that a directory holds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Identity {
     pub(crate) info: NamespaceInfo,
-    /// The version in which the namespace is stored. While an upgrade is being finalized, images and edits may be ahead.
+    /// The namespace's format version. While an upgrade is being finalized, images and edits may
+    /// already use a newer one.
     pub(crate) version: FormatVersion,
 }
 
-/// Locks a directory that must hold a namespace, and reads which one. The caller keeps the lock while it works there.
+/// Locks a directory that must hold a namespace, and reads its identity. The caller holds the lock
+/// for as long as it uses the directory.
 pub(crate) async fn open<E: Env>(
     env: &E,
     dir: &Path,
@@ -48,7 +50,8 @@ pub(crate) async fn open<E: Env>(
     }
 }
 
-/// Reads the identity; `None` when the directory holds no namespace. One in a version that is not `readable` is an error.
+/// Reads the identity, or returns `None` if the directory holds no namespace. Fails if the format
+/// version is outside `readable`.
 pub(crate) async fn read<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -84,12 +87,12 @@ pub(crate) async fn read<D: Disk>(
     }
 }
 
-/// Whether the directory holds no namespace. An identity that cannot be read means that there is one.
+/// Returns whether the directory holds no namespace. An unreadable identity counts as a namespace.
 pub(crate) async fn is_absent<D: Disk>(disk: &D, dir: &Path) -> bool {
     matches!(read(disk, dir, FormatRange::KNOWN).await, Ok(None))
 }
 
-/// Removes the identity, durably at return. The directory then holds no namespace.
+/// Durably removes the identity, leaving the directory without a namespace.
 pub(crate) async fn remove<D: Disk>(disk: &D, dir: &Path) -> Result<(), RunError> {
     let path = path(dir);
     if disk.exists(&path).await? {
@@ -99,7 +102,7 @@ pub(crate) async fn remove<D: Disk>(disk: &D, dir: &Path) -> Result<(), RunError
     Ok(())
 }
 
-/// Writes the identity, durably at return.
+/// Durably writes the identity.
 pub(crate) async fn write<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -111,7 +114,7 @@ pub(crate) async fn write<D: Disk>(
     Ok(())
 }
 
-/// Replaces the identity, durably at return. After a crash in between the old one is there.
+/// Durably replaces the identity. A crash during the write leaves the old identity intact.
 pub(crate) async fn replace<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -123,9 +126,10 @@ pub(crate) async fn replace<D: Disk>(
     Ok(())
 }
 
-/// Counts this start and returns the new count, durably at return. It is part of the lease's term, so that an answer to a request
-/// from before a restart never matches a request made after it. A damaged count is replaced by one made from the clock, which is
-/// far above any real count.
+/// Durably increments the startup counter and returns the new value. The counter is part of the
+/// lease term, so that a response to a request from before a restart never matches a request made
+/// after it. A corrupt counter is replaced with a value derived from the clock, which is far above
+/// any real count.
 pub(crate) async fn count_start<D: Disk>(
     disk: &D,
     dir: &Path,

@@ -1,8 +1,10 @@
-//! The NameNode daemon. It drives the namesystem, the journal writer and the failover controller, which do no I/O themselves.
+//! The NameNode daemon. It drives the namesystem, the journal writer, and the failover controller,
+//! which do no I/O themselves.
 //!
-//! One task, the *role loop* ([`role`]), follows the journal as a standby, claims it when this NameNode wins the election,
-//! catches up, serves, and starts over when it loses the role. All other tasks only pass requests in and answers out.
-//! [`node::Node::turn`] is the one place where outputs of the namesystem and the journal writer are carried out.
+//! A single task, the *role loop* ([`role`]), tails the journal as a standby, claims the journal
+//! when this NameNode wins the election, catches up, serves, and starts over when it loses the
+//! role. All other tasks only pass requests in and responses out. [`node::Node::turn`] is the only
+//! place that executes the outputs of the namesystem and the journal writer.
 #![forbid(unsafe_code)]
 
 mod audit;

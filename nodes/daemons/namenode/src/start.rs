@@ -1,4 +1,4 @@
-//! Starts a NameNode: its parts, and the threads on which they run.
+//! Assembles a NameNode's components and starts the threads they run on.
 
 use crate::checkpoint::{checkpointer, upgrade};
 use crate::config::NamenodeConfig;
@@ -21,21 +21,21 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Interval between checks whether the include and exclude lists changed.
+/// How often to check whether the include and exclude lists have changed.
 const HOSTS_CHECK_MS: u64 = 1_000;
 
 /// Starts a [`LeaseKeeper`] or a [`JournalKeeper`] on another thread.
 pub type Start<Keeper> = Box<dyn FnOnce(Keeper) -> Result<(), String>>;
 
-/// Which parts of a NameNode run on other threads than the namespace. By default none do.
+/// Determines which parts of a NameNode run off the namespace thread. By default, none do.
 pub struct Threads<C: Conn> {
-    /// Starts the thread that keeps the lease.
+    /// Starts the thread that maintains the lease.
     pub lease: Option<Start<LeaseKeeper>>,
     /// Starts the thread that writes the journal.
     pub journal: Option<Start<JournalKeeper>>,
     /// Streams accepted by the threads that run [`crate::receive`].
     pub arrivals: Option<async_channel::Receiver<Arrival<C>>>,
-    /// Starts a front end on the thread of the namespace, for a NameNode without network shards.
+    /// Starts a front end on the namespace thread, for a NameNode without network shards.
     pub front_end: Option<StartFrontEnd>,
 }
 
@@ -50,18 +50,18 @@ impl<C: Conn> Default for Threads<C> {
     }
 }
 
-/// Runs a NameNode on one thread until the process ends.
+/// Runs a NameNode on a single thread until the process exits.
 ///
 /// # Errors
-/// [`RunError`] when it cannot start or its journal cannot be read.
+/// Returns a [`RunError`] if the NameNode cannot start or its journal cannot be read.
 pub async fn run<E: Env>(env: E, config: NamenodeConfig) -> Result<(), RunError> {
     run_with(env, config, Threads::default()).await
 }
 
-/// As [`run`], with parts of it on other threads.
+/// Like [`run`], but runs some parts on other threads.
 ///
 /// # Errors
-/// As [`run`].
+/// Fails for the same reasons as [`run`].
 pub async fn run_with<E: Env>(
     env: E,
     config: NamenodeConfig,
@@ -71,7 +71,8 @@ pub async fn run_with<E: Env>(
     require_finished(env.disk(), &config.dir).await?;
     let starts = identity::count_start(env.disk(), &config.dir, env.wall_ms()).await?;
     let (node, keepers) = assemble(env.clone(), config, identity, starts);
-    // Before the lease keeper starts: a NameNode that has loaded nothing must not ask for the lease.
+    // Do this before the lease keeper starts, because a NameNode that has not loaded its namespace
+    // must not request the lease.
     node.role.controller.tell().handle_ready(env.now(), false);
     keepers.start(&node, threads.lease, threads.journal)?;
     node.calls.are_relayed.set(threads.arrivals.is_some());
@@ -101,12 +102,12 @@ pub async fn run_with<E: Env>(
     let roles = pin!(run_roles(&node));
     match select(roles, accepting).await {
         Either::Left((ended, _)) => ended,
-        // Nobody could reach this NameNode any more, but it would go on renewing the lease.
+        // Exit, or this NameNode would keep renewing the lease while it is unreachable.
         Either::Right(((), _)) => Err(RunError::EndpointClosed),
     }
 }
 
-/// Reads the include and exclude lists again when they changed, as `-refreshNodes` does.
+/// Reloads the include and exclude lists whenever they change, as `-refreshNodes` does.
 async fn watch_hosts<E: Env>(node: Rc<Node<E>>, changed: Arc<dyn Fn() -> bool + Send + Sync>) {
     loop {
         let next = node.env.now().after_ms(HOSTS_CHECK_MS);
@@ -120,14 +121,15 @@ async fn watch_hosts<E: Env>(node: Rc<Node<E>>, changed: Arc<dyn Fn() -> bool + 
     }
 }
 
-/// The parts that may have threads of their own: one keeps the active role, one writes the journal.
+/// The components that may run on their own threads. One maintains the lease, and the other writes
+/// the journal.
 pub(crate) struct Keepers {
     lease: LeaseKeeper,
     journal: JournalKeeper,
 }
 
 impl Keepers {
-    /// Starts each on a thread of its own, or on this one.
+    /// Starts each keeper, either on its own thread or on this one.
     pub(crate) fn start<E: Env>(
         self,
         node: &Rc<Node<E>>,
@@ -141,7 +143,7 @@ impl Keepers {
             None => env.spawn("namenode lease", self.lease.run(env.clone())),
         }
         match (node.edit_log.directory(), journal) {
-            // The journal is a shared directory. It is read and written by this thread.
+            // The journal is a shared directory, which this thread reads and writes.
             (Some(directory), _) => {
                 let writing = self.journal.run_in(env.clone(), Rc::clone(directory));
                 env.spawn("namenode journal", writing);

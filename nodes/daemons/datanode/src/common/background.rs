@@ -1,5 +1,5 @@
-//! Background reads of all shards: copies of lost replicas, copies for the balancer, and scans. While clients use this DataNode,
-//! they wait for their turn, which [`DiskTime`] decides.
+//! Schedules background reads across all shards: re-replication, balancer moves, and scans. While
+//! clients are using this DataNode, background reads take turns as determined by [`DiskTime`].
 
 use hadal_blockpool::background::TaskId;
 use hadal_blockpool::{DiskTime, WorkClass};
@@ -10,17 +10,18 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A client counts as present for this long after its last bytes.
+/// How long a client is considered active after it last transferred data.
 const CLIENT_STAYS_MS: u64 = 1_000;
-/// It is noted again only after this long: all shards read the note, so writing it is expensive.
+/// The minimum interval between updates to the client activity timestamp. Every shard reads it, so
+/// writes are expensive.
 const NOTE_MS: u64 = 100;
 
-/// The time that disks have for background reads.
+/// Tracks the disk time available for background reads.
 pub(crate) struct Background {
     percent: u8,
-    /// Clients are there until then (a [`Tick`]).
+    /// The [`Tick`] until which clients are considered active.
     clients_until: AtomicU64,
-    /// By the number of the disk. The volumes of all nameservices on a disk share its time.
+    /// Keyed by disk number. All nameservices with a volume on a disk share that disk's time.
     disks: Mutex<BTreeMap<usize, Disk>>,
 }
 
@@ -40,7 +41,7 @@ impl Disk {
 }
 
 impl Background {
-    /// With this share of each disk's time, in percent, while clients are there.
+    /// Limits background reads to `percent` of each disk's time while clients are active.
     pub(crate) fn new(percent: u8) -> Self {
         Self {
             percent,
@@ -49,7 +50,7 @@ impl Background {
         }
     }
 
-    /// A client reads or writes.
+    /// Records that a client is reading or writing.
     pub(crate) fn handle_client(&self, now: Tick) {
         let until = now.after_ms(CLIENT_STAYS_MS);
         if Tick(self.clients_until.load(Relaxed)).after_ms(NOTE_MS) <= until {
@@ -57,7 +58,7 @@ impl Background {
         }
     }
 
-    /// Begins a task that reads from the disk with this number, one part after the other.
+    /// Registers a task that reads from the given disk, one part at a time.
     pub(crate) fn begin(&self, class: WorkClass, disk: usize) -> BackgroundTask<'_> {
         let wake = Notify::new();
         let mut disks = self.disks();
@@ -105,7 +106,7 @@ impl BackgroundTask<'_> {
         }
     }
 
-    /// The part has been read.
+    /// Ends the turn after a part has been read, and wakes the next task.
     pub(crate) fn end_turn(&self, now: Tick) {
         self.with_disk(|disk| {
             disk.time.handle_read(self.id, now);
@@ -137,7 +138,7 @@ mod tests {
     use std::pin::pin;
     use std::task::Poll;
 
-    /// A clock that only the test moves.
+    /// A clock that the test advances manually.
     struct Hand(Cell<Tick>);
 
     impl Clock for Hand {
@@ -160,7 +161,8 @@ mod tests {
 
     const DISK: usize = 1;
 
-    /// Beside clients one task reads from a disk at a time. The next one is woken when the first has read, or gives up.
+    /// While clients are active, only one task reads from a disk at a time. The next task is woken
+    /// when the current one finishes its read or is dropped.
     #[test]
     fn whoever_reads_or_gives_up_wakes_the_next() {
         let clock = Hand(Cell::new(Tick::from_ms(10_000)));

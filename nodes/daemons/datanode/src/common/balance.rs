@@ -1,17 +1,18 @@
-//! Limits how many bytes per second the copies for the balancer use. The counterpart of HDFS's `DataTransferThrottler`.
+//! Limits the bandwidth used by balancer transfers. Corresponds to HDFS's `DataTransferThrottler`.
 
 use hadal_types::Tick;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Bytes are charged in steps worth this much time, so that a new rate soon takes effect.
+/// The most transfer time that a single charge may cover. Small steps let a new rate take effect
+/// quickly.
 const STEP_MS: u64 = 100;
 
-/// The bandwidth for balancing: one budget for all copies of a DataNode, sent and received.
+/// The balancer bandwidth budget, shared by all of a DataNode's incoming and outgoing transfers.
 pub(crate) struct BalanceBudget(Mutex<Budget>);
 
 struct Budget {
     bytes_per_s: u64,
-    /// When the rate has made up for all bytes charged so far.
+    /// The time at which all bytes charged so far are paid off at the configured rate.
     free_at: Tick,
 }
 
@@ -35,7 +36,8 @@ impl BalanceBudget {
         self.budget().bytes_per_s = bytes_per_s.max(1);
     }
 
-    /// Charges up to `bytes`, at most one step. Returns how many were charged, and until when the caller must wait for them.
+    /// Charges up to `bytes`, capped at one step. Returns the number of bytes charged and the time
+    /// until which the caller must wait.
     pub(crate) fn charge(&self, now: Tick, bytes: u64) -> (u64, Tick) {
         let mut budget = self.budget();
         let rate = budget.bytes_per_s;
@@ -67,7 +69,7 @@ mod tests {
             (50_000, Tick::from_ms(5_150)),
             "behind the first"
         );
-        // Unused bandwidth is not saved up.
+        // Unused bandwidth does not accumulate.
         let later = Tick::from_ms(9_000);
         assert_eq!(budget.charge(later, 1_000), (1_000, Tick::from_ms(9_001)));
         budget.set_bytes_per_s(10_000_000);

@@ -1,4 +1,4 @@
-//! Evicts writers from a DataNode that stays, or is about to end.
+//! Evicts writers from a DataNode, either while it keeps running or as it shuts down.
 
 use super::{Common, Shutdown};
 use hadal_env::Notify;
@@ -19,22 +19,22 @@ impl Eviction {
         }
     }
 
-    /// Marks this moment, for [`Self::ordered_since`].
+    /// Returns a mark for the current moment, to pass to [`Self::ordered_since`].
     pub(crate) fn mark(&self) -> u64 {
         self.ordered.mark()
     }
 
-    /// Resolves once writers that were there at `mark` are evicted.
+    /// Resolves when writers that were active at `mark` are evicted.
     pub(crate) async fn ordered_since(&self, mark: u64) {
         self.ordered.changed(mark).await;
     }
 
-    /// Evicts everybody who writes through this shard now.
+    /// Evicts all current writers on this shard.
     pub(crate) fn evict(&self) {
         self.ordered.notify();
     }
 
-    /// The fault that tells a writer why.
+    /// Returns the fault that tells a writer why it was evicted.
     pub(crate) fn fault(&self, name: &str) -> Fault {
         match self.common.shutdown.get() {
             None => Fault::new(FaultClass::Retry, format!("{name} evicts its writers")),
@@ -46,7 +46,7 @@ impl Eviction {
         }
     }
 
-    /// Whether the process is about to end. New streams are refused then.
+    /// Returns whether the process is shutting down, in which case new streams are rejected.
     pub(crate) fn is_shutting_down(&self) -> bool {
         self.common.shutdown.get().is_some()
     }

@@ -1,4 +1,4 @@
-//! The state that all shards of a DataNode share, on every thread.
+//! State shared by all shards of a DataNode, across threads.
 
 pub(crate) mod background;
 pub(crate) mod balance;
@@ -13,22 +13,23 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use tokens::Keys;
 
-/// Counters whose limits apply to the whole DataNode, whatever its number of shards and nameservices; and the keys of one nameservice.
+/// Holds the keys for one nameservice, along with counters whose limits apply to the whole DataNode
+/// regardless of the number of shards and nameservices.
 pub(crate) struct Common {
     /// Open block streams.
     pub(crate) streams: Counter,
-    /// Writers that may still have to be told something, such as why this node closed their stream.
+    /// Writers that may still need a response, such as the reason this node closed their stream.
     pub(crate) writers: Counter,
-    /// Copies that a NameNode ordered.
+    /// Transfers requested by a NameNode.
     pub(crate) copies: Counter,
-    /// Copies for the balancer.
+    /// Balancer moves.
     pub(crate) moves: Counter,
-    /// Block recoveries this node leads.
+    /// Block recoveries that this node is coordinating.
     pub(crate) recoveries: Counter,
     pub(crate) balance: Arc<BalanceBudget>,
     pub(crate) background: Arc<Background>,
     pub(crate) keys: Keys,
-    /// Set once the process is about to end.
+    /// Set once the process starts shutting down.
     pub(crate) shutdown: Arc<OnceLock<Shutdown>>,
 }
 
@@ -47,8 +48,8 @@ impl Common {
         })
     }
 
-    /// The same for another nameservice. It has keys of its own: tokens do not name the block pool, so a key of one nameservice must
-    /// not open the blocks of another.
+    /// Creates the state for another nameservice, sharing everything except the keys. Tokens do not
+    /// identify the block pool, so one nameservice's key must not grant access to another's blocks.
     pub(crate) fn for_another(&self, config: &DatanodeConfig) -> Arc<Self> {
         Arc::new(Self {
             streams: self.streams.clone(),
@@ -64,20 +65,20 @@ impl Common {
     }
 }
 
-/// Why the process is about to end.
+/// The reason the process is shutting down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Shutdown {
-    /// It restarts for an upgrade. Writers wait for it.
+    /// The DataNode is restarting for an upgrade. Writers wait for it to return.
     Restart,
-    /// It stays away. Writers continue without it.
+    /// The DataNode is not coming back. Writers continue without it.
     Final,
 }
 
-/// Counts things that are in use. Clones share the count.
+/// Counts resources in use. Clones share the count.
 #[derive(Clone, Default)]
 pub(crate) struct Counter(Arc<AtomicU32>);
 
-/// Counts as one for as long as it lives.
+/// A guard that decrements its counter when dropped.
 pub(crate) struct Counted(Counter);
 
 impl Counter {
@@ -85,14 +86,14 @@ impl Counter {
         self.0.load(Relaxed)
     }
 
-    /// Counts one more, if there are fewer than `most`.
+    /// Increments the count if it is below `most`.
     pub(crate) fn count_below(&self, most: u32) -> Option<Counted> {
         let more = |count: u32| (count < most).then(|| count + 1);
         let counted = self.0.fetch_update(Relaxed, Relaxed, more);
         counted.is_ok().then(|| Counted(self.clone()))
     }
 
-    /// Counts one more.
+    /// Increments the count unconditionally.
     pub(crate) fn count(&self) -> Counted {
         self.0.fetch_add(1, Relaxed);
         Counted(self.clone())

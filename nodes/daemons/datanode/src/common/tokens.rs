@@ -1,7 +1,9 @@
-//! Checks the block tokens of clients. The first shard gets the keys from the NameNodes, and all shards use them.
+//! Checks client block tokens. The first shard receives the keys from the NameNodes, and all shards
+//! use them.
 //!
-//! Everything that a client can ask for needs a token, also if a node asks on behalf of a user. What only DataNodes may do, such
-//! as copies and block recovery, is checked by the role in the certificate: DataNodes have the keys, and could sign any token.
+//! Every client request needs a token, even when a node makes it on a user's behalf. Operations
+//! reserved for DataNodes, such as transfers and block recovery, are authorized by the role in the
+//! certificate instead, because DataNodes hold the keys and could sign any token.
 
 use hadal_env::Clock;
 use hadal_proto::client::BlockToken;
@@ -11,13 +13,13 @@ use hadal_token::{Access, Refusal, Verifier};
 use hadal_types::{BlockId, Principal, Role, Tick};
 use std::sync::{PoisonError, RwLock};
 
-/// How long a request waits for the key of its token. A NameNode tells clients of a DataNode as soon as it has registered it, and
-/// they can be here before the answer to the registration, which has the keys.
+/// How long a request waits for its token's key. A NameNode sends clients to a DataNode as soon as
+/// it has registered it, so they can arrive before the registration response that carries the keys.
 const KEY_WAIT_MS: u64 = 1_000;
-/// How often it looks.
+/// How often a waiting request checks for the key.
 const KEY_PAUSE_MS: u64 = 20;
 
-/// The keys of all NameNodes. `None` if clients need no tokens.
+/// The keys from all NameNodes, or `None` if block tokens are disabled.
 pub(crate) struct Keys(Option<RwLock<Verifier>>);
 
 impl Keys {
@@ -25,7 +27,7 @@ impl Keys {
         Self(tokens_needed.then(RwLock::default))
     }
 
-    /// A NameNode sent its keys.
+    /// Adds the keys received from a NameNode.
     pub(crate) fn learn(&self, now: Tick, keys: &[BlockKey]) {
         if let Some(known) = &self.0 {
             let mut known = known.write().unwrap_or_else(PoisonError::into_inner);
@@ -46,7 +48,8 @@ impl Keys {
         known.verify(now, token, block, access, user)
     }
 
-    /// Refuses to create a replica if the token, which passed [`Self::check`], is not fresh or not for the DataNode `name`.
+    /// Rejects the creation of a replica if the token is not fresh or was not issued for the
+    /// DataNode `name`. The token must already have passed [`Self::check`].
     pub(crate) fn admit_new(
         &self,
         now: Tick,
@@ -60,8 +63,8 @@ impl Keys {
         verdict.map_err(|refusal| fault(name, block, &refusal))
     }
 
-    /// Refuses a caller whose token does not allow this access to this block. Nodes vouch for the users on whose behalf they ask. `name` is
-    /// that of this DataNode.
+    /// Rejects a caller whose token does not grant this access to the block. Nodes are trusted to
+    /// act on behalf of any user. `name` is this DataNode's name.
     pub(crate) async fn check<C: Clock>(
         &self,
         clock: &C,
@@ -95,7 +98,7 @@ fn fault(name: &str, block: BlockId, refusal: &Refusal) -> Fault {
     Fault::new(FaultClass::InvalidToken, message)
 }
 
-/// Refuses a caller that is not an operator.
+/// Rejects a caller that is not an operator.
 pub(crate) fn only_operators(caller: Role, what: &str) -> Result<(), Fault> {
     if caller == Role::Admin {
         return Ok(());
@@ -104,8 +107,8 @@ pub(crate) fn only_operators(caller: Role, what: &str) -> Result<(), Fault> {
     Err(Fault::new(FaultClass::Forbidden, message))
 }
 
-/// Refuses a caller that is not a DataNode. Block recovery stops writers, and copies can replace replicas, so clients may do
-/// neither.
+/// Rejects a caller that is not a DataNode. Block recovery stops writers and transfers can replace
+/// replicas, so clients must not be allowed to do either.
 pub(crate) fn only_datanodes(caller: Role, what: &str) -> Result<(), Fault> {
     if caller == Role::Datanode {
         return Ok(());

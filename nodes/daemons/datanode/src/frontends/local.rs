@@ -1,4 +1,4 @@
-//! A shard as the front ends on its own thread see it.
+//! The interface that a shard offers to front ends running on its thread.
 
 use crate::shard::notice::Notice;
 use crate::shard::pools::Pools;
@@ -21,10 +21,10 @@ use store_replica::{Borrower, CachePolicy, Loan};
 const START_TIMEOUT_MS: u64 = 20_000;
 const START_POLL_MS: u64 = 20;
 
-/// Serves requests for the blocks of one shard, without a connection in between.
+/// Serves requests for one shard's blocks directly, without a network connection.
 ///
-/// A front end cannot tell who its clients are, so a valid block token is enough. Methods that take
-/// a block fail with `WrongShard` unless [`Self::owner_of`] names this shard.
+/// A front end cannot authenticate its clients, so a valid block token is sufficient. Methods that
+/// take a block fail with `WrongShard` unless this shard owns it (see [`Self::owner_of`]).
 pub struct LocalShard<E: Env> {
     pools: Pools<E>,
     /// The DataNode itself, which may present any user's token.
@@ -47,15 +47,15 @@ impl<E: Env> LocalShard<E> {
         &self.pools.first().env
     }
 
-    /// The number of the shard that has this block; `None` if it is this one.
+    /// Returns the index of the shard that owns the block, or `None` if this shard owns it.
     #[must_use]
     pub fn owner_of(&self, block: BlockId) -> Option<u16> {
         let shard = self.pools.first();
         Some(shard_of(block, shard.config.shards)).filter(|owner| *owner != shard.index)
     }
 
-    /// Waits while the DataNode is still starting and may yet serve this pool. HDFS does the same, and
-    /// its clients would otherwise give up on a node that has just restarted.
+    /// Waits while the DataNode is still starting up and might end up serving this pool. HDFS does
+    /// the same, and its clients would otherwise give up on a node that has just restarted.
     pub async fn await_pool(&self, pool: &BlockPoolId) {
         for _ in 0..START_TIMEOUT_MS / START_POLL_MS {
             if self.pools.of(pool).is_open() {
@@ -67,17 +67,18 @@ impl<E: Env> LocalShard<E> {
         }
     }
 
-    /// Opens a range of a replica.
+    /// Opens a range of a replica for reading.
     ///
     /// # Errors
-    /// The token is invalid, the replica is missing or outdated, or there are too many streams.
+    /// Fails if the token is invalid, the replica is missing or outdated, or there are too many
+    /// streams.
     pub async fn read(&self, request: &ReadBlock) -> Result<BlockRead<E>, Fault> {
         let shard = self.pools.of(&request.pool);
         read::open(shard, &self.caller, request, CachePolicy::HotData).await
     }
 
-    /// Receives a block as the first node of its pipeline. `acks` learns the outcome. This must not be
-    /// cancelled: after a failure it keeps the replica for recovery.
+    /// Receives a block as the first node in its pipeline and reports the outcome to `acks`. This
+    /// future must not be canceled, because it preserves the replica for recovery after a failure.
     pub async fn write(
         &self,
         header: &WriteBlock,
@@ -94,11 +95,11 @@ impl<E: Env> LocalShard<E> {
         .await;
     }
 
-    /// Makes a call of the transfer protocol. The front end must not pass on requests that only
+    /// Executes a transfer protocol call. The front end must not forward requests that only
     /// DataNodes may make.
     ///
     /// # Errors
-    /// Those of the request.
+    /// Returns the fault if the request fails.
     pub async fn call(&self, request: Request) -> Result<Response, Fault> {
         let shard = request
             .pool()
@@ -106,10 +107,10 @@ impl<E: Env> LocalShard<E> {
         calls::transfer(shard, &self.caller, request).await
     }
 
-    /// Checks that `token` allows reading the block, whether or not there is a replica here.
+    /// Checks that `token` allows reading the block, whether or not this DataNode has a replica.
     ///
     /// # Errors
-    /// It does not.
+    /// Fails if the token does not grant read access.
     pub async fn check_token(
         &self,
         pool: &BlockPoolId,
@@ -127,10 +128,10 @@ impl<E: Env> LocalShard<E> {
         .await
     }
 
-    /// The readable length of a replica, for a client that has no way to present its token.
+    /// Returns the readable length of a replica, for clients that have no way to present a token.
     ///
     /// # Errors
-    /// The replica is missing, outdated, or waiting for recovery.
+    /// Fails if the replica is missing, outdated, or waiting for recovery.
     pub fn visible_length(&self, pool: &BlockPoolId, block: Block) -> Result<u64, Fault> {
         let shard = self.pools.of(pool);
         shard.check_block(pool, block.id)?;
@@ -140,7 +141,7 @@ impl<E: Env> LocalShard<E> {
     /// Lends a FINALIZED replica to a short-circuit reader.
     ///
     /// # Errors
-    /// As [`Self::read`], or the replica is being written.
+    /// Fails for the same reasons as [`Self::read`], or if the replica is being written.
     pub async fn lend(
         &self,
         pool: &BlockPoolId,
@@ -159,10 +160,10 @@ impl<E: Env> LocalShard<E> {
         .await
     }
 
-    /// Carries out an operator's request. The front end has checked the caller's privileges.
+    /// Executes an admin request. The front end must already have checked the caller's privileges.
     ///
     /// # Errors
-    /// Those of the request.
+    /// Returns the fault if the request fails.
     pub async fn operate(&self, request: admin::Request) -> Result<admin::Response, Fault> {
         let request = Box::new(request);
         calls::ask_service(self.pools.first(), |answer| Notice::Operate {
@@ -172,11 +173,12 @@ impl<E: Env> LocalShard<E> {
         .await
     }
 
-    /// The name in the certificate of the DataNode at `address`. Pipelines of this pool use the same
-    /// connection. The caller limits the time, because a paused node is dialed until it answers.
+    /// Returns the name in the certificate of the DataNode at `address`. This pool's pipelines use
+    /// the same connection. The caller must apply a timeout, because a paused node is redialed
+    /// until it responds.
     ///
     /// # Errors
-    /// Whatever answers there is not a DataNode of this cluster.
+    /// Fails if the peer at that address is not a DataNode in this cluster.
     pub async fn peer_name(
         &self,
         pool: &BlockPoolId,
@@ -191,7 +193,8 @@ impl<E: Env> LocalShard<E> {
         Ok(conn.peer().name.clone())
     }
 
-    /// Makes the next [`Self::peer_name`] dial again, because another DataNode may have this address now.
+    /// Forces the next [`Self::peer_name`] call to redial, because the address may now belong to
+    /// another DataNode.
     pub fn forget_peer(&self, pool: &BlockPoolId, address: SocketAddr) {
         self.pools.of(pool).pausing_peers.forget(address);
     }

@@ -1,4 +1,4 @@
-//! Accepts connections, and starts a task for each stream that a peer opens.
+//! Accepts connections and spawns a task for each stream that a peer opens.
 
 use crate::service::{BlockPoolService, admin};
 use crate::shard::NetConn;
@@ -10,7 +10,8 @@ use hadal_quic::{Incoming, admit};
 use hadal_types::Principal;
 use std::rc::Rc;
 
-/// Serves the peers that connect to this thread. Only the first one has a `service`, and answers operators.
+/// Serves the peers that connect to this thread. Only the first thread has a `service` and handles
+/// admin requests.
 pub(crate) async fn accept_connections<E: Env>(
     pools: Pools<E>,
     service: Option<Rc<BlockPoolService<E>>>,

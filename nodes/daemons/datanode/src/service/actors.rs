@@ -1,5 +1,5 @@
-//! The connections to the NameNodes. Each has a task of its own, which sends what its [`hadal_blockpool::Actor`] decides.
-//! [`crate::answers`] handles what comes back.
+//! Connections to the NameNodes. Each connection has its own task, which sends the requests that
+//! its [`hadal_blockpool::Actor`] produces. [`crate::service::responses`] handles the responses.
 
 use super::heartbeat::{heartbeat, registration};
 use super::reports::{self, Round};
@@ -17,18 +17,18 @@ use hadal_quic::{CallClient, CallError};
 use hadal_types::{Role, Tick};
 use std::rc::Rc;
 
-/// Time between two attempts to connect to a NameNode; half of it to one and a half times as long.
+/// The average delay between attempts to connect to a NameNode. Jitter scales it by 0.5 to 1.5.
 const REDIAL_MS: u64 = 500;
 
-/// Begins to serve a NameNode.
+/// Starts serving a NameNode.
 pub(crate) fn start<E: Env>(service: &Rc<BlockPoolService<E>>, peer: NamenodePeer) {
     let slot = service.add_namenode(peer);
     let actor = run(Rc::clone(service), slot);
     service.env.spawn("datanode actor", actor);
 }
 
-/// Reads the configured NameNodes again (`dfsadmin -refreshNamenodes`): begins to serve new ones, and stops to serve those that were
-/// removed. The others notice nothing.
+/// Reloads the list of NameNodes (`dfsadmin -refreshNamenodes`). Starts serving new NameNodes and
+/// stops serving removed ones. The rest are unaffected.
 pub(crate) fn refresh<E: Env>(service: &Rc<BlockPoolService<E>>) -> Result<(), Fault> {
     for peer in service.reread_namenodes()? {
         tracing::info!("NameNode {} was added to the configuration", peer.name);
@@ -37,11 +37,12 @@ pub(crate) fn refresh<E: Env>(service: &Rc<BlockPoolService<E>>) -> Result<(), F
     Ok(())
 }
 
-/// Serves a NameNode until it is removed from the configuration, and connects again whenever the connection is lost.
+/// Serves a NameNode until it is removed from the configuration, reconnecting whenever the
+/// connection is lost.
 async fn run<E: Env>(service: Rc<BlockPoolService<E>>, slot: Rc<ActorSlot>) {
     let peer = slot.peer.clone();
     let expect = Expect::node(Role::Namenode, peer.name.clone());
-    // Only the first of several failures in a row is logged, and the first that is because of a certificate.
+    // In a run of consecutive failures, log only the first failure and the first certificate error.
     let mut logged = None;
     while !slot.removed.get() {
         match CallClient::dial(service.env.net(), peer.address, &expect).await {
@@ -72,7 +73,8 @@ async fn run<E: Env>(service: Rc<BlockPoolService<E>>, slot: Rc<ActorSlot>) {
     }
 }
 
-/// Waits for a moment, or until the actor asks a NameNode again that refused this DataNode.
+/// Waits briefly before reconnecting. If the NameNode rejected this DataNode, waits until the actor
+/// is ready to retry.
 async fn wait_to_redial<E: Env>(service: &BlockPoolService<E>, slot: &ActorSlot) {
     pause(&service.env, REDIAL_MS).await;
     loop {
@@ -89,7 +91,7 @@ async fn wait_to_redial<E: Env>(service: &BlockPoolService<E>, slot: &ActorSlot)
     }
 }
 
-/// Sends what the actor decides until the connection is lost.
+/// Sends the actor's requests until the connection is lost.
 async fn serve<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     slot: &Rc<ActorSlot>,
@@ -105,13 +107,13 @@ async fn serve<E: Env>(
         }
         let now = service.env.now();
         let mark = slot.wake.mark();
-        // Changes that the shards reported until now must reach the actor before it decides: a digest report must not be newer than
-        // the changes sent before it.
+        // Pass all changes reported by the shards to the actor before polling it. A digest report
+        // must not be newer than the changes sent ahead of it.
         notices::handle_pending(service);
         loop {
             let output = slot.actor.borrow_mut().poll_output(now);
             let Some(output) = output else { break };
-            // For the same reason the digests are read here, and not in the task that sends them.
+            // For the same reason, read the digests here rather than in the task that sends them.
             let digest = match &output {
                 ActorOutput::SendDigest {
                     storage,
@@ -147,8 +149,8 @@ async fn serve<E: Env>(
             () = sleep => {}
         }
     }
-    // Answers that arrived before the connection was lost may have the reason: a refusal must not be taken for a lost
-    // connection.
+    // Drain the responses that arrived before the connection closed, since they may explain why it
+    // did. A rejection must not be mistaken for a lost connection.
     while let Some(outcome) = calls.next().await {
         handle_outcome(service, slot, outcome).await;
     }

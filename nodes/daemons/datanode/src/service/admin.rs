@@ -1,4 +1,4 @@
-//! The calls of operators. The first shard answers them.
+//! Admin requests from operators, which are handled on the first shard.
 
 use super::{ActorSlot, BlockPoolService, actors};
 use crate::shard::Shard;
@@ -9,7 +9,7 @@ use hadal_quic::CallRequests;
 use hadal_types::{Block, BlockPoolId, HaState, mix};
 use std::rc::Rc;
 
-/// Most replicas in one page of `debug dn-replicas`.
+/// The maximum number of replicas in one page of `debug dn-replicas`.
 const REPLICAS_PAGE: usize = 10_000;
 
 pub(crate) async fn serve<E: Env, C: Conn>(
@@ -31,8 +31,8 @@ pub(crate) async fn serve_forwarded<E: Env>(service: Rc<BlockPoolService<E>>) {
     }
 }
 
-/// The first replicas of a shard with a key above `after`, sorted by key. Returns up to one more than `limit`, which tells the
-/// caller that there are more.
+/// Returns a shard's first replicas whose keys are greater than `after`, sorted by key. Returns up
+/// to `limit + 1` of them, so that the caller can tell whether there are more.
 fn replicas<E: Env>(
     shard: &Rc<Shard<E>>,
     after: u64,
@@ -66,7 +66,7 @@ fn replicas<E: Env>(
     Ok(all)
 }
 
-/// The service that has this block pool.
+/// Returns the service for the given block pool.
 fn service_of<E: Env>(
     service: &BlockPoolService<E>,
     pool: &BlockPoolId,
@@ -82,7 +82,7 @@ fn service_of<E: Env>(
         })
 }
 
-/// The NameNodes of all nameservices.
+/// Returns the NameNodes of all nameservices.
 fn all_slots<E: Env>(service: &BlockPoolService<E>) -> Vec<Rc<ActorSlot>> {
     service
         .all()
@@ -119,7 +119,7 @@ async fn answer<E: Env>(
                 Some(pool) => service_of(service, &pool)?,
             };
             let parts = of.ask_each(move |shard| replicas(shard, after, limit));
-            // All keys of a shard are above those of the shard before it, so the parts are sorted.
+            // Shards own ascending key ranges, so concatenating the parts keeps them sorted.
             let mut all = Vec::new();
             for part in parts.await {
                 all.extend(part?);

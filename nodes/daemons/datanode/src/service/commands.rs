@@ -1,4 +1,4 @@
-//! Carries out the commands of NameNodes.
+//! Executes NameNode commands.
 
 use super::{ActorSlot, BlockPoolService, trash};
 use crate::shard::{Shard, scanner};
@@ -13,13 +13,13 @@ use std::future::ready;
 use std::rc::Rc;
 use store_replica::{ReplicaStore, StoreError};
 
-/// Deletions of one command that run at once.
+/// The maximum number of concurrent deletions per command.
 const DELETIONS_AT_ONCE: usize = 32;
-/// Commands that take longer are logged (HDFS: `dfs.datanode.processcommands.threshold`).
+/// Commands that take longer than this are logged (HDFS: `dfs.datanode.processcommands.threshold`).
 const SLOW_MS: u64 = 2_000;
 
-/// Starts the commands that this NameNode may give, in their order. They run on their own: none waits for another, and the
-/// failure of one does not stop the rest.
+/// Starts, in order, the commands that this NameNode is allowed to issue. They run independently:
+/// no command waits for another, and one failure does not stop the rest.
 pub(crate) fn run_all<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     slot: &ActorSlot,
@@ -92,7 +92,7 @@ fn run<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot, action: Acti
     }
 }
 
-/// Has the shards delete their replicas, or set them aside for an upgrade.
+/// Has each shard delete its replicas, or move them to the trash during an upgrade.
 fn delete<E: Env>(service: &Rc<BlockPoolService<E>>, blocks: Vec<Block>, upgrade: Option<TxId>) {
     let mut parts = vec![Vec::new(); service.config.shards.into()];
     for block in blocks {
@@ -100,7 +100,8 @@ fn delete<E: Env>(service: &Rc<BlockPoolService<E>>, blocks: Vec<Block>, upgrade
     }
     for (shard, blocks) in (0..).zip(parts).filter(|(_, blocks)| !blocks.is_empty()) {
         service.on(shard, move |shard| {
-            // Before anything else runs: a block report must not list what is about to be deleted.
+            // Mark the replicas before anything else runs, so that a block report does not list
+            // replicas that are about to be deleted.
             shard.begin_deletion(&blocks);
             let deletion = invalidate(Rc::clone(shard), blocks, upgrade);
             shard.env.spawn("datanode invalidate", deletion);
@@ -108,8 +109,8 @@ fn delete<E: Env>(service: &Rc<BlockPoolService<E>>, blocks: Vec<Block>, upgrade
     }
 }
 
-/// Deletes replicas. Several are deleted at once, so that they share the flushes of the device. Their files are removed one by
-/// one, because that can keep the device busy for long.
+/// Deletes replicas concurrently, so that the deletions share device flushes. The files are removed
+/// one at a time, because removal can keep the device busy for a long time.
 async fn invalidate<E: Env>(shard: Rc<Shard<E>>, blocks: Vec<Block>, upgrade: Option<TxId>) {
     let Ok(store) = shard.store() else { return };
     let (began, count) = (shard.env.now(), blocks.len());
@@ -145,7 +146,8 @@ async fn invalidate_one<E: Env>(
     };
     match deleted {
         Ok(deleted) => {
-            // The deletion is durable now. Only then may a NameNode hear of it: after a crash the replica must not come back.
+            // Report the deletion only now that it is durable. A replica reported as deleted must
+            // not reappear after a crash.
             shard
                 .report_change(deleted.storage, deleted.block, ChangeKind::Deleted)
                 .await;
@@ -154,7 +156,8 @@ async fn invalidate_one<E: Env>(
                 tracing::warn!("freeing the bytes of {block}: {error}");
             }
         }
-        // With a newer stamp it is another version, which was reported.
+        // A replica with a newer generation stamp is a different version, which has already been
+        // reported.
         Err(StoreError::NotFound { .. } | StoreError::StaleStamp { .. }) => {}
         Err(error) => {
             tracing::warn!("deleting {block}: {error}");

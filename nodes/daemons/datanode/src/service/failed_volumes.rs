@@ -1,4 +1,4 @@
-//! Notices volumes that failed, and takes them out of use.
+//! Detects failed volumes and takes them out of service.
 
 use super::{BlockPoolService, alive_storages};
 use crate::config::volume_dir;
@@ -11,11 +11,12 @@ use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::rc::Rc;
 
-/// How long a DataNode that stops waits for the NameNodes to answer its last reports.
+/// How long a stopping DataNode waits for the NameNodes to acknowledge its final reports.
 const LAST_REPORT_MS: u64 = 1_000;
 
-/// Watches the volumes for ever. The next heartbeat reports a failed one, and the NameNodes then count its replicas as lost. The
-/// other volumes continue to serve. If too many fail, the process ends.
+/// Monitors the volumes forever. A failed volume is reported in the next heartbeat, after which the
+/// NameNodes consider its replicas lost. The other volumes keep serving. If too many volumes fail,
+/// the process exits.
 pub(crate) async fn watch<E: Env>(service: Rc<BlockPoolService<E>>) {
     let mut known = BTreeSet::new();
     loop {
@@ -44,8 +45,8 @@ pub(crate) async fn watch<E: Env>(service: Rc<BlockPoolService<E>>) {
     }
 }
 
-/// The failures that are not in `known`, and adds them there. A new one can be anywhere in the list, which is in the order of the
-/// configuration.
+/// Returns the failures that are not yet in `known`, and adds them to it. The list is in
+/// configuration order, so a new failure can appear anywhere in it.
 fn take_new(known: &mut BTreeSet<PathBuf>, failed: &[(PathBuf, String)]) -> Vec<(PathBuf, String)> {
     let failed = failed.iter();
     let new = failed.filter(|(dir, _)| known.insert(dir.clone()));
@@ -71,8 +72,8 @@ fn drop_failed<E: Env>(service: &Rc<BlockPoolService<E>>, new: &[(PathBuf, Strin
     }
 }
 
-/// All nameservices use the same disks: takes the failed ones out of use for the others, too. A directory that was lost before the start
-/// says nothing about its disk.
+/// Takes failed disks out of service for the other nameservices too, since they all share the same
+/// disks. A directory that was lost before startup does not imply that its disk has failed.
 fn fail_for_others<E: Env>(service: &Rc<BlockPoolService<E>>, new: &[(PathBuf, String)]) {
     let is_volume = |dir: &Path| service.dirs().iter().any(|known| volume_dir(known) == dir);
     for other in service
@@ -95,7 +96,8 @@ async fn stop_process<E: Env>(service: &Rc<BlockPoolService<E>>, reason: &str) {
     service.env.stop(EXIT_VOLUMES_FAILED, reason);
 }
 
-/// Tells the NameNodes of a nameservice why the process ends, and waits for their answers for a while.
+/// Tells a nameservice's NameNodes why the process is exiting, and waits briefly for their
+/// responses.
 async fn report_end<E: Env>(service: &Rc<BlockPoolService<E>>, reason: &str) {
     let now = service.env.now();
     for slot in service.slots() {
@@ -129,7 +131,7 @@ async fn report_end<E: Env>(service: &Rc<BlockPoolService<E>>, reason: &str) {
 mod tests {
     use super::*;
 
-    /// Volumes fail in any order, and are listed in that of the configuration.
+    /// Volumes can fail in any order, but are listed in configuration order.
     #[test]
     fn each_failed_volume_is_reported_once() {
         let failure = |dir: &str| (PathBuf::from(dir), format!("{dir} is broken"));

@@ -1,4 +1,4 @@
-//! What NameNodes hear regularly: registrations and heartbeats, with the state of the volumes.
+//! Builds the registrations and heartbeats sent to NameNodes, including the state of the volumes.
 
 use super::BlockPoolService;
 use hadal_env::{Conn, Env, Net};
@@ -8,7 +8,7 @@ use hadal_proto::datanode::{
 use hadal_types::StorageUuid;
 use store_replica::VolumeStatus;
 
-/// What this DataNode tells a NameNode when it registers.
+/// Builds the registration that this DataNode sends to a NameNode.
 pub(crate) fn registration<E: Env>(service: &BlockPoolService<E>) -> Registration {
     let config = &service.config;
     Registration {
@@ -36,7 +36,7 @@ fn storages<E: Env>(service: &BlockPoolService<E>) -> Vec<StorageReport> {
     let Ok(store) = service.store() else {
         return Vec::new();
     };
-    // All shards use the same disks and the same network. What the first one measures is enough.
+    // All shards use the same disks and network, so the first shard's measurements are sufficient.
     let volumes = store.volumes().into_iter();
     volumes
         .map(|volume| StorageReport {
@@ -46,7 +46,7 @@ fn storages<E: Env>(service: &BlockPoolService<E>) -> Vec<StorageReport> {
         .collect()
 }
 
-/// The next heartbeat. It asks for a slot for the reports of these storages.
+/// Builds the next heartbeat, which requests a report slot for the given storages.
 pub(crate) async fn heartbeat<E: Env>(
     service: &BlockPoolService<E>,
     wants_report: Vec<StorageUuid>,
@@ -78,7 +78,7 @@ pub(crate) async fn heartbeat<E: Env>(
     }
 }
 
-/// What the NameNodes hear of a volume.
+/// Builds the storage report for a volume.
 pub(crate) fn report(volume: VolumeStatus) -> StorageReport {
     StorageReport {
         storage: volume.storage,
@@ -92,7 +92,8 @@ pub(crate) fn report(volume: VolumeStatus) -> StorageReport {
     }
 }
 
-/// How far away some of the connected DataNodes are. Each DataNode begins after its own address, so together they measure all.
+/// Returns round-trip times to a sample of the connected DataNodes. Each DataNode's sample starts
+/// after its own address, so together they cover all nodes.
 fn round_trips<E: Env>(service: &BlockPoolService<E>) -> Vec<RoundTrip> {
     let open = service
         .first

@@ -1,4 +1,5 @@
-//! The answer to GetDatanodeInfo: volumes, block pools, NameNodes and load of this DataNode.
+//! Builds the GetDatanodeInfo response, which describes this DataNode's volumes, block pools,
+//! NameNodes, and load.
 
 use super::BlockPoolService;
 use super::heartbeat::report;
@@ -8,14 +9,15 @@ use hadal_proto::transfer::{DatanodeInfo, FailedVolume, PoolInfo, ServedNamenode
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Covers all nameservices that have met this DataNode, whichever of their services is asked.
+/// Describes all nameservices that have been in contact with this DataNode, regardless of which
+/// service is passed in.
 pub(crate) fn datanode_info<E: Env>(
     service: &Rc<BlockPoolService<E>>,
 ) -> Result<DatanodeInfo, Fault> {
     let all = service.all();
     let first = all.iter().find(|service| service.first.is_open());
     let first = first.unwrap_or(service);
-    // Before the first NameNode has answered there is nothing to tell.
+    // There is nothing to report until the first NameNode has responded.
     first.store()?;
     let mut volumes: BTreeMap<Option<usize>, VolumeInfo> = BTreeMap::new();
     let mut failed: BTreeMap<Option<usize>, FailedVolume> = BTreeMap::new();
@@ -52,8 +54,9 @@ pub(crate) fn datanode_info<E: Env>(
     })
 }
 
-/// What this DataNode holds of a nameservice. Its replicas are counted in `volumes`, which are in the order of the configuration. `None`
-/// if the nameservice has not met this DataNode yet.
+/// Describes what this DataNode stores for a nameservice and adds its replicas to the totals in
+/// `volumes`, which is in configuration order. Returns `None` if the nameservice has not been in
+/// contact with this DataNode yet.
 fn pool<E: Env>(
     service: &BlockPoolService<E>,
     volumes: &mut BTreeMap<Option<usize>, VolumeInfo>,
@@ -95,7 +98,7 @@ fn pool<E: Env>(
     })
 }
 
-/// The NameNodes of a nameservice.
+/// Returns the NameNodes of a nameservice.
 fn served<E: Env>(service: &BlockPoolService<E>) -> Vec<ServedNamenode> {
     let offer_service = service.offer_service.borrow();
     let (active, info) = (offer_service.active(), offer_service.info());

@@ -1,5 +1,5 @@
-//! What a DataNode does for one nameservice as a whole: the connections to its NameNodes, the volumes, and what is reported of them.
-//! HDFS calls this `BPOfferService`. It lives on the thread of the first shard.
+//! Manages a DataNode's NameNode connections, volumes, and reports for one nameservice. Corresponds
+//! to HDFS's `BPOfferService`. Runs on the first shard's thread.
 
 pub(crate) mod actors;
 pub(crate) mod admin;
@@ -42,22 +42,22 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use store_replica::{DiskSpace, ReplicaStore};
 
-/// A NameNode, and the state of this DataNode towards it.
+/// A NameNode and the state that this DataNode keeps for it.
 pub(crate) struct ActorSlot {
-    /// Its number in the offer service. Numbers are not reused.
+    /// The NameNode's index in the offer service. Indexes are never reused.
     pub(crate) index: usize,
     pub(crate) peer: NamenodePeer,
     pub(crate) actor: RefCell<Actor>,
     pub(crate) wake: Notify,
-    /// The call stream, while there is a connection.
+    /// The call stream, or `None` while disconnected.
     pub(crate) client: RefCell<Option<CallClient<DatanodeProtocol>>>,
-    /// It was removed from the configuration.
+    /// Whether the NameNode has been removed from the configuration.
     pub(crate) removed: Cell<bool>,
-    /// Set when it belongs to another cluster than the data of this DataNode: a sentence that says so.
+    /// An error message, set if the NameNode and this DataNode's data belong to different clusters.
     pub(crate) foreign: RefCell<Option<String>>,
 }
 
-/// The state of a DataNode for one nameservice, as far as it does not belong to a single block.
+/// A DataNode's state for one nameservice, excluding per-block state.
 pub(crate) struct BlockPoolService<E: Env> {
     pub(crate) env: E,
     pub(crate) config: DatanodeConfig,
@@ -66,46 +66,47 @@ pub(crate) struct BlockPoolService<E: Env> {
     pub(crate) common: Arc<Common>,
     /// The shard on this thread.
     pub(crate) first: Rc<Shard<E>>,
-    /// The other shards, from number 1 on.
+    /// The remaining shards, starting with shard 1.
     others: Vec<JobSender<Shard<E>>>,
-    /// What the shards tell.
+    /// Notices from the shards.
     pub(crate) notices: NoticeReceiver,
-    /// Admin requests that arrived as notices. The front end waits for each response, so its limit on
-    /// concurrent calls bounds this queue.
+    /// Admin requests that arrived as notices. The front end waits for each response, so its limit
+    /// on concurrent calls bounds this queue.
     pub(crate) forwarded_admin: (Sender<AdminCall>, Receiver<AdminCall>),
-    /// Decides which NameNode is obeyed.
+    /// Decides which NameNode to accept commands from.
     pub(crate) offer_service: RefCell<OfferService>,
     actors: RefCell<BTreeMap<usize, Rc<ActorSlot>>>,
     next_actor: Cell<usize>,
-    /// `None` while a task writes it.
+    /// `None` while a task is writing the record.
     pub(crate) epoch_record: RefCell<Option<EpochRecord<E::Disk>>>,
-    /// The version in which the namespace is stored, as the data directories say.
+    /// The namespace format version recorded in the data directories.
     pub(crate) format: Cell<Option<FormatVersion>>,
     /// The last value of [`Self::served_in`].
     pub(crate) last_served_in: Cell<Epoch>,
-    /// Highest block id and highest generation stamp of all replicas since the process started.
+    /// The highest block ID and generation stamp seen on any replica since startup.
     newest_replica: Cell<(BlockId, GenerationStamp)>,
-    /// An operation failed in a way that may come from a broken volume.
+    /// Notified when an operation fails in a way that suggests a volume failure.
     pub(crate) volumes_suspected: Notify,
-    /// A NameNode answered a call, or its connection was lost.
+    /// Notified when a NameNode responds to a call or its connection is lost.
     pub(crate) answered: Notify,
-    /// The services for all nameservices of this process, this one included.
+    /// The services for all nameservices in this process, including this one.
     all: OnceCell<Vec<Weak<Self>>>,
-    /// The data directories that were usable when the process started.
+    /// The data directories that were usable at startup.
     dirs: Vec<PathBuf>,
-    /// The account of space on the disk of each of them. All nameservices share it.
+    /// Space accounting for each directory's disk, shared by all nameservices.
     spaces: Vec<DiskSpace>,
-    /// Data directories that could not be used when the process started, or that failed before the replica store was open.
+    /// Data directories that were unusable at startup or failed before the replica store was
+    /// opened.
     failed_dirs: RefCell<Vec<(PathBuf, String)>>,
-    /// The volumes that this DataNode had before it started.
+    /// The volumes that this DataNode used in previous runs.
     known_volumes: KnownVolumes,
-    /// An actor is opening the volumes.
+    /// Whether an actor is currently opening the volumes.
     opening: Cell<bool>,
-    /// Held while replicas are brought back that were set aside.
+    /// Held while restoring replicas from the trash.
     pub(crate) bringing_back: Mutex<()>,
-    /// Reads the configured NameNodes again.
+    /// Reloads the list of NameNodes from the configuration.
     namenodes: Option<NamenodeList>,
-    /// Tickets for short-circuit reads, if they are allowed.
+    /// Tickets for short-circuit reads, if enabled.
     local: Option<LocalReads>,
 }
 
@@ -119,7 +120,7 @@ pub(crate) fn alive_storages<D: hadal_env::Disk>(store: &ReplicaStore<D>) -> Vec
 }
 
 impl<E: Env> BlockPoolService<E> {
-    /// Starts without any NameNode; see [`Self::add_namenode`].
+    /// Creates a service with no NameNodes. Add them with [`Self::add_namenode`].
     pub(crate) fn new(
         uuid: DatanodeUuid,
         first: Rc<Shard<E>>,
@@ -161,29 +162,31 @@ impl<E: Env> BlockPoolService<E> {
         })
     }
 
-    // ---- the nameservices
+    // ---- nameservices
 
-    /// Tells this service which others there are in this process. Called once, before anything else.
+    /// Gives this service the list of all services in the process. Must be called once, before any
+    /// other method.
     pub(crate) fn meet(&self, all: &[Rc<Self>]) {
         let all = all.iter().map(Rc::downgrade).collect();
-        // It can fail only if it was set before.
+        // This only fails if the list is already set.
         drop(self.all.set(all));
     }
 
-    /// The services for all nameservices of this process, this one included, in the order of the configuration.
+    /// Returns the services for all nameservices in this process, including this one, in
+    /// configuration order.
     pub(crate) fn all(&self) -> Vec<Rc<Self>> {
         let all = self.all.get().into_iter().flatten();
         all.filter_map(Weak::upgrade).collect()
     }
 
-    /// The number of the disk that has this data directory, or the volume in it: its place in the configuration, which is the same for
-    /// all nameservices.
+    /// Returns the disk number for a data directory or the volume inside it. The number is the
+    /// directory's position in the configuration, so it is the same for all nameservices.
     pub(crate) fn disk_of(&self, dir: &Path) -> Option<usize> {
         let mut known = self.config.dirs.iter();
         known.position(|known| known == dir || volume_dir(known) == dir)
     }
 
-    /// Takes a disk out of use that failed for another nameservice.
+    /// Takes a disk out of service after it failed for another nameservice.
     pub(crate) fn fail_disk(&self, disk: usize, reason: &str) {
         let failed = self.failed_volumes();
         let is_known = failed
@@ -194,14 +197,15 @@ impl<E: Env> BlockPoolService<E> {
         }
     }
 
-    // ---- the shards
+    // ---- shards
 
-    /// The shard that owns a block.
+    /// Returns the shard that owns a block.
     pub(crate) fn owner(&self, id: BlockId) -> u16 {
         shard_of(id, self.config.shards)
     }
 
-    /// Runs a job on a shard: on the first one at once, on another after all jobs that were sent there before.
+    /// Runs a job on a shard. On the first shard, the job runs immediately. On any other shard, it
+    /// runs after the jobs already queued there.
     pub(crate) fn on(&self, shard: u16, job: impl FnOnce(&Rc<Shard<E>>) + Send + 'static) {
         match usize::from(shard).checked_sub(1) {
             None => job(&self.first),
@@ -209,14 +213,14 @@ impl<E: Env> BlockPoolService<E> {
         }
     }
 
-    /// Like [`Self::on`], for every shard.
+    /// Like [`Self::on`], but runs the job on every shard.
     pub(crate) fn on_each(&self, job: impl Fn(&Rc<Shard<E>>) + Clone + Send + 'static) {
         job(&self.first);
         self.others.iter().for_each(|other| other.send(job.clone()));
     }
 
-    /// Like [`Self::on_each`], and resolves to the results in the order of the shards. The jobs are sent before this function
-    /// returns, not when its future is first polled.
+    /// Like [`Self::on_each`], but resolves to the results in shard order. The jobs are sent before
+    /// this function returns, not when its future is first polled.
     pub(crate) fn ask_each<R, J>(&self, job: J) -> impl Future<Output = Vec<R>> + use<E, R, J>
     where
         R: Send + 'static,
@@ -231,19 +235,20 @@ impl<E: Env> BlockPoolService<E> {
         }
     }
 
-    /// The replica store of the first shard, once it is open. What it knows of volumes holds for all shards.
+    /// Returns the first shard's replica store if it is open. Its volume information applies to all
+    /// shards.
     pub(crate) fn store(&self) -> Result<ReplicaStore<E::Disk>, Fault> {
         self.first.store()
     }
 
-    // ---- the NameNodes
+    // ---- NameNodes
 
-    /// The NameNodes, in the order in which they were added.
+    /// Returns the NameNodes in the order they were added.
     pub(crate) fn slots(&self) -> Vec<Rc<ActorSlot>> {
         self.actors.borrow().values().cloned().collect()
     }
 
-    /// Adds a NameNode, for `actors` to serve.
+    /// Adds a NameNode for `actors` to serve.
     pub(crate) fn add_namenode(&self, peer: NamenodePeer) -> Rc<ActorSlot> {
         let index = self.next_actor.get();
         self.next_actor.set(index + 1);
@@ -264,7 +269,8 @@ impl<E: Env> BlockPoolService<E> {
         slot
     }
 
-    /// Reads the configured NameNodes again. Removes those that are gone, and returns those that are new. An empty list is an error.
+    /// Reloads the list of NameNodes, removes those that are no longer listed, and returns the new
+    /// ones. Fails if the list is empty.
     pub(crate) fn reread_namenodes(&self) -> Result<Vec<NamenodePeer>, Fault> {
         let read = self.namenodes.as_ref().ok_or_else(|| {
             Fault::new(
@@ -297,14 +303,15 @@ impl<E: Env> BlockPoolService<E> {
         Ok(wanted.into_iter().filter(is_new).collect())
     }
 
-    /// The call stream to the acknowledged active NameNode, if there is one and it is connected.
+    /// Returns the call stream to the acknowledged active NameNode, if there is one and it is
+    /// connected.
     pub(crate) fn active_client(&self) -> Option<CallClient<DatanodeProtocol>> {
         let active = self.offer_service.borrow().active()?;
         let slot = self.actors.borrow().get(&active).cloned()?;
         slot.client.borrow().clone()
     }
 
-    /// The epoch of the active NameNode, if this DataNode is registered with it; otherwise zero.
+    /// Returns the active NameNode's epoch, or zero if this DataNode is not registered with it.
     pub(crate) fn served_in(&self) -> Epoch {
         let offer_service = self.offer_service.borrow();
         let actors = self.actors.borrow();
@@ -315,8 +322,8 @@ impl<E: Env> BlockPoolService<E> {
         }
     }
 
-    /// The newest epoch, txid, block id and generation stamp this DataNode knows of. By them a NameNode finds out that an operator
-    /// put back old metadata.
+    /// Returns the newest epoch, txid, block ID, and generation stamp that this DataNode has seen.
+    /// A NameNode uses these to detect that its metadata was restored from an old backup.
     pub(crate) fn newest(&self) -> Newest {
         let (block, generation_stamp) = self.newest_replica.get();
         Newest {
@@ -333,7 +340,8 @@ impl<E: Env> BlockPoolService<E> {
         self.newest_replica.set(newest);
     }
 
-    /// What an operator can do about a NameNode of another cluster. Continues an identity error.
+    /// Returns the advice to append to an identity error when a NameNode belongs to another
+    /// cluster.
     pub(crate) fn identity_remedy(&self) -> String {
         let dirs: Vec<String> = self
             .dirs
@@ -347,12 +355,13 @@ impl<E: Env> BlockPoolService<E> {
         )
     }
 
-    /// The data directories that were usable when the process started.
+    /// Returns the data directories that were usable at startup.
     pub(crate) fn dirs(&self) -> &[PathBuf] {
         &self.dirs
     }
 
-    /// The data directories that failed, with the reason. Those that failed at the start come first.
+    /// Returns each failed data directory and the reason it failed. Those that failed at startup
+    /// come first.
     pub(crate) fn failed_volumes(&self) -> Vec<(PathBuf, String)> {
         let mut failed = self.failed_dirs.borrow().clone();
         if let Ok(store) = self.store() {
@@ -365,7 +374,7 @@ impl<E: Env> BlockPoolService<E> {
         failed
     }
 
-    /// Takes a data directory out of use.
+    /// Takes a data directory out of service.
     pub(crate) fn fail_volume(&self, dir: &Path, reason: &str) {
         match self.store() {
             Ok(store) => store.fail_volume(&volume_dir(dir), reason),
@@ -379,8 +388,8 @@ impl<E: Env> BlockPoolService<E> {
 
     // ---- reports to the NameNodes
 
-    /// Reports to every NameNode that a replica changed. `delete_hint` is the DataNode whose replica should be deleted in exchange,
-    /// after a move by the balancer; otherwise zero.
+    /// Reports a replica change to every NameNode. After a balancer move, `delete_hint` is the
+    /// DataNode whose replica should be deleted. Otherwise, it is zero.
     pub(crate) fn report_change(
         &self,
         storage: StorageUuid,
@@ -402,7 +411,7 @@ impl<E: Env> BlockPoolService<E> {
         }
     }
 
-    /// Reports to every NameNode that a replica of this DataNode is corrupt.
+    /// Reports a corrupt local replica to every NameNode.
     pub(crate) fn report_bad(&self, block: Block, storage: StorageUuid) {
         for slot in self.slots() {
             slot.actor.borrow_mut().push_bad(BadReplica {
@@ -414,7 +423,8 @@ impl<E: Env> BlockPoolService<E> {
         }
     }
 
-    /// Reports to the active NameNode that a copy failed, so that it can choose another source or target at once.
+    /// Reports a failed transfer to the active NameNode, so that it can immediately choose another
+    /// source or target.
     pub(crate) fn report_failed_copy(&self, block: Block, target: DatanodeUuid) {
         let active = self.offer_service.borrow().active();
         for slot in self.slots() {

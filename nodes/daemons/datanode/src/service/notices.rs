@@ -1,4 +1,4 @@
-//! Handles what the shards tell the [`BlockPoolService`].
+//! Handles the notices that shards send to the [`BlockPoolService`].
 
 use super::BlockPoolService;
 use super::info::datanode_info;
@@ -7,14 +7,14 @@ use hadal_env::Env;
 use hadal_proto::{Fault, FaultClass};
 use std::rc::Rc;
 
-/// Handles notices as they arrive, for ever.
+/// Handles notices as they arrive, for the life of the process.
 pub(crate) async fn run<E: Env>(service: Rc<BlockPoolService<E>>) {
     while let Some(notice) = service.notices.next().await {
         handle(&service, notice);
     }
 }
 
-/// Handles the notices that were sent until now.
+/// Handles all notices that are already queued.
 pub(crate) fn handle_pending<E: Env>(service: &Rc<BlockPoolService<E>>) {
     while let Some(notice) = service.notices.try_next() {
         handle(service, notice);
@@ -33,7 +33,8 @@ fn handle<E: Env>(service: &Rc<BlockPoolService<E>>, notice: Notice) {
         Notice::CopyFailed { block, target } => service.report_failed_copy(block, target),
         Notice::VolumesSuspected => service.volumes_suspected.notify(),
         Notice::ForActive { request, answer } => {
-            // Whoever asked may have given up waiting for any of these answers.
+            // The requester may have stopped waiting, so errors from sending these replies are
+            // ignored.
             let Some(client) = service.active_client() else {
                 let reason = "no active NameNode is known and connected";
                 return drop(answer.try_send(Err(Fault::new(FaultClass::Retry, reason))));

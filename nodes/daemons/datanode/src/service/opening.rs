@@ -1,4 +1,4 @@
-//! Opens the volumes, once the first NameNode has said whose data they must hold.
+//! Opens the volumes once the first NameNode has identified the namespace they must belong to.
 
 use super::{BlockPoolService, alive_storages};
 use crate::config::volume_dir;
@@ -15,7 +15,7 @@ use store_replica::{
     ReplicaStore, StartupReport, StoreError, StoreIdentity, StoreOptions, StorePart, VolumeSpec,
 };
 
-/// Whether a volume cannot be used because it belongs to another DataNode or cluster.
+/// Returns whether a volume is unusable because it belongs to another DataNode or cluster.
 fn is_foreign(error: &StoreError) -> bool {
     matches!(
         error,
@@ -24,8 +24,8 @@ fn is_foreign(error: &StoreError) -> bool {
 }
 
 impl<E: Env> BlockPoolService<E> {
-    /// Opens the volumes for this namespace. Only the first caller does; for others it returns at once, perhaps before the
-    /// volumes are open.
+    /// Opens the volumes for this namespace. Only the first call does the work. Later calls return
+    /// immediately, possibly before the volumes are open.
     pub(crate) async fn open_store(&self, info: &NamespaceInfo) -> Result<(), RunError> {
         if self.first.is_open() || self.opening.replace(true) {
             return Ok(());
@@ -41,7 +41,7 @@ impl<E: Env> BlockPoolService<E> {
                 (u128::from(self.env.random_u64()) << 64) | u128::from(self.env.random_u64()),
             )
         };
-        // A disk may have failed for another nameservice since the start.
+        // A disk may have failed for another nameservice since startup.
         let failed = self.failed_dirs.borrow().clone();
         let specs: Vec<VolumeSpec> = self
             .dirs
@@ -85,13 +85,14 @@ impl<E: Env> BlockPoolService<E> {
         volumes::check_tolerated(&self.config, &self.failed_volumes())
     }
 
-    /// Logs what was found when the volumes were opened, and takes the failed ones out of use.
+    /// Logs the results of opening the volumes and takes failed volumes out of service.
     fn handle_startup(
         &self,
         store: &ReplicaStore<E::Disk>,
         report: StartupReport,
     ) -> Result<(), RunError> {
-        // A directory of another DataNode or cluster is a mistake in the configuration, not a failed disk.
+        // A directory that belongs to another DataNode or cluster is a configuration error, not a
+        // disk failure.
         let failed = report.failed.into_iter();
         let (broken, foreign): (Vec<_>, Vec<_>) = failed.partition(|(_, error)| !is_foreign(error));
         if let Some((_, error)) = foreign.into_iter().next() {
@@ -99,7 +100,7 @@ impl<E: Env> BlockPoolService<E> {
         }
         let known = store.volumes();
         for (dir, error) in broken {
-            // `failed_volumes` adds those that the store lists.
+            // Skip volumes that the store lists, because `failed_volumes` already includes them.
             if !known.iter().any(|volume| volume.dir == dir) {
                 self.failed_dirs.borrow_mut().push((dir, error.to_string()));
             }
@@ -129,7 +130,8 @@ impl<E: Env> BlockPoolService<E> {
     }
 }
 
-/// Lets another shard open its part of the replica store. Resolves once it serves that part.
+/// Has another shard open its part of the replica store. Resolves once the shard is serving that
+/// part.
 fn open_part<E: Env>(
     other: &JobSender<Shard<E>>,
     part: StorePart,
@@ -145,7 +147,7 @@ fn open_part<E: Env>(
         });
     });
     async move {
-        // Nothing is ever sent: `recv` ends when `done` is dropped.
+        // Nothing is ever sent. `recv` returns when `done` is dropped.
         let _ = opened.recv().await;
     }
 }

@@ -1,9 +1,11 @@
-//! Block reports: full reports, and the rounds of digest reports. Each shard contributes its part of a storage. Blocks are
-//! sorted by the same key that divides them among shards, so the parts follow each other.
+//! Builds full block reports and the rounds of digest reports. Each shard contributes its part of a
+//! storage. Blocks are sorted by the same key that assigns them to shards, so the parts can simply
+//! be concatenated.
 //!
-//! A replica whose deletion was accepted is left out, although it still exists. A new active NameNode deletes surplus replicas
-//! only after each DataNode has reported to it. If a report listed a replica that the old active had ordered to delete, the new
-//! one could count on it and delete the others.
+//! A replica is omitted as soon as its deletion is accepted, even though it still exists. A newly
+//! active NameNode deletes excess replicas only after every DataNode has reported to it. If a
+//! report listed a replica that the old active had already scheduled for deletion, the new active
+//! could rely on that replica and delete the others.
 
 use super::BlockPoolService;
 use crate::shard::Shard;
@@ -22,16 +24,17 @@ use hadal_types::{
 use std::rc::Rc;
 use store_replica::ReplicaStore;
 
-/// What a round of a digest report came to.
+/// The result of building one round of a digest report.
 pub(crate) enum Round {
-    /// Send this.
+    /// The digest report to send.
     Send(DigestReport),
-    /// Send a full report instead: the NameNode asked for one, or a single leaf is too large for a call.
+    /// A full report must be sent instead, because the NameNode requested one or a single leaf is
+    /// too large for one call.
     Full,
 }
 
-/// RBW, RWR and RUR replicas of a storage. One that is under recovery and was RWR before is reported as RWR, because it may
-/// lack bytes that another replica has.
+/// Returns the RBW, RWR, and RUR replicas of a storage. A replica under recovery that used to be
+/// RWR is reported as RWR, because it may be missing bytes that another replica has.
 fn open_replicas<E: Env>(store: &ReplicaStore<E::Disk>, storage: StorageUuid) -> Vec<OpenReplica> {
     store
         .open_replicas(storage)
@@ -47,8 +50,9 @@ fn open_replicas<E: Env>(store: &ReplicaStore<E::Disk>, storage: StorageUuid) ->
         .collect()
 }
 
-/// Makes the next round of a digest report. All shards are asked before this function returns, not when its future is first
-/// polled: changes that happen later must not be in it, as they are not in the incremental report that it `includes`.
+/// Builds the next round of a digest report. All shards are queried before this function returns,
+/// not when its future is first polled. The round must not reflect later changes, because they are
+/// not in the incremental report that it `includes`.
 pub(crate) fn round<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     storage: StorageUuid,
@@ -116,7 +120,7 @@ fn hashes(tree: &DigestTree, ask: Option<DigestAsk>) -> DigestRound {
     }
 }
 
-/// A shard's part of a storage's digest tree, and its open replicas if they are asked for.
+/// Returns a shard's part of a storage's digest tree, plus its open replicas if requested.
 fn digest<E: Env>(
     shard: &Rc<Shard<E>>,
     storage: StorageUuid,
@@ -136,10 +140,11 @@ fn digest<E: Env>(
     Ok((tree, open))
 }
 
-/// Leaves of a storage with their FINALIZED replicas as packed entries, and all open replicas.
+/// A storage's leaves, each with its FINALIZED replicas as packed entries, followed by all open
+/// replicas.
 type LeafLists = (Vec<(u16, Vec<u8>)>, Vec<OpenReplica>);
 
-/// The requested leaves that a shard owns, as many as fit into one call.
+/// Lists as many of the requested leaves owned by this shard as fit in one call.
 fn list_leaves<E: Env>(
     shard: &Rc<Shard<E>>,
     storage: StorageUuid,
@@ -166,8 +171,9 @@ fn list_leaves<E: Env>(
     Ok((lists, open_replicas::<E>(&store, storage)))
 }
 
-/// The leaves of all shards in the order in which they were asked for, as many as fit into one call. The open replicas go with
-/// the last leaf. `None` if not even the first leaf fits.
+/// Merges the leaves from all shards in the order they were requested, keeping as many as fit in
+/// one call. The open replicas are sent with the last leaf. Returns `None` if even the first leaf
+/// does not fit.
 fn join_leaves(leaves: Vec<u16>, parts: Vec<LeafLists>) -> Option<(DigestRound, Vec<OpenReplica>)> {
     let (lists, open): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
     let mut lists: Vec<_> = lists
@@ -200,7 +206,7 @@ fn join_leaves(leaves: Vec<u16>, parts: Vec<LeafLists>) -> Option<(DigestRound, 
     Some((round, open))
 }
 
-/// FINALIZED replicas of a storage that are being deleted.
+/// Returns the FINALIZED replicas on a storage that are being deleted.
 fn being_deleted<E: Env>(
     shard: &Shard<E>,
     store: &ReplicaStore<E::Disk>,
@@ -218,7 +224,7 @@ fn being_deleted<E: Env>(
         .collect()
 }
 
-/// All replicas that a shard has of a storage.
+/// Returns all of a shard's replicas on a storage.
 fn all_replicas<E: Env>(
     shard: &Rc<Shard<E>>,
     storage: StorageUuid,
@@ -229,7 +235,7 @@ fn all_replicas<E: Env>(
     Ok((finalized, open_replicas::<E>(&store, storage)))
 }
 
-/// Sends a full report of a storage, in parts of at most `REPORT_PART_MAX` replicas.
+/// Sends a full report for a storage, in parts of at most `REPORT_PART_MAX` replicas.
 pub(crate) async fn full<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     client: &CallClient<DatanodeProtocol>,
@@ -238,8 +244,9 @@ pub(crate) async fn full<E: Env>(
     includes: u64,
 ) -> Result<(), CallError> {
     let begun = service.env.now();
-    // Read before the shards are asked. The report vouches that commands up to this epoch are in it. A later epoch could be
-    // acknowledged while the shards answer, and then this would be wrong.
+    // Read the epoch before querying the shards. The report asserts that it reflects all commands
+    // up to this epoch, which would not hold for an epoch acknowledged while the shards were
+    // responding.
     let acknowledged = service.offer_service.borrow().acknowledged();
     let (mut finalized, mut open) = (Vec::new(), Vec::new());
     let parts = service.ask_each(move |shard| all_replicas(shard, storage));

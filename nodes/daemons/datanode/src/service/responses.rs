@@ -1,4 +1,4 @@
-//! Handles the answers of NameNodes to what [`crate::actors`] sent them.
+//! Handles NameNode responses to the requests sent by [`crate::service::actors`].
 
 use super::{ActorSlot, BlockPoolService, commands, trash};
 use crate::error::{EXIT_EPOCH_RECORD, EXIT_REFUSED, EXIT_VOLUMES_FAILED, RunError};
@@ -28,7 +28,7 @@ pub(crate) enum Outcome {
     TransferFailed(Result<Response, CallError>),
 }
 
-/// Handles an answer. If it is a refusal, the NameNode is no longer obeyed.
+/// Handles a response. If the NameNode rejected this DataNode, its commands are no longer accepted.
 pub(crate) async fn handle_outcome<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     slot: &Rc<ActorSlot>,
@@ -51,8 +51,9 @@ pub(crate) async fn handle_outcome<E: Env>(
     }
     let served_in = service.served_in();
     if service.last_served_in.replace(served_in) != served_in && served_in > Epoch(0) {
-        // The active NameNode has registered this DataNode. Another NameNode may have refused it because it knows a copy of its
-        // directories by the same id. The registration now proves which of the two is right, so it can be asked again.
+        // The active NameNode has registered this DataNode. Another NameNode may have rejected it
+        // because a clone of its directories was using the same ID. This registration settles which
+        // one is the real DataNode, so retry with that NameNode now.
         let now = service.env.now();
         let slots = service.slots();
         for slot in slots.iter().filter(|slot| slot.foreign.borrow().is_none()) {
@@ -62,7 +63,8 @@ pub(crate) async fn handle_outcome<E: Env>(
     }
 }
 
-/// Notes in the data directories in which version the namespace is stored. It never becomes older; a standby may be late.
+/// Records the namespace's format version in the data directories. The recorded version never
+/// decreases, even if a lagging standby reports an older one.
 async fn note_format<E: Env>(service: &BlockPoolService<E>, format: FormatVersion) {
     if service.format.get() >= Some(format) {
         return;
@@ -70,7 +72,8 @@ async fn note_format<E: Env>(service: &BlockPoolService<E>, format: FormatVersio
     let Ok(store) = service.first.store() else {
         return;
     };
-    // Set before it is written: other NameNodes say the same at about the same time, and two tasks must not write one file.
+    // Update the field before writing the file. Other NameNodes report the same version at about
+    // the same time, and two tasks must not write the file concurrently.
     let before = service.format.replace(Some(format));
     if let Err(error) = store.set_format(format).await {
         service.format.set(before);
@@ -87,7 +90,7 @@ async fn handle_answer<E: Env>(
     if matches!(outcome, Outcome::Registered(_))
         && let Some(reason) = slot.foreign.borrow().as_deref()
     {
-        // Whatever the answer is: the volumes may not be open.
+        // Treat any response as a rejection, because the volumes may not be open.
         return slot.actor.borrow_mut().handle_refused(now, reason);
     }
     match outcome {
@@ -111,7 +114,8 @@ async fn handle_answer<E: Env>(
                 service.common.keys.learn(now, &keys);
             }
             note_format(service, format).await;
-            // The claim first: a new active may send commands with the first heartbeat that it answers.
+            // Apply the claim first, because a newly active NameNode may include commands in its
+            // first heartbeat response.
             apply_claim(service, slot, &claim).await;
             slot.actor.borrow_mut().handle_heartbeat(report_slot);
             commands::run_all(service, slot, commands);
@@ -194,7 +198,8 @@ async fn handle_answer<E: Env>(
     }
 }
 
-/// The NameNode said who it is. Opens the volumes if it is the first one of this cluster that does.
+/// Handles a NameNode's version response. The first response from a NameNode of this cluster opens
+/// the volumes.
 async fn handle_version<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     slot: &ActorSlot,
@@ -207,14 +212,15 @@ async fn handle_version<E: Env>(
     if let Err(error) = known {
         let reason = format!("{error}; {}", service.identity_remedy());
         slot.foreign.replace(Some(reason));
-        // Either of the two may be the wrong one, so the process stays and asks again. It registers all the same: the NameNode
-        // refuses that, and shows it to the operator.
+        // Either side may be misconfigured, so keep running and retry. Register anyway, so that the
+        // NameNode rejects the registration and shows the mismatch to the operator.
         let now = service.env.now();
         slot.actor.borrow_mut().handle_version(now);
         return;
     }
     slot.foreign.replace(None);
-    // Nothing is created before the volumes are open. So tokens signed from now on are known to be unused.
+    // No replica can be created before the volumes are open, so tokens signed from now on are known
+    // to be unused.
     service.common.keys.learn(service.env.now(), &[]);
     match service.open_store(info).await {
         Ok(()) if service.first.is_open() => {
@@ -246,7 +252,7 @@ async fn handle_version<E: Env>(
     }
 }
 
-/// The NameNode accepted the registration.
+/// Handles a successful registration.
 async fn handle_registered<E: Env>(
     service: &BlockPoolService<E>,
     slot: &ActorSlot,
@@ -255,7 +261,7 @@ async fn handle_registered<E: Env>(
     format: FormatVersion,
 ) {
     let now = service.env.now();
-    // Checked again: another process may answer at this address than did to the version request.
+    // Check again, because the process at this address may have changed since the version request.
     let known = service.offer_service.borrow_mut().handle_info(info);
     if let Err(error) = known {
         let reason = format!("{error}; {}", service.identity_remedy());
@@ -275,7 +281,7 @@ async fn handle_registered<E: Env>(
     tracing::info!("registered with NameNode {}", slot.peer.name);
 }
 
-/// Whether this fault will come again until an operator changes something.
+/// Returns whether the fault will recur until an operator intervenes.
 fn is_refusal(fault: &Fault) -> bool {
     matches!(
         fault.class,
@@ -283,7 +289,7 @@ fn is_refusal(fault: &Fault) -> bool {
     )
 }
 
-/// Tells the actor by `handle` whether a report arrived. A failure is logged, too.
+/// Calls `handle` to notify the actor whether a report was delivered, and logs any failure.
 fn handle_reported(
     slot: &ActorSlot,
     now: Tick,
@@ -323,8 +329,9 @@ fn log_failure(slot: &ActorSlot, what: &str, error: Option<&CallError>) {
     }
 }
 
-/// Applies a claim. A newly acknowledged epoch is on disk when this returns, before any of its commands runs. Otherwise a DataNode
-/// that restarts could obey the deposed NameNode again, and delete replicas on which the new one relies.
+/// Applies a NameNode's claim. A newly acknowledged epoch is persisted before this returns, and
+/// therefore before any command from that epoch runs. Otherwise, a restarted DataNode could accept
+/// commands from the deposed NameNode and delete replicas that the new one relies on.
 async fn apply_claim<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot, claim: &Claim) {
     let outcome = service
         .offer_service
@@ -359,8 +366,8 @@ async fn apply_claim<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot
     let Some(epoch) = service.offer_service.borrow().poll_persist() else {
         return;
     };
-    // Another actor is writing the record. The epoch is not durable then, commands are refused, and the next heartbeat tries again:
-    // the NameNode repeats its commands.
+    // Another actor is writing the record, so the epoch is not durable yet and commands are
+    // rejected. The next heartbeat retries, and the NameNode resends its commands.
     let Some(mut record) = service.epoch_record.borrow_mut().take() else {
         return;
     };

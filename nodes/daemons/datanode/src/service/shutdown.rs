@@ -1,8 +1,9 @@
-//! Ends a DataNode without failing its writers, and evicts writers from one that stays (`dfsadmin -shutdownDatanode`,
-//! `-evictWriters`).
+//! Shuts down a DataNode without failing its writers, or evicts writers from a DataNode that keeps
+//! running (`dfsadmin -shutdownDatanode`, `-evictWriters`).
 //!
-//! Writers are told before the process ends. If it restarts for an upgrade, they wait for it and continue the open replicas, which
-//! it remembers on disk. HDFS does this by out-of-band acknowledgements and restart metadata.
+//! Writers are notified before the process exits. For an upgrade restart, the DataNode records its
+//! open replicas on disk, and the writers wait for it to return and then resume. HDFS does the same
+//! with out-of-band acks and restart metadata.
 
 use super::BlockPoolService;
 use crate::common::Shutdown;
@@ -16,15 +17,15 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use store_replica::VolumeStatus;
 
-/// How long the process waits until every writer has been told (HDFS `dfs.datanode.oob.timeout-ms`).
+/// How long to wait for all writers to be notified (HDFS `dfs.datanode.oob.timeout-ms`).
 const WRITERS_WAIT_MS: u64 = 1_500;
-/// How often it checks whether they have.
+/// How often to check whether all writers have been notified.
 const POLL_MS: u64 = 20;
-/// How long the last messages have to leave this host.
+/// How long to wait for the final messages to leave this host.
 const FLUSH_MS: u64 = 300;
 
 impl<E: Env> BlockPoolService<E> {
-    /// `dfsadmin -shutdownDatanode`: evicts the writers, then ends the process with exit code 0.
+    /// Evicts the writers, then exits the process with code 0 (`dfsadmin -shutdownDatanode`).
     pub(crate) fn shut_down(self: &Rc<Self>, for_upgrade: bool) -> Result<(), Fault> {
         let shutdown = if for_upgrade {
             Shutdown::Restart
@@ -43,7 +44,7 @@ impl<E: Env> BlockPoolService<E> {
         Ok(())
     }
 
-    /// Has all who write through this DataNode continue without it, whatever their nameservice.
+    /// Tells all writers in every nameservice to continue without this DataNode.
     pub(crate) fn evict_writers(&self) {
         for service in self.all() {
             service.on_each(|shard| shard.eviction.evict());
@@ -51,7 +52,8 @@ impl<E: Env> BlockPoolService<E> {
     }
 }
 
-/// The open replicas of a shard by data directory. Their length is what was acknowledged.
+/// Returns a shard's open replicas, grouped by data directory. Each length is the acknowledged
+/// length.
 fn open_writes<E: Env>(shard: &Rc<Shard<E>>) -> Vec<(PathBuf, Vec<Block>)> {
     let Ok(store) = shard.store() else {
         return Vec::new();
@@ -63,14 +65,14 @@ fn open_writes<E: Env>(shard: &Rc<Shard<E>>) -> Vec<(PathBuf, Vec<Block>)> {
             length: replica.bytes_acked,
             ..replica.block
         });
-        // The volume is in `current` of the data directory.
+        // The volume is the `current` subdirectory of the data directory.
         let dir = volume.dir.parent().unwrap_or(&volume.dir).to_owned();
         (dir, open.take(restart_meta::REPLICAS_MAX).collect())
     };
     store.volumes().into_iter().map(of).collect()
 }
 
-/// Writes down which replicas of a nameservice are open.
+/// Saves the list of a nameservice's open replicas.
 async fn remember_open_replicas<E: Env>(service: &BlockPoolService<E>) {
     let expires_ms = service.env.wall_ms() + service.config.restart_replica_expiration_ms;
     let mut open: BTreeMap<PathBuf, Vec<Block>> = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! What this DataNode keeps while a rolling upgrade is open (HDFS: its trash), and what becomes of it.
+//! Empties or restores the trash, which holds deleted replicas during a rolling upgrade, as in
+//! HDFS.
 
 use super::BlockPoolService;
 use hadal_env::Env;
@@ -6,9 +7,9 @@ use hadal_proto::datanode::RolledBack;
 use hadal_types::TxId;
 use std::rc::Rc;
 
-/// The upgrade was finalized: removes what was set aside for it.
+/// Removes the replicas kept for an upgrade that has been finalized.
 pub(crate) fn empty<E: Env>(service: &Rc<BlockPoolService<E>>, upgrade: TxId) {
-    // All shards share the trash of a volume.
+    // All shards share a volume's trash.
     let shard = Rc::clone(&service.first);
     service.env.spawn("datanode trash", async move {
         let Ok(store) = shard.store() else { return };
@@ -24,8 +25,9 @@ pub(crate) fn empty<E: Env>(service: &Rc<BlockPoolService<E>>, upgrade: TxId) {
     });
 }
 
-/// These upgrades were rolled back: each shard brings back what was set aside for them. To be awaited before the NameNode that says so
-/// gets a report, since it would miss those replicas.
+/// Has each shard restore the replicas kept for upgrades that were rolled back. This must complete
+/// before a report is sent to the NameNode that announced the rollback, or the report would omit
+/// those replicas.
 pub(crate) async fn bring_back<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     rolled_back: &[RolledBack],
@@ -33,7 +35,8 @@ pub(crate) async fn bring_back<E: Env>(
     let Ok(store) = service.store() else {
         return;
     };
-    // The others wait, too. A NameNode whose DataNodes have all reported gives up the last block of an open file if nobody has it.
+    // Make the other actors wait too. Once all DataNodes have reported, a NameNode abandons the
+    // last block of an open file if none of them has it.
     let _turn = service.bringing_back.lock().await;
     let mut is_changed = false;
     for back in rolled_back {
@@ -45,7 +48,7 @@ pub(crate) async fn bring_back<E: Env>(
     if !is_changed {
         return;
     }
-    // Other NameNodes may have had a report before.
+    // Other NameNodes may have received a report before the restore.
     let now = service.env.now();
     for slot in service.slots() {
         slot.actor.borrow_mut().report_now(now);
@@ -72,6 +75,6 @@ async fn bring_back_one<E: Env>(service: &Rc<BlockPoolService<E>>, rolled_back: 
             drop(working);
         });
     });
-    // Nothing is ever sent: `recv` ends when the last shard has dropped `working`.
+    // Nothing is ever sent. `recv` returns when the last shard drops `working`.
     let _ = finished.recv().await;
 }

@@ -1,5 +1,5 @@
-//! How the first thread uses the state of the other shards. State never leaves its thread: a closure is sent to the thread that has it.
-//! Shards answer with a `notice`.
+//! Gives the first thread access to the state of the other shards. State never leaves its thread.
+//! Instead, a closure is sent to the thread that owns it. Shards respond with a `notice`.
 
 use async_channel::{Receiver, Sender};
 use std::future::Future;
@@ -7,27 +7,29 @@ use std::rc::Rc;
 
 type Job<T> = Box<dyn FnOnce(&Rc<T>) + Send>;
 
-/// Sends jobs to the thread that has a `T`.
+/// Sends jobs to the thread that owns a `T`.
 pub(crate) struct JobSender<T>(Sender<Job<T>>);
 
-/// The jobs for a `T`.
+/// Receives jobs on the thread that owns a `T`.
 pub(crate) struct JobReceiver<T>(Receiver<Job<T>>);
 
-/// A queue of jobs. Sending never waits, because jobs must arrive in the order in which things happened. What waits there is bounded by
-/// the commands and reports that NameNodes ask for at once.
+/// Creates a job queue. Sending never blocks, because jobs must arrive in the order that events
+/// occurred. The queue length is bounded by the number of commands and reports that NameNodes
+/// request at once.
 pub(crate) fn jobs<T>() -> (JobSender<T>, JobReceiver<T>) {
     let (sender, receiver) = async_channel::unbounded();
     (JobSender(sender), JobReceiver(receiver))
 }
 
 impl<T: 'static> JobSender<T> {
-    /// Runs a job there, after all that were sent before.
+    /// Runs a job on the owning thread, after all previously sent jobs.
     pub(crate) fn send(&self, job: impl FnOnce(&Rc<T>) + Send + 'static) {
-        // This cannot fail while the process lives: a shard ends only with it.
+        // This cannot fail, because shards live as long as the process.
         drop(self.0.try_send(Box::new(job)));
     }
 
-    /// Like [`Self::send`], and resolves to what the job returns. The job is sent at once, not when the future is first polled.
+    /// Like [`Self::send`], but resolves to the job's result. The job is sent immediately, not when
+    /// the future is first polled.
     pub(crate) fn ask<R, J>(&self, job: J) -> impl Future<Output = R> + use<T, R, J>
     where
         R: Send + 'static,
@@ -38,7 +40,7 @@ impl<T: 'static> JobSender<T> {
         async move {
             match answer.recv().await {
                 Ok(answer) => answer,
-                // The process is ending.
+                // The process is exiting.
                 Err(_) => std::future::pending().await,
             }
         }
@@ -46,7 +48,7 @@ impl<T: 'static> JobSender<T> {
 }
 
 impl<T> JobReceiver<T> {
-    /// Runs jobs as they arrive, for ever.
+    /// Runs jobs as they arrive, for the life of the process.
     pub(crate) async fn run(self, here: Rc<T>) {
         while let Ok(job) = self.0.recv().await {
             job(&here);

@@ -1,5 +1,6 @@
-//! The blocks of a nameservice that one thread of a DataNode owns, and serves from the network to the disk. Nothing is shared with
-//! other threads but [`Common`]. [`crate::pools`] finds the right one among those of several nameservices.
+//! The part of a nameservice's blocks that one DataNode thread owns and handles all the way from
+//! the network to the disk. Only [`Common`] is shared with other threads. With multiple
+//! nameservices, [`crate::shard::pools`] selects the right shard.
 
 pub(crate) mod jobs;
 pub(crate) mod notice;
@@ -35,40 +36,43 @@ use store_replica::{ReplicaStore, VerifyOutcome, VolumeStatus};
 
 pub(crate) type NetConn<E> = <<E as Runtime>::Net as Net>::Conn;
 
-/// Most connections to other DataNodes that a shard keeps. Clients name the addresses, so there can be any number.
+/// The maximum number of connections that a shard keeps to other DataNodes. Clients supply the
+/// addresses, so the number would otherwise be unbounded.
 const PEERS_MAX: usize = 1024;
 
-/// The identity of the data that a DataNode serves. It is known once a NameNode answered.
+/// The identity of the data that a DataNode serves, which is known once a NameNode has responded.
 #[derive(Clone)]
 pub(crate) struct ServedIdentity {
     pub(crate) datanode: DatanodeUuid,
     pub(crate) pool: BlockPoolId,
-    /// Tickets for short-circuit reads, if they are allowed.
+    /// Tickets for short-circuit reads, if enabled.
     pub(crate) local: Option<LocalReads>,
 }
 
-/// What the tasks of a shard share. They run on one thread, so there are no locks.
+/// State shared by a shard's tasks. They all run on one thread, so no locks are needed.
 pub(crate) struct Shard<E: Env> {
     pub(crate) env: E,
     pub(crate) config: DatanodeConfig,
     pub(crate) index: u16,
     pub(crate) common: Arc<Common>,
-    /// To the service of this nameservice, on the first thread.
+    /// Sends notices to this nameservice's service on the first thread.
     pub(crate) notices: NoticeSender,
     open: RefCell<Option<(ReplicaStore<E::Disk>, ServedIdentity)>>,
-    /// The number of the disk that has each storage: its place in the configuration, which is the same for all nameservices.
+    /// The disk number of each storage. The number is the disk's position in the configuration, so
+    /// it is the same for all nameservices.
     disks: RefCell<BTreeMap<StorageUuid, usize>>,
     pub(crate) eviction: Eviction,
-    /// The block scanner of each volume, while it runs.
+    /// The running block scanner for each volume.
     pub(crate) scanners: RefCell<BTreeMap<StorageUuid, BlockScanner>>,
-    /// A scanner got a suspect.
+    /// Notified when a suspect replica is queued for a scanner.
     pub(crate) suspected: Notify,
-    /// Replicas that are being deleted, up to these generation stamps: the command was accepted, but has not finished.
+    /// Deletions that have been accepted but have not finished, with the highest generation stamp
+    /// that each one covers.
     pub(crate) deletions: RefCell<BTreeMap<BlockId, GenerationStamp>>,
     pub(crate) peers: ConnectionPool<E>,
     /// Connections with a longer idle timeout, for [`WriteBlock::tolerates_pauses`].
     pub(crate) pausing_peers: ConnectionPool<E>,
-    /// How long it takes to close a replica durably, by storage.
+    /// The average time to sync and close a replica, per storage.
     syncs: RefCell<BTreeMap<StorageUuid, RecentMean>>,
     log_limit: LogLimit,
 }
@@ -107,12 +111,13 @@ impl<E: Env> Shard<E> {
         })
     }
 
-    /// Whether there may be a line in the log that clients can cause in a loop, and what that line ends with.
+    /// Rate-limits log messages that clients can trigger repeatedly. Returns the suffix to append
+    /// if the message may be logged.
     pub(crate) fn may_log(&self) -> Option<LeftOut> {
         self.log_limit.admit(self.env.now())
     }
 
-    /// The connections over which this pipeline continues.
+    /// Returns the connection pool to use for this pipeline's downstream node.
     pub(crate) fn peers_for(&self, header: &WriteBlock) -> &ConnectionPool<E> {
         if header.tolerates_pauses {
             &self.pausing_peers
@@ -121,7 +126,7 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// Starts to serve these replicas.
+    /// Starts serving the replicas in `store`.
     pub(crate) fn open(&self, store: ReplicaStore<E::Disk>, identity: ServedIdentity) {
         let disk_of = |volume: &VolumeStatus| {
             let mut dirs = self.config.dirs.iter();
@@ -137,14 +142,14 @@ impl<E: Env> Shard<E> {
         self.open.borrow().is_some()
     }
 
-    /// Whether this is the shard for the blocks of this pool.
+    /// Returns whether this shard serves the given block pool.
     pub(crate) fn serves(&self, pool: &BlockPoolId) -> bool {
         let open = self.open.borrow();
         open.as_ref()
             .is_some_and(|(_, identity)| identity.pool == *pool)
     }
 
-    /// The replica store, or a fault that asks the caller to try again while it is not open.
+    /// Returns the replica store, or a retryable fault if it is not open yet.
     pub(crate) fn store(&self) -> Result<ReplicaStore<E::Disk>, Fault> {
         let open = self.open.borrow();
         let (store, _) = open.as_ref().ok_or_else(unknown_namenode)?;
@@ -157,8 +162,8 @@ impl<E: Env> Shard<E> {
         Ok(identity.clone())
     }
 
-    /// Refuses a request for another block pool, or for a block that another shard owns. The latter happens when the number of
-    /// shards changed since the client got its locations.
+    /// Rejects a request for another block pool, or for a block owned by another shard. The latter
+    /// happens if the shard count has changed since the client fetched the block locations.
     pub(crate) fn check_block(&self, pool: &BlockPoolId, id: BlockId) -> Result<(), Fault> {
         let open = self.open.borrow();
         let (_, identity) = open.as_ref().ok_or_else(unknown_namenode)?;
@@ -178,7 +183,7 @@ impl<E: Env> Shard<E> {
         Ok(())
     }
 
-    /// Refuses a caller whose token does not allow this access to this block.
+    /// Rejects a caller whose token does not grant this access to the block.
     pub(crate) async fn check_token(
         &self,
         caller: &Principal,
@@ -191,13 +196,14 @@ impl<E: Env> Shard<E> {
         keys.check(&self.env, name, caller, asked, access).await
     }
 
-    /// Refuses to create a replica with a token that is old, was used before, or is for other DataNodes.
+    /// Rejects the creation of a replica if the token is old, has already been used, or was issued
+    /// for other DataNodes.
     pub(crate) fn admit_new(&self, token: &BlockToken, block: BlockId) -> Result<(), Fault> {
         let (keys, name) = (&self.common.keys, &self.config.name);
         keys.admit_new(self.env.now(), name, token, block)
     }
 
-    /// The deletion of these replicas was accepted: from now on block reports leave them out.
+    /// Marks these replicas as being deleted, so that block reports omit them from now on.
     pub(crate) fn begin_deletion(&self, blocks: &[Block]) {
         let mut deletions = self.deletions.borrow_mut();
         for block in blocks {
@@ -206,25 +212,27 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// The deletion finished or failed.
+    /// Clears the mark after the deletion has finished or failed.
     pub(crate) fn end_deletion(&self, block: &Block) {
         self.deletions.borrow_mut().remove(&block.id);
     }
 
-    /// Whether this replica is being deleted. One with a newer stamp is not.
+    /// Returns whether this replica is being deleted. A pending deletion does not cover a replica
+    /// with a newer generation stamp.
     pub(crate) fn is_being_deleted(&self, block: &Block) -> bool {
         let deletions = self.deletions.borrow();
         let stamp = deletions.get(&block.id);
         stamp.is_some_and(|stamp| block.generation_stamp <= *stamp)
     }
 
-    /// Reports to every NameNode that a replica changed.
+    /// Reports a replica change to every NameNode.
     pub(crate) async fn report_change(&self, storage: StorageUuid, block: Block, kind: ChangeKind) {
         self.report_with_hint(storage, block, kind, DatanodeUuid(0))
             .await;
     }
 
-    /// Like [`Self::report_change`], and names the DataNode whose replica should be deleted in exchange.
+    /// Like [`Self::report_change`], but also identifies the DataNode whose replica should be
+    /// deleted in exchange.
     pub(crate) async fn report_with_hint(
         &self,
         storage: StorageUuid,
@@ -244,14 +252,14 @@ impl<E: Env> Shard<E> {
         self.notices.wait_for_room(&self.env).await;
     }
 
-    /// Reports to every NameNode that a replica of this DataNode is corrupt.
+    /// Reports a corrupt local replica to every NameNode.
     pub(crate) async fn report_bad(&self, block: Block, storage: StorageUuid) {
         tracing::warn!("the replica of {block} in {storage} is corrupt");
         self.notices.send(Notice::Corrupt { storage, block });
         self.notices.wait_for_room(&self.env).await;
     }
 
-    /// A replica was closed durably. That began at `began`.
+    /// Records the latency of a replica sync that started at `began`.
     pub(crate) fn note_sync(&self, storage: StorageUuid, began: Tick) {
         let now = self.env.now();
         let mut syncs = self.syncs.borrow_mut();
@@ -259,19 +267,19 @@ impl<E: Env> Shard<E> {
         mean.add(now, now.since(began));
     }
 
-    /// How long that lately took on average, in microseconds. 0 if it is not known.
+    /// Returns the recent average sync latency in microseconds, or 0 if unknown.
     pub(crate) fn sync_us(&self, storage: StorageUuid) -> u32 {
         let syncs = self.syncs.borrow();
         let mean = syncs.get(&storage);
         mean.and_then(|mean| mean.get(self.env.now())).unwrap_or(0)
     }
 
-    /// An operation failed in a way that may come from a broken volume: the volumes are checked.
+    /// Triggers a volume check after an operation failed in a way that suggests a volume failure.
     pub(crate) fn suspect_volumes(&self) {
         self.notices.send(Notice::VolumesSuspected);
     }
 
-    /// Takes a data directory out of use.
+    /// Takes a data directory out of service.
     pub(crate) fn fail_volume(&self, dir: &Path, reason: &str) {
         if let Ok(store) = self.store() {
             store.fail_volume(&volume_dir(dir), reason);
@@ -279,8 +287,8 @@ impl<E: Env> Shard<E> {
         self.suspect_volumes();
     }
 
-    /// Reading a replica failed. Checks all of it, and reports it as corrupt if that fails twice: a single failure may come from
-    /// memory or the bus, and not from the disk.
+    /// Verifies a whole replica after a read error, and reports it as corrupt if verification fails
+    /// twice. A single failure may be caused by memory or the bus rather than the disk.
     pub(crate) async fn check_replica(&self, id: BlockId) {
         self.suspect_volumes();
         let Ok(store) = self.store() else { return };
@@ -298,7 +306,7 @@ impl<E: Env> Shard<E> {
         self.report_bad(info.block, info.storage).await;
     }
 
-    /// Begins a task that reads from this storage in the background.
+    /// Registers a task that reads from this storage in the background.
     pub(crate) fn begin_background(
         &self,
         class: WorkClass,
@@ -308,7 +316,7 @@ impl<E: Env> Shard<E> {
         self.common.background.begin(class, disk.unwrap_or(0))
     }
 
-    /// Counts an open block stream for as long as the returned value lives.
+    /// Counts an open block stream until the returned guard is dropped.
     pub(crate) fn count_stream(&self) -> Result<Counted, Fault> {
         if self.eviction.is_shutting_down() {
             return Err(self.eviction.fault(&self.config.name));
@@ -323,7 +331,7 @@ impl<E: Env> Shard<E> {
         })
     }
 
-    /// Counts one more copy for the balancer for as long as the returned value lives.
+    /// Counts a balancer move until the returned guard is dropped.
     pub(crate) fn begin_move(&self) -> Result<Counted, Fault> {
         let most = self.config.balance_moves_max;
         self.common.moves.count_below(most).ok_or_else(|| {
@@ -335,7 +343,7 @@ impl<E: Env> Shard<E> {
         })
     }
 
-    /// Waits as long as the budget demands after a copy for the balancer moved so many bytes.
+    /// Charges `bytes` to the balancer budget and waits as long as the rate limit requires.
     pub(crate) async fn throttle_move(&self, bytes: u64) {
         let mut left = bytes;
         while left > 0 {

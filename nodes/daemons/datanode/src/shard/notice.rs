@@ -1,4 +1,5 @@
-//! What the shards tell the [`BlockPoolService`](crate::block_pool_service), which lives on the first thread.
+//! Notices that shards send to the [`BlockPoolService`](crate::service), which runs on
+//! the first thread.
 
 use async_channel::{Receiver, Sender};
 use hadal_env::Env;
@@ -7,15 +8,15 @@ use hadal_proto::transfer::DatanodeInfo;
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{Block, DatanodeUuid, StorageUuid};
 
-/// Notices that may wait before senders have to wait.
+/// The number of queued notices at which senders start waiting.
 const WAITING_MAX: usize = 4_096;
 /// How often a sender checks whether there is room again.
 const PAUSE_MS: u64 = 1;
 
-/// What a shard tells the service of its nameservice.
+/// A message from a shard to the service for its nameservice.
 pub(crate) enum Notice {
-    /// A replica changed. `delete_hint` names the DataNode whose replica should be deleted in exchange, after a move by the balancer;
-    /// otherwise it is zero.
+    /// A replica changed. After a balancer move, `delete_hint` is the DataNode whose replica should
+    /// be deleted. Otherwise, it is zero.
     Changed {
         storage: StorageUuid,
         block: Block,
@@ -24,20 +25,22 @@ pub(crate) enum Notice {
     },
     /// A replica is corrupt.
     Corrupt { storage: StorageUuid, block: Block },
-    /// A copy that a NameNode ordered failed. The target is to blame, unless it is zero.
+    /// A transfer requested by a NameNode failed. `target` is the DataNode at fault, or zero if
+    /// there is none.
     CopyFailed { block: Block, target: DatanodeUuid },
-    /// An operation failed in a way that may come from a broken volume.
+    /// An operation failed in a way that suggests a volume failure.
     VolumesSuspected,
-    /// A request for the NameNode that is active now. The answer is an error if there is none, or if it refuses.
+    /// A request for the currently active NameNode. The reply is an error if no NameNode is active
+    /// or it rejects the request.
     ForActive {
         request: Box<Request>,
         answer: Sender<Result<Response, Fault>>,
     },
-    /// Somebody asks about this DataNode.
+    /// A request for information about this DataNode.
     Describe {
         answer: Sender<Result<DatanodeInfo, Fault>>,
     },
-    /// An operator's request that came through the Hadoop front end.
+    /// An admin request that arrived through the Hadoop front end.
     Operate {
         request: Box<admin::Request>,
         answer: Sender<Result<admin::Response, Fault>>,
@@ -55,21 +58,21 @@ pub(crate) struct NoticeSender(Sender<Notice>);
 #[derive(Clone)]
 pub(crate) struct NoticeReceiver(Receiver<Notice>);
 
-/// A queue of notices. Sending never waits, because they must arrive in the order in which things happened. The queue is bounded by
-/// [`NoticeSender::wait_for_room`].
+/// Creates a notice queue. Sending never blocks, because notices must arrive in the order that
+/// events occurred. [`NoticeSender::wait_for_room`] keeps the queue bounded.
 pub(crate) fn notices() -> (NoticeSender, NoticeReceiver) {
     let (sender, receiver) = async_channel::unbounded();
     (NoticeSender(sender), NoticeReceiver(receiver))
 }
 
 impl NoticeSender {
-    /// Sends a notice. It arrives after all that were sent before.
+    /// Sends a notice, which arrives after all previously sent notices.
     pub(crate) fn send(&self, notice: Notice) {
-        // This cannot fail while the process lives: a shard ends only with it.
+        // This cannot fail, because shards live as long as the process.
         drop(self.0.try_send(notice));
     }
 
-    /// Calls the NameNode that is active now. The caller limits the wait.
+    /// Calls the currently active NameNode. The caller must apply a timeout.
     pub(crate) async fn call_active(&self, request: Request) -> Result<Response, Fault> {
         let (tx, rx) = async_channel::bounded(1);
         self.send(Notice::ForActive {
@@ -80,8 +83,8 @@ impl NoticeSender {
         answer.unwrap_or_else(|_| Err(Fault::new(FaultClass::Retry, "the DataNode is stopping")))
     }
 
-    /// Waits while too many notices are queued. Tasks that send often call it after each one, so the queue exceeds its limit by at
-    /// most one for each task.
+    /// Waits while too many notices are queued. Tasks that send frequently call this after each
+    /// notice, so the queue exceeds its limit by at most one notice per task.
     pub(crate) async fn wait_for_room<E: Env>(&self, env: &E) {
         while self.0.len() >= WAITING_MAX {
             env.sleep_until(env.now().after_ms(PAUSE_MS)).await;
@@ -90,12 +93,12 @@ impl NoticeSender {
 }
 
 impl NoticeReceiver {
-    /// The next notice. `None` when the process ends.
+    /// Waits for the next notice. Returns `None` when the process is exiting.
     pub(crate) async fn next(&self) -> Option<Notice> {
         self.0.recv().await.ok()
     }
 
-    /// The next notice, if there is one already.
+    /// Returns the next notice if one is already queued.
     pub(crate) fn try_next(&self) -> Option<Notice> {
         self.0.try_recv().ok()
     }

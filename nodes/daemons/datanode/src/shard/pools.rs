@@ -1,5 +1,6 @@
-//! The block pools that a thread of a DataNode serves. Each nameservice has one, with a [`Shard`] of its own on every thread: its
-//! replicas, connections to NameNodes and tokens. So nothing finds a replica by its block id alone, which is unique only within a pool.
+//! The block pools served by a DataNode thread. Each nameservice has one pool, with its own
+//! [`Shard`] on every thread for its replicas, NameNode connections, and tokens. This ensures that
+//! a replica is never looked up by block ID alone, since IDs are only unique within a pool.
 
 use super::Shard;
 use hadal_env::{Conn, Env};
@@ -8,7 +9,7 @@ use hadal_quic::{AppendReceiver, ReadResponder};
 use hadal_types::BlockPoolId;
 use std::rc::Rc;
 
-/// The shards on one thread, one for each nameservice. There is at least one.
+/// The shards on one thread, one per nameservice. Never empty.
 pub(crate) struct Pools<E: Env>(Rc<[Rc<Shard<E>>]>);
 
 impl<E: Env> Clone for Pools<E> {
@@ -22,20 +23,22 @@ impl<E: Env> Pools<E> {
         Self(shards.into())
     }
 
-    /// The shard of the first nameservice, for what is not about a block.
+    /// Returns the first nameservice's shard, for work that does not involve a block.
     pub(crate) fn first(&self) -> &Rc<Shard<E>> {
         &self.0[0]
     }
 
-    /// The shard that has the blocks of this pool. If none has, one that refuses the request: if possible one that has not met its
-    /// NameNodes yet, so that the caller tries again.
+    /// Returns the shard that serves this pool. If there is none, returns a shard that will reject
+    /// the request, preferring one that has not reached its NameNodes yet so that the caller
+    /// retries.
     pub(crate) fn of(&self, pool: &BlockPoolId) -> &Rc<Shard<E>> {
         let serving = self.0.iter().find(|shard| shard.serves(pool));
         let not_open = || self.0.iter().find(|shard| !shard.is_open());
         serving.or_else(not_open).unwrap_or(self.first())
     }
 
-    /// The shard for the block that a writer names. A malformed header is refused by any.
+    /// Returns the shard for the block in a writer's header. If the header is malformed, any shard
+    /// can reject it.
     pub(crate) fn of_write<C: Conn>(&self, stream: &AppendReceiver<C>) -> &Rc<Shard<E>> {
         match &*self.0 {
             [only] => only,
@@ -46,7 +49,7 @@ impl<E: Env> Pools<E> {
         }
     }
 
-    /// As [`Self::of_write`], for a reader.
+    /// Like [`Self::of_write`], but for a reader.
     pub(crate) fn of_read<C: Conn>(&self, stream: &ReadResponder<C>) -> &Rc<Shard<E>> {
         match &*self.0 {
             [only] => only,

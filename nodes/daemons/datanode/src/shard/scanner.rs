@@ -1,7 +1,9 @@
-//! The scanners of a DataNode. The block scanner reads every replica once in a period and reports corrupt ones (HDFS's
-//! `VolumeScanner`). The directory scanner compares the directories with the replica map (HDFS's `DirectoryScanner`).
+//! The DataNode's scanners. The block scanner reads every replica once per scan period and reports
+//! corrupt ones (HDFS's `VolumeScanner`). The directory scanner compares the directories with the
+//! replica map (HDFS's `DirectoryScanner`).
 //!
-//! Both run on the event loop of the shard that owns the replicas, and leave most of the volume's time to clients (`background`).
+//! Both run on the event loop of the shard that owns the replicas, and leave most of the volume's
+//! time to clients (see `background`).
 
 use super::Shard;
 use futures_util::future::select;
@@ -16,17 +18,17 @@ use std::rc::Rc;
 use store_record::{Contents, Record, RecordError};
 use store_replica::{StoreError, VerifyOutcome};
 
-/// Every replica counts for at least this many bytes: its headers are read, too.
+/// The minimum number of bytes charged per replica, which accounts for reading its headers.
 const LEAST_BYTES: u64 = 4096;
 /// How long the directory scanner pauses between batches of file names.
 const NAMES_PAUSE_MS: u64 = 1;
-/// How many unknown files are named in the log. Of the rest it gives the number.
+/// The maximum number of unknown files to log by name. The rest are only counted.
 const NAMED_MAX: usize = 10;
 
 pub(crate) fn scan_all<E: Env>(shard: &Rc<Shard<E>>) {
     let Ok(store) = shard.store() else { return };
     for volume in store.volumes() {
-        // The cursor is kept beside the replica store's own directory.
+        // The cursor is stored next to the replica store's directory.
         let dir = volume.dir.parent().unwrap_or(&volume.dir).to_owned();
         let storage = volume.storage;
         let env = &shard.env;
@@ -43,8 +45,8 @@ pub(crate) fn scan_all<E: Env>(shard: &Rc<Shard<E>>) {
     }
 }
 
-/// Reading this replica failed for somebody: the scanner checks it next. If the scanner of its volume has not started, the replica
-/// is checked at once.
+/// Has the scanner check a replica next, because a read of it failed. If the volume's scanner has
+/// not started yet, checks the replica immediately.
 pub(crate) fn suspect<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) {
     shard.suspect_volumes();
     let Some(info) = shard.store().ok().and_then(|store| store.get(id)) else {
@@ -62,7 +64,7 @@ pub(crate) fn suspect<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) {
     }
 }
 
-/// Calls `act` with the block scanner of a volume; `None` if none runs.
+/// Calls `act` with a volume's block scanner. Returns `None` if no scanner is running.
 fn with_scanner<E: Env, T>(
     shard: &Shard<E>,
     storage: StorageUuid,
@@ -71,12 +73,12 @@ fn with_scanner<E: Env, T>(
     shard.scanners.borrow_mut().get_mut(&storage).map(act)
 }
 
-/// Whether the volume has failed.
+/// Returns whether the volume has failed.
 fn has_failed<E: Env>(shard: &Shard<E>, storage: StorageUuid) -> bool {
     !shard.store().is_ok_and(|store| store.is_usable(storage))
 }
 
-/// Opens the saved cursor. If it is damaged, the scanner just begins a new round.
+/// Opens the saved cursor. If it is corrupt, the scanner simply starts a new pass.
 async fn open_cursor<D: Disk>(
     disk: &D,
     path: &Path,
@@ -89,8 +91,8 @@ async fn open_cursor<D: Disk>(
     }
 }
 
-/// Each shard scans its own replicas and has a cursor of its own. With another number of shards it owns other replicas, so the name
-/// differs and a new round begins.
+/// Returns the name of this shard's cursor file. Each shard scans its own replicas. Changing the
+/// shard count changes which replicas a shard owns, so the name changes too and a new pass starts.
 fn cursor_name<E: Env>(shard: &Shard<E>) -> String {
     match shard.config.shards {
         1 => "scanner_cursor".into(),
@@ -108,9 +110,10 @@ async fn scan_blocks<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid, dir: Pat
     };
     let env = &shard.env;
     let config: ScannerConfig = ScannerConfig {
-        // Without replicas a round ends at once: the scanner must not spin.
+        // A pass over an empty volume finishes immediately, so enforce a minimum period to avoid
+        // spinning.
         period_ms: shard.config.scanner.period_ms.max(1_000),
-        // The configured rate is for the volume, which all shards share.
+        // The configured rate applies to the whole volume, which all shards share.
         bytes_per_second: shard
             .config
             .scanner
@@ -165,7 +168,8 @@ async fn scan_blocks<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid, dir: Pat
     shard.scanners.borrow_mut().remove(&storage);
 }
 
-/// Checks a replica against its checksums, and reports it if it is bad twice. With `paced` the rate of the scanner applies.
+/// Verifies a replica's checksums and reports the replica if it fails twice. If `paced` is set, the
+/// scanner's rate limit applies.
 async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, paced: bool) {
     let Ok(store) = shard.store() else { return };
     let reads = shard.begin_background(WorkClass::Scan, storage);
@@ -182,7 +186,7 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
         let Some(info) = store.get(id) else { return };
         done(LEAST_BYTES).await;
         let verified = store.verify_paced(id, &ready, &done).await;
-        // It may have ended in the middle of a part.
+        // Verification may have stopped in the middle of a part.
         reads.end_turn(shard.env.now());
         let reading = match verified {
             Ok(VerifyOutcome::Ok { .. }) => Reading::Sound,
@@ -202,7 +206,8 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
             Verdict::Next => return,
             Verdict::ReadAgain => {}
             Verdict::Report => {
-                // If the replica was replaced meanwhile, nothing is known of the new one.
+                // If the replica was replaced in the meantime, the result does not apply to the new
+                // one.
                 if store
                     .get(id)
                     .is_some_and(|now| now.instance == info.instance)
@@ -218,7 +223,8 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
 async fn scan_directories<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid, dir: PathBuf) {
     let env = &shard.env;
     let interval_ms = shard.config.scanner.directory_interval_ms;
-    // The first scan comes at a random time, so that the DataNodes of a cluster do not scan together.
+    // Start the first scan at a random time, so that the DataNodes in a cluster do not all scan at
+    // once.
     let mut due = env.now().after_ms(env.random_u64() % interval_ms);
     loop {
         env.sleep_until(due).await;

@@ -1,8 +1,10 @@
-//! Short-circuit reads: readers on this host get the files of a replica and read them themselves.
+//! Short-circuit reads, in which a client on the same host reads a replica's files directly.
 //!
-//! A reader asks for a replica over QUIC, where its right to read is checked, and gets a ticket. It presents the ticket at a Unix
-//! socket of this process and gets read-only descriptors. The socket itself is in `nodes/launcher`. Replicas that share a file
-//! with others are read over the network: a descriptor would show the blocks of other users.
+//! The client requests a replica over QUIC, where its read access is checked, and receives a
+//! ticket. It then presents the ticket on this process's Unix socket and receives read-only file
+//! descriptors. The socket itself is implemented in `nodes/launcher`. Replicas that share a file
+//! with other replicas are read over the network, because a descriptor would expose other users'
+//! blocks.
 
 use crate::error::fault_of;
 use hadal_blockpool::OpenedBlocks;
@@ -17,7 +19,7 @@ use store_replica::ReplicaStore;
 
 /// How long a ticket is valid.
 const TICKET_MS: u64 = 10_000;
-/// Unused tickets. With more, readers are told to read over the network.
+/// The maximum number of unused tickets. Beyond this, clients are told to read over the network.
 const TICKETS_MAX: usize = 4_096;
 
 struct Ticket {
@@ -25,7 +27,8 @@ struct Ticket {
     expires: Tick,
 }
 
-/// The tickets of one DataNode, and the name of the socket where they are redeemed. Clones share the tickets.
+/// A DataNode's tickets and the name of the socket where they are redeemed. Clones share the
+/// tickets.
 #[derive(Clone)]
 pub struct LocalReads {
     socket: Arc<str>,
@@ -34,13 +37,14 @@ pub struct LocalReads {
 
 struct Issued {
     tickets: BTreeMap<u128, Ticket>,
-    /// By storage, because a block id is unique only within a block pool.
+    /// The key includes the storage, because block IDs are only unique within a block pool.
     opened: OpenedBlocks<(StorageUuid, BlockId)>,
 }
 
 impl LocalReads {
-    /// Starts without tickets. `socket` is a name in Linux's abstract namespace. `cache_bytes` is about what the page cache holds:
-    /// replicas that are opened again within that many opened bytes are read through it.
+    /// Creates an empty set of tickets. `socket` is a name in Linux's abstract namespace.
+    /// `cache_bytes` is the approximate size of the page cache. A replica is read through the page
+    /// cache if it is reopened before that many bytes of other replicas have been opened.
     #[must_use]
     pub fn new(socket: &str, cache_bytes: u64) -> Self {
         Self {
@@ -56,14 +60,15 @@ impl LocalReads {
         self.issued.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The data file that a ticket stands for. A ticket works once; `None` if it is unknown, used or expired.
+    /// Returns the data file for a ticket, or `None` if the ticket is unknown, used, or expired.
+    /// Each ticket works only once.
     #[must_use]
     pub fn redeem(&self, now: Tick, ticket: u128) -> Option<PathBuf> {
         let ticket = self.issued().tickets.remove(&ticket)?;
         (now < ticket.expires).then_some(ticket.path)
     }
 
-    /// Issues a ticket for the file of a replica. The ticket has this random number.
+    /// Issues a ticket for a replica's file. `ticket` must be a random number.
     pub(crate) fn open<D: Disk>(
         &self,
         now: Tick,
@@ -99,10 +104,12 @@ impl LocalReads {
         })
     }
 
-    /// Issues the ticket with this random number for the file of a replica. Returns whether the reader should use the page cache.
+    /// Issues the random number `ticket` as a ticket for a replica's file. Returns whether the
+    /// reader should use the page cache.
     ///
     /// # Errors
-    /// A fault that asks the reader to use the network, if there are too many unused tickets.
+    /// If there are too many unused tickets, returns a fault that tells the reader to use the
+    /// network.
     pub fn issue(
         &self,
         now: Tick,
@@ -178,10 +185,10 @@ mod tests {
         assert!(!open(1, 1).unwrap());
         assert!(open(2, 1).unwrap());
         assert!(!open(3, 2).unwrap());
-        // More than the cache holds came in between.
+        // More data than the cache can hold was opened in between.
         assert!(!open(4, 3).unwrap());
         assert!(!open(5, 1).unwrap());
-        // A reader that gets no ticket does not count as an opening.
+        // A request that does not get a ticket does not count as opening the replica.
         for ticket in 6..=TICKETS_MAX as u64 {
             open(ticket, 1).unwrap();
         }

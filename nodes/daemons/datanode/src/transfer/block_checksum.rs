@@ -1,5 +1,6 @@
-//! HDFS's checksum of a block, from which clients make the checksum of a file (HDFS: `BlockChecksumHelper`). It depends on the
-//! CRCs that the writer chose. The store keeps others, so it is computed from the data.
+//! Computes HDFS block checksums, which clients combine into a file checksum (HDFS:
+//! `BlockChecksumHelper`). The result depends on the CRC settings that the writer chose. The store
+//! keeps different CRCs, so the checksum is computed from the data.
 
 use crate::error::fault_of;
 use crate::shard::Shard;
@@ -13,8 +14,8 @@ use std::rc::Rc;
 use store_record::checksum::{crc32c, crc32c_append};
 use store_replica::{ReadPart, StoreError};
 
-/// What HDFS writes unless told otherwise (`dfs.checksum.type`, `dfs.bytes-per-checksum`). Writers that chose nothing get it, so
-/// that their files compare equal to those in HDFS.
+/// The HDFS defaults (`dfs.checksum.type`, `dfs.bytes-per-checksum`). Used when the writer did not
+/// choose any settings, so that file checksums match those in HDFS.
 const HDFS_DEFAULT: WriterCrc = WriterCrc {
     crc_type: CrcType::Crc32c,
     bytes_per_crc: 512,
@@ -41,7 +42,8 @@ pub(crate) async fn block_checksum<E: Env>(
         return Err(Fault::new(FaultClass::InvalidArgument, message));
     }
     let mut digest = BlockDigest::new(kind, crc_type, bytes_per_crc);
-    // A replica that is too short fails here. Its checksum would pass for that of the block.
+    // Fail here if the replica is too short. Otherwise, its checksum would be mistaken for that of
+    // the whole block.
     let mut left = block.length;
     let mut reader = store
         .open_reader(block.id, block.generation_stamp, 0, left)
@@ -53,7 +55,7 @@ pub(crate) async fn block_checksum<E: Env>(
             let message = format!("the replica of {block} does not match its checksums");
             return Err(Fault::new(FaultClass::Corrupt, message));
         }
-        // The last chunk arrives complete, even if less of it was asked for.
+        // The reader returns the whole last chunk, even if only part of it was requested.
         let wanted =
             usize::try_from(left).map_or(part.data.len(), |left| left.min(part.data.len()));
         digest.update(&part.data[..wanted]);
@@ -79,12 +81,13 @@ fn is_sound(part: &ReadPart, chunk: usize) -> bool {
     pairs.all(|(data, stored)| crc32c(data).to_le_bytes() == *stored)
 }
 
-/// Computes the checksum of data that come in order, in pieces of any size.
+/// Computes a checksum incrementally. The data must arrive in order, but pieces can be any size.
 struct BlockDigest {
-    /// `None` for a composite CRC. HDFS composes that from the CRCs of the chunks; the CRC of all the data is the same.
+    /// `None` for a composite CRC. HDFS composes it from the chunk CRCs, which gives the same
+    /// result as a single CRC over all the data.
     md5: Option<Md5>,
     crc_type: CrcType,
-    /// The number of bytes under one CRC.
+    /// The number of bytes covered by each CRC.
     span: u64,
     crc: u32,
     /// How many bytes `crc` covers so far.
@@ -117,7 +120,7 @@ impl BlockDigest {
                     hasher.finalize()
                 }
                 CrcType::Crc32c => crc32c_append(self.crc, now),
-                // HDFS digests the stored checksums, of which there are none.
+                // HDFS hashes the stored checksums, and this type has none.
                 CrcType::Null => return,
             };
             self.filled += now.len() as u64;
@@ -128,7 +131,7 @@ impl BlockDigest {
         }
     }
 
-    /// Takes the CRC into the MD5, and begins the next one.
+    /// Feeds the current CRC into the MD5 and starts a new CRC.
     fn end_span(&mut self) {
         if let Some(md5) = &mut self.md5 {
             md5.update(self.crc.to_be_bytes());
@@ -156,7 +159,7 @@ mod tests {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// The values are those of HDFS 3.5.0.
+    /// The expected values come from HDFS 3.5.0.
     #[test]
     fn a_blocks_checksum_is_that_of_hdfs() {
         let data: Vec<u8> = (0..10_000u32).map(|at| (at % 251) as u8).collect();

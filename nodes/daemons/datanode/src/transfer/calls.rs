@@ -1,4 +1,5 @@
-//! The calls of the transfer protocol: lengths and checksums for readers, orders to copy, block recovery.
+//! Handles transfer protocol calls: length and checksum requests from readers, transfer commands,
+//! and block recovery.
 
 use super::block_checksum::block_checksum;
 use super::{copy, recovery};
@@ -16,7 +17,8 @@ use hadal_token::Access;
 use hadal_types::{Block, BlockPoolId, GenerationStamp, Principal};
 use std::rc::Rc;
 
-/// What a client needs for a copy to another node of its pipeline. The copy has the generation stamp that the replica has here.
+/// The access a client needs to transfer a replica to another node in its pipeline. The new replica
+/// keeps the local replica's generation stamp.
 const COPY: Access = Access::Write(GenerationStamp(0));
 
 pub(crate) async fn serve_transfer<E: Env, C: Conn>(
@@ -35,7 +37,8 @@ pub(crate) async fn serve_transfer<E: Env, C: Conn>(
     }
 }
 
-/// Refuses a request for a block that is not served here, or that the caller's token does not open.
+/// Rejects a request if the block is not served here or the caller's token does not grant access to
+/// it.
 pub(crate) async fn check<E: Env>(
     shard: &Shard<E>,
     caller: &Principal,
@@ -55,7 +58,8 @@ pub(crate) fn visible_length<E: Env>(shard: &Shard<E>, block: Block) -> Result<u
         let fault = fault_of(&error);
         let has_failed_volume = || store.volumes().iter().any(|volume| volume.failed.is_some());
         if fault.class == FaultClass::NotFound && has_failed_volume() {
-            // A reader takes a block that its whole pipeline does not have for one that is empty.
+            // Do not return `NotFound`: if no node in the pipeline has the block, the reader
+            // assumes it is empty.
             let message = format!("{}: it may have been on a failed volume", fault.message);
             return Fault::new(FaultClass::DiskFailed, message);
         }
@@ -63,7 +67,7 @@ pub(crate) fn visible_length<E: Env>(shard: &Shard<E>, block: Block) -> Result<u
     })
 }
 
-/// Sends a notice to the service on the first shard, and waits for its answer.
+/// Sends a notice to the service on the first shard and waits for the reply.
 pub(crate) async fn ask_service<E: Env, T>(
     shard: &Shard<E>,
     notice: impl FnOnce(async_channel::Sender<Result<T, Fault>>) -> Notice,
@@ -93,7 +97,7 @@ pub(crate) async fn transfer<E: Env>(
             token,
         } => {
             check(shard, caller, &pool, block, &token, Access::Read).await?;
-            // It reads the whole replica, so it counts as a reader.
+            // This reads the whole replica, so count it as a read stream.
             let _count = shard.count_stream()?;
             let checksum = block_checksum(shard, block, kind).await?;
             Ok(Response::Checksum { checksum })

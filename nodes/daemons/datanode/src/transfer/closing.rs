@@ -1,4 +1,4 @@
-//! Closes a block again after that failed at some node.
+//! Recovers a pipeline that failed while closing a block.
 
 use super::downstream::open_downstream;
 use super::upstream::AckSink;
@@ -12,8 +12,8 @@ use hadal_proto::transfer::{WriteBlock, ack_timeout_ms};
 use hadal_types::{Block, GenerationStamp};
 use std::rc::Rc;
 
-/// Closing the block failed at some node, so the client closes it at all remaining ones again: finalises the replica under the new
-/// generation stamp. No bytes are sent.
+/// Finalizes the replica under the new generation stamp. After a close fails on one node, the
+/// client repeats it on all remaining nodes without sending any data.
 pub(crate) async fn close_recovery<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,

@@ -1,5 +1,5 @@
-//! Copies a replica to other DataNodes: for a NameNode (re-replication), for the balancer, or for a client whose pipeline gets a new
-//! node.
+//! Transfers a replica to other DataNodes on behalf of a NameNode (re-replication), the balancer,
+//! or a client that is adding a node to its pipeline.
 
 use crate::common::background::BackgroundTask;
 use crate::error::fault_of;
@@ -18,31 +18,34 @@ use hadal_types::{Block, BlockId, ClientId, DatanodeUuid, GenerationStamp, Repli
 use std::rc::Rc;
 use store_replica::{ReplicaInfo, ReplicaReader, StoreError};
 
-/// Copies for NameNodes that run at once. Further ones wait (HDFS `dfs.namenode.replication.max-streams-hard-limit`).
+/// The maximum number of concurrent transfers requested by NameNodes. Additional transfers wait
+/// (HDFS `dfs.namenode.replication.max-streams-hard-limit`).
 const COPIES_MAX: u32 = 16;
-/// How often a copy that waits checks whether it may start.
+/// How often a waiting transfer checks whether it can start.
 const COPY_WAIT_MS: u64 = 20;
 
-/// Why a copy failed.
+/// The reason a transfer failed.
 enum CopyFailure {
-    /// The replica here is corrupt, or cannot be read.
+    /// The local replica is corrupt or unreadable.
     Source(StoreError),
-    /// The first target found the bytes corrupt, although they were correct when they were sent. The replica here is checked again.
+    /// The first target found the data corrupt, although it was valid when sent. The local replica
+    /// is rechecked.
     CorruptAtTarget(Fault),
-    /// The target with this index failed or cannot be reached. `None`: it is not known which.
+    /// The target at this index failed or is unreachable. The index is `None` if it is unknown
+    /// which target failed.
     Target(Option<usize>, Fault),
     /// This node failed, but its replica is not suspect.
     Here(Fault),
 }
 
 impl CopyFailure {
-    /// The first target cannot be reached, or no longer answers.
+    /// Returns the failure for a first target that is unreachable or has stopped responding.
     fn lost(reason: impl Into<String>) -> Self {
         Self::Target(Some(0), Fault::new(FaultClass::Retry, reason))
     }
 }
 
-/// Why a copy failed, and the index of the target that is to blame, if one is.
+/// The reason a transfer failed, and the index of the target at fault, if any.
 pub(crate) struct CopyError {
     pub(crate) fault: Fault,
     pub(crate) target: Option<usize>,
@@ -57,7 +60,7 @@ impl From<Fault> for CopyError {
     }
 }
 
-/// Re-replication: copies a FINALIZED replica. A failure is reported to the active NameNode.
+/// Re-replicates a FINALIZED replica, reporting any failure to the active NameNode.
 pub(crate) async fn copy<E: Env>(shard: Rc<Shard<E>>, work: TransferWork) {
     let _counted = loop {
         match shard.common.copies.count_below(COPIES_MAX) {
@@ -84,11 +87,13 @@ pub(crate) async fn copy<E: Env>(shard: Rc<Shard<E>>, work: TransferWork) {
 
 /// Copies the visible bytes of a replica to the targets.
 ///
-/// For `Copy` and `Replace` the replica must be FINALIZED and have exactly this stamp. For `TransferRbw`, when a node joins the
-/// pipeline of an open replica, it may also have a newer stamp: an earlier recovery may have failed after it raised the stamp
-/// on some nodes, or the writer kept the old stamp when it appended.
+/// For `Copy` and `Replace`, the replica must be FINALIZED and have exactly this generation stamp.
+/// For `TransferRbw`, which adds a node to the pipeline of an open replica, the stamp may also be
+/// newer. That happens if an earlier recovery failed after bumping the stamp on some nodes, or if
+/// the writer kept the old stamp when it appended.
 ///
-/// If the replica turns out to be corrupt, it is reported to the NameNodes, so that they choose another source.
+/// If the replica turns out to be corrupt, it is reported to the NameNodes so that they choose
+/// another source.
 pub(crate) async fn copy_block<E: Env>(
     shard: &Rc<Shard<E>>,
     id: BlockId,
@@ -98,7 +103,8 @@ pub(crate) async fn copy_block<E: Env>(
 ) -> Result<(), CopyError> {
     let store = shard.store()?;
     if stage == WriteStage::TransferRbw {
-        // The new node needs all acknowledged bytes. Some may still be in the buffers of the writer here.
+        // The new node needs all acknowledged bytes, and some may still be in the local writer's
+        // buffers.
         store
             .flush_open(id)
             .await
@@ -145,8 +151,9 @@ pub(crate) async fn copy_block<E: Env>(
             let target = Some(0);
             Err(CopyError { fault, target })
         }
-        // The target finished this block, but its report is still on its way to the NameNode, which therefore offered it to the
-        // client. It can join with the replica that it has: the set-up of the pipeline refuses one that lacks bytes.
+        // The target has already finalized this block, but the NameNode offered it to the client
+        // because its report had not arrived yet. The target can join with its existing replica,
+        // since pipeline setup rejects any replica that is missing bytes.
         Err(CopyFailure::Target(Some(0), fault))
             if stage == WriteStage::TransferRbw
                 && targets.len() == 1
@@ -160,8 +167,8 @@ pub(crate) async fn copy_block<E: Env>(
     }
 }
 
-/// Sends a replica. An old connection may lead to a process that no longer exists, and breaks then. In that case this tries once
-/// more on a new connection.
+/// Sends a replica. A cached connection breaks if the process at the other end has exited, in which
+/// case this retries once on a new connection.
 async fn send<E: Env>(
     shard: &Rc<Shard<E>>,
     block: Block,
@@ -183,7 +190,7 @@ async fn send<E: Env>(
     }
 }
 
-/// Opens the stream to the first target, which forwards the copy to the others.
+/// Opens a stream to the first target, which forwards the replica to the others.
 async fn open_targets<E: Env>(
     shard: &Shard<E>,
     block: Block,
@@ -243,7 +250,7 @@ async fn send_once<E: Env>(
     let class = match stage {
         WriteStage::Copy => Some(WorkClass::Rereplication),
         WriteStage::Replace { .. } => Some(WorkClass::Balancing),
-        // A client waits for it.
+        // A client is waiting for this transfer, so it is not background work.
         _ => None,
     };
     let reads = class.map(|class| shard.begin_background(class, source.storage));
@@ -283,7 +290,8 @@ async fn send_once<E: Env>(
     }
 }
 
-/// Sends all bytes. Returns the sequence of the last frame. With `reads` it waits for its turn before it reads a part.
+/// Sends all bytes and returns the sequence number of the last frame. If `reads` is set, waits for
+/// a turn before reading each part.
 async fn stream<E: Env, C: Conn>(
     shard: &Shard<E>,
     reads: Option<&BackgroundTask<'_>>,
@@ -324,8 +332,8 @@ async fn stream<E: Env, C: Conn>(
     Ok(last)
 }
 
-/// The fault in an acknowledgement, if it has one. If the first target finds bytes corrupt, the replica here is suspect. If a later
-/// one does, the target before it is.
+/// Returns the failure reported by an ack, if any. If the first target finds corrupt data, the
+/// local replica is suspect. If a later target does, the target before it is suspect.
 fn refusal(ack: &Ack) -> Option<CopyFailure> {
     let fault = ack.fault.clone()?;
     if fault.class == FaultClass::Corrupt && ack.bad_node == Some(0) {
@@ -334,7 +342,7 @@ fn refusal(ack: &Ack) -> Option<CopyFailure> {
     Some(CopyFailure::Target(ack.bad_node.map(usize::from), fault))
 }
 
-/// The fault that the target sent before the stream broke, if it sent one.
+/// Returns the fault that the target sent before the stream broke, if any.
 async fn read_fault<E: Env, C: Conn>(
     shard: &Rc<Shard<E>>,
     acks: &mut AckReceiver<C>,

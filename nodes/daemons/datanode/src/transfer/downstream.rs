@@ -1,4 +1,4 @@
-//! The stream to the next node of a pipeline.
+//! The stream to the next node in a pipeline.
 
 use crate::shard::{NetConn, Shard};
 use hadal_blockpool::PipelineError;
@@ -9,7 +9,7 @@ use hadal_types::Role;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-/// The least time between two dials of a node that may be paused.
+/// The minimum interval between attempts to dial a node that may be paused.
 const REDIAL_MS: u64 = 1_000;
 
 /// The stream to the next node.
@@ -18,7 +18,7 @@ pub(crate) struct NextNode<E: Env> {
     pub(crate) acks: AckReceiver<NetConn<E>>,
     /// The address of the next node.
     pub(crate) address: SocketAddr,
-    /// All nodes downstream have confirmed already that they are set up.
+    /// Whether all downstream nodes have already confirmed the pipeline setup.
     pub(crate) established: bool,
 }
 
@@ -65,7 +65,8 @@ pub(crate) async fn open_downstream<E: Env>(
     }))
 }
 
-/// Repeats `dial` while a peer that may be paused does not answer. The caller limits the time.
+/// Retries `dial` as long as a peer that may be paused is unreachable. The caller must apply a
+/// timeout.
 pub(crate) async fn redial<T, F: Future<Output = Result<T, NetError>>>(
     clock: &impl Clock,
     expect: &Expect,
@@ -82,8 +83,9 @@ pub(crate) async fn redial<T, F: Future<Output = Result<T, NetError>>>(
     }
 }
 
-/// Drops the connection to the next node after a pipeline broke. If that node was killed, a
-/// connection that tolerates pauses would linger, and probe its successor less and less often.
+/// Drops the connection to the next node after a pipeline failure. If that node was killed, a
+/// pause-tolerant connection would otherwise linger, probing the restarted process at ever longer
+/// intervals.
 pub(crate) fn forget_downstream<E: Env>(shard: &Shard<E>, header: &WriteBlock) {
     let next = header.targets.first().filter(|_| header.tolerates_pauses);
     if let Some(address) = next.and_then(|next| next.address_for(header.block.id)) {

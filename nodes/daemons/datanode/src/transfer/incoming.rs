@@ -1,4 +1,4 @@
-//! The replica that a stream brings: how it is opened, and what becomes of it when the stream breaks.
+//! Opens the replica for an incoming stream, and cleans up if the stream breaks.
 
 use crate::error::fault_of;
 use crate::shard::Shard;
@@ -12,7 +12,8 @@ use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
 use std::rc::Rc;
 use store_replica::{CreateSpec, ReplicaWriter, StoreError};
 
-/// Whether the stream brings a copy of a replica. It stays TEMPORARY until all bytes have arrived.
+/// Returns whether the stream transfers an existing replica. The new replica stays TEMPORARY until
+/// all bytes have arrived.
 pub(crate) fn is_copy(header: &WriteBlock) -> bool {
     matches!(
         header.stage,
@@ -20,8 +21,8 @@ pub(crate) fn is_copy(header: &WriteBlock) -> bool {
     )
 }
 
-/// The stamp of the empty replica that an earlier attempt to set up this pipeline left here.
-/// Java's client retries with a new stamp and without the node that failed (HDFS-17299).
+/// Returns the generation stamp of an empty replica left by an earlier attempt to set up this
+/// pipeline. The Java client retries with a new stamp and without the failed node (HDFS-17299).
 pub(crate) fn earlier_attempt<E: Env>(shard: &Shard<E>, block: Block) -> Option<GenerationStamp> {
     let here = shard.store().ok()?.get(block.id)?;
     let is_empty = here.state == ReplicaState::Rbw && here.block.length == 0;
@@ -29,7 +30,7 @@ pub(crate) fn earlier_attempt<E: Env>(shard: &Shard<E>, block: Block) -> Option<
     (is_empty && stamp < block.generation_stamp).then_some(stamp)
 }
 
-/// Opens the replica. This takes no longer than peers wait for an answer.
+/// Opens the replica, giving up before peers would time out waiting for a response.
 pub(crate) async fn open_in_time<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
@@ -100,15 +101,16 @@ async fn open_writer<E: Env>(
                 .await
         }
         WriteStage::StreamingRecovery { old, acked } => {
-            // An earlier recovery may have failed after it raised the stamp on this node. Any stamp from the last agreed one
-            // up to the new one belongs to this writer.
+            // An earlier recovery may have failed after bumping the generation stamp on this node.
+            // Any stamp between the last agreed one and the new one belongs to this writer.
             let here = store
                 .get(id)
                 .map(|info| info.block)
                 .filter(|block| (*old..stamp).contains(&block.generation_stamp));
             let from = here.map_or(*old, |block| block.generation_stamp);
             match store.recover_rbw(id, from, stamp, *acked, u64::MAX).await {
-                // This node had finalised the replica before another one failed. Reopen it: all bytes are here.
+                // This node finalized the replica before another node failed. It has all the bytes,
+                // so reopen it.
                 Err(StoreError::NotRbw {
                     state: ReplicaState::Finalized,
                     ..
@@ -130,7 +132,8 @@ async fn open_writer<E: Env>(
     opened.map_err(|error| PipelineError::here(fault_of(&error)))
 }
 
-/// The copy of an open replica is complete: makes it RBW. The client then sets up the pipeline with this node in it.
+/// Converts the completed copy of an open replica to RBW. The client then sets up a pipeline that
+/// includes this node.
 pub(crate) async fn join_pipeline<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
@@ -149,17 +152,19 @@ pub(crate) async fn join_pipeline<E: Env>(
     Ok(block)
 }
 
-/// Keeps an open replica for a pipeline recovery. A copy that broke off is removed.
+/// Keeps an open replica for pipeline recovery. An incomplete copy is removed instead.
 pub(crate) async fn keep_for_recovery<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
     writer: ReplicaWriter<E::Disk>,
 ) {
     let block = header.block;
-    // The caller reports the failure to the writer only after this, and the writer must not time out before.
+    // The caller reports the failure to the writer only after this returns, so finish before the
+    // writer times out.
     let limit_ms = shard.work_timeout_ms() / 2;
     if is_copy(header) {
-        // A task of its own ends this however long it takes. What stays of a copy would keep later ones out.
+        // Use a separate task so that the removal finishes no matter how long it takes. A leftover
+        // partial copy would block later transfers.
         let removed = Rc::new(Notify::new());
         let (mark, done) = (removed.mark(), Rc::clone(&removed));
         shard.env.spawn("datanode remove copy", async move {
@@ -181,8 +186,8 @@ pub(crate) async fn keep_for_recovery<E: Env>(
     }
 }
 
-/// Removes an outdated replica, so that this node can join the pipeline that it left when it died. Only a copy for a pipeline may
-/// replace a replica: it has every acknowledged byte.
+/// Removes an outdated replica so that this node can rejoin the pipeline it left when it crashed.
+/// Only a pipeline transfer may replace a replica, because it carries every acknowledged byte.
 async fn remove_outdated<E: Env>(shard: &Rc<Shard<E>>, id: BlockId, stamp: GenerationStamp) {
     let Ok(store) = shard.store() else { return };
     let outdated = store.get(id).filter(|info| {
@@ -204,8 +209,9 @@ async fn remove_outdated<E: Env>(shard: &Rc<Shard<E>>, id: BlockId, stamp: Gener
     }
 }
 
-/// Reports a finished replica that keeps a copy out. A NameNode that orders the copy does not know of it. Only a NameNode can tell whether an
-/// outdated replica is still needed, so it is not removed here.
+/// Reports a finalized replica that is blocking a transfer, since the NameNode that requested the
+/// transfer does not know about it. The replica is not removed here, because only a NameNode can
+/// tell whether an outdated replica is still needed.
 async fn report_again<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) {
     let Ok(store) = shard.store() else { return };
     let here = store.get(id).filter(|info| {
@@ -218,7 +224,8 @@ async fn report_again<E: Env>(shard: &Rc<Shard<E>>, id: BlockId) {
     }
 }
 
-/// Removes a copy that could not be finalised. If it stayed, later copies of the block would be refused.
+/// Removes a copy that could not be finalized. Otherwise, later transfers of the block would be
+/// rejected.
 pub(crate) async fn discard_copy<E: Env>(shard: &Rc<Shard<E>>, header: &WriteBlock) {
     let Ok(store) = shard.store() else { return };
     let block = header.block;

@@ -1,6 +1,7 @@
-//! Takes a new generation stamp for a writer that appends without one, as the Go client and
-//! hdfs-native do. The first node of the pipeline does what Hadoop's Java client does itself, so
-//! the other nodes see an ordinary append, and a replica that misses it is stale by its stamp.
+//! Obtains a new generation stamp for writers that append without one, such as the Go client and
+//! hdfs-native. The first node in the pipeline does what Hadoop's Java client would do itself. As a
+//! result, the other nodes see an ordinary append, and a replica that misses the append is left
+//! with a stale stamp.
 
 use super::downstream::NextNode;
 use crate::shard::Shard;
@@ -11,10 +12,11 @@ use hadal_proto::transfer::{WriteBlock, WriteStage, ack_timeout_ms};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, Planted};
 
-/// Pause between two attempts to reach the active NameNode.
+/// The delay between attempts to reach the active NameNode.
 const RETRY_MS: u64 = 200;
 
-/// The header with a new stamp, if the writer keeps the old one. [`confirm`] must follow.
+/// If the writer kept the old generation stamp, returns the header with a new one. The caller must
+/// then call [`confirm`].
 pub(crate) async fn begin<E: Env>(
     shard: &Shard<E>,
     header: &WriteBlock,
@@ -48,9 +50,10 @@ pub(crate) async fn begin<E: Env>(
     }
 }
 
-/// Waits until the whole pipeline has the stamp of `header`, and has the NameNode record it in place
-/// of that of `kept`. No byte may be acknowledged earlier: until then, a replica that missed the
-/// append could give readers and block recovery the old length.
+/// Waits until the whole pipeline has the generation stamp in `header`, then has the NameNode
+/// record it in place of the one in `kept`. No bytes may be acknowledged before this completes,
+/// because until then a replica that missed the append could report the old length to readers and
+/// block recovery.
 pub(crate) async fn confirm<E: Env>(
     shard: &Shard<E>,
     kept: Block,
@@ -81,7 +84,8 @@ pub(crate) async fn confirm<E: Env>(
     call_active(shard, request).await.map(drop)
 }
 
-/// Repeats a call through a failover. The Go client does not recover from a failed setup.
+/// Calls the active NameNode, retrying across a failover. The Go client cannot recover from a
+/// failed setup.
 async fn call_active<E: Env>(
     shard: &Shard<E>,
     request: Request,

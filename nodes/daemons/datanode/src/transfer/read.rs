@@ -1,4 +1,5 @@
-//! Serves a read. Checksums and data are sent as they are on the disk; the reader verifies them.
+//! Serves reads. Checksums and data are sent exactly as stored on disk, and the reader verifies
+//! them.
 
 use crate::common::Counted;
 use crate::error::fault_of;
@@ -85,9 +86,9 @@ pub(crate) async fn serve_read<E: Env, C: Conn>(
     }
 }
 
-/// A range of a replica that is being read. It counts against `datanode.streams_max`.
+/// An in-progress read of a replica range. Counts against `datanode.streams_max`.
 pub struct BlockRead<E: Env> {
-    /// What will be read.
+    /// Describes the range that will be read.
     pub reply: ReadReply,
     shard: Rc<Shard<E>>,
     block: Block,
@@ -97,35 +98,37 @@ pub struct BlockRead<E: Env> {
 }
 
 impl<E: Env> BlockRead<E> {
-    /// The next part, in memory; `None` at the end. The client verifies it.
+    /// Reads the next part into memory, or returns `None` at the end. The client verifies the
+    /// checksums.
     ///
     /// # Errors
-    /// The replica is damaged or has changed, or the disk does not answer in time.
+    /// Fails if the replica is corrupt or has changed, or if the disk times out.
     pub async fn next(&mut self) -> Result<Option<ReadPart>, Fault> {
         step(&self.shard, self.block, self.reader.next()).await
     }
 
-    /// Frees the buffer of the part that was read ahead.
+    /// Frees the read-ahead buffer.
     pub fn rest(&mut self) {
         self.reader.rest();
     }
 
-    /// The next part, if it can be sent from the page cache. After `None`, call [`Self::next`].
+    /// Returns the next part if it can be sent from the page cache. If this returns `None`, call
+    /// [`Self::next`].
     ///
     /// # Errors
-    /// As [`Self::next`].
+    /// Fails for the same reasons as [`Self::next`].
     pub async fn next_cached(&mut self) -> Result<Option<CachedPart<E::Disk>>, Fault> {
         step(&self.shard, self.block, self.reader.next_cached()).await
     }
 
-    /// Whether all parts were returned.
+    /// Returns whether all parts have been read.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.reader.range().is_empty()
     }
 }
 
-/// Limits the time of a read from the store, and has the scanner check a replica that fails.
+/// Runs a store read with a timeout. If the read fails, has the scanner check the replica.
 pub(crate) async fn step<E: Env, T>(
     shard: &Rc<Shard<E>>,
     block: Block,
@@ -157,7 +160,8 @@ pub(crate) async fn open<E: Env>(
     shard
         .check_token(caller, &header.token, id, Access::Read)
         .await?;
-    // Only after the token, so that unauthorized readers do not use up stream slots.
+    // Take a stream slot only after checking the token, so that unauthorized readers do not use up
+    // slots.
     let count = shard.count_stream()?;
     let info = store.get(id).ok_or_else(|| {
         Fault::new(

@@ -1,8 +1,10 @@
-//! Receives a block: forwards each frame to the next node of the pipeline, verifies and writes it, and acknowledges it once this
-//! node and all downstream have it. [`BlockReceiver`] decides all that.
+//! Receives a block. Each frame is forwarded to the next node in the pipeline, verified, written,
+//! and then acknowledged once this node and all downstream nodes have it. [`BlockReceiver`] makes
+//! the decisions.
 
-// A stream has three tasks, which end together: `frame_loop` takes frames and sends acknowledgements upstream, `ack_loop` takes the
-// acknowledgements of the next node, and `evicted` waits for an order to leave the pipeline. They meet in `Progress`.
+// Each stream runs three tasks, which stop together: `frame_loop` receives frames and sends acks
+// upstream, `ack_loop` receives acks from the next node, and `evicted` waits for an eviction. They
+// communicate through `Progress`.
 
 use super::closing::close_recovery;
 use super::downstream::{NextNode, forget_downstream, open_downstream};
@@ -35,14 +37,14 @@ use std::rc::Rc;
 use store_replica::ReplicaWriter;
 use tracing::Instrument;
 
-/// What the tasks of a stream share.
+/// State shared by a stream's tasks.
 struct Progress {
     receiver: RefCell<BlockReceiver>,
-    /// The next node acknowledged something.
+    /// Notified when an ack arrives from the next node.
     changed: Notify,
 }
 
-/// Serves a stream on which a client, or the DataNode before this one, writes a block.
+/// Serves a stream on which a client or the upstream DataNode writes a block.
 pub(crate) async fn receive<E: Env, C: Conn>(
     shard: Rc<Shard<E>>,
     caller: Principal,
@@ -60,8 +62,8 @@ pub(crate) async fn receive<E: Env, C: Conn>(
     acks.finish();
 }
 
-/// Receives a block from any kind of writer. If that fails, the last acknowledgment says why, and
-/// which node is to blame.
+/// Receives a block from any kind of writer. On failure, the last ack carries the reason and
+/// identifies the node at fault.
 pub(crate) async fn receive_from<E: Env>(
     shard: &Rc<Shard<E>>,
     caller: &Principal,
@@ -86,7 +88,7 @@ pub(crate) async fn receive_from<E: Env>(
     let Err(broken) = outcome.await else { return };
     traced.record("otel.status_description", &broken.fault.message);
     match broken.fault.class {
-        // This node's own refusals say nothing about the connection.
+        // Rejections by this node do not indicate a problem with the connection.
         FaultClass::Retry => forget_downstream(shard, header),
         FaultClass::DiskFailed => shard.suspect_volumes(),
         _ => {}
@@ -99,7 +101,7 @@ async fn report(acks: &mut impl AckSink, PipelineError { bad_node, fault }: Pipe
         bad_node,
         ..Ack::of_stream(0).with_fault(fault)
     };
-    // This fails only if the writer is gone.
+    // This only fails if the writer has disconnected.
     drop(acks.send_ack(&ack).await);
 }
 
@@ -160,7 +162,8 @@ async fn receive_block<E: Env>(
         keep_for_recovery(shard, header, writer).await;
         return Err(broken);
     }
-    // Every node downstream has the bytes, and finalises its replica while this one does.
+    // All downstream nodes have the data, and they finalize their replicas in parallel with this
+    // one.
     let durably = progress.receiver.borrow().syncs_at_end();
     finalise(shard, header, writer, durably).await?;
     progress.receiver.borrow_mut().handle_finalised();
@@ -178,7 +181,8 @@ async fn receive_block<E: Env>(
     }
 }
 
-/// Checks whether the caller may write this block. The returned values count the stream for as long as they live.
+/// Checks whether the caller may write this block. The returned guards count the stream against the
+/// limits until they are dropped.
 async fn admit<E: Env>(
     shard: &Shard<E>,
     caller: &Principal,
@@ -203,8 +207,8 @@ async fn admit<E: Env>(
     Ok((stream, copy))
 }
 
-/// Opens the replica, and the stream to the next node, if there is one. `kept` is the block as the
-/// writer names it, if this node took the generation stamp in `header` on the writer's behalf.
+/// Opens the replica and the stream to the next node, if there is one. If this node obtained the
+/// generation stamp in `header` on the writer's behalf, `kept` is the block as the writer knows it.
 async fn set_up<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
@@ -212,14 +216,15 @@ async fn set_up<E: Env>(
     frames: &mut impl FrameSource,
 ) -> Result<(ReplicaWriter<E::Disk>, Option<NextNode<E>>), PipelineError> {
     let (writer, downstream) = {
-        // Side by side: the next node is set up while this one opens its replica.
+        // Set up the next node while this one opens its replica.
         let open = pin!(open_in_time(shard, header));
         let dial = pin!(async {
             let dial = pin!(open_downstream(shard, header));
             if !header.tolerates_pauses {
                 return dial.await;
             }
-            // Such a writer sends no frame yet. It ends the stream if it finds the next node dead.
+            // This kind of writer sends no frames during setup. It closes the stream if it finds
+            // that the next node is dead.
             match select(dial, pin!(frames.next_frame())).await {
                 Either::Left((downstream, _)) => downstream,
                 Either::Right(_) => Err(PipelineError::upstream("the writer gave up the setup")),
@@ -253,7 +258,8 @@ async fn set_up<E: Env>(
     Ok((writer, downstream))
 }
 
-/// All bytes are here: finalises the replica and reports it. A copy for a pipeline becomes an open replica instead.
+/// Finalizes and reports the replica once all bytes have arrived. A replica transferred for a
+/// pipeline becomes an open replica instead.
 async fn finalise<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
@@ -296,7 +302,8 @@ async fn finalise<E: Env>(
     Ok(())
 }
 
-/// Returns when the writer, who began before `mark`, is evicted from this node. Copies between DataNodes are not evicted.
+/// Resolves when the writer is evicted from this node at any point after `mark`. Transfers between
+/// DataNodes are never evicted.
 async fn evicted<E: Env>(shard: &Shard<E>, header: &WriteBlock, mark: u64) -> PipelineError {
     if is_copy(header) {
         return std::future::pending().await;
@@ -305,8 +312,8 @@ async fn evicted<E: Env>(shard: &Shard<E>, header: &WriteBlock, mark: u64) -> Pi
     PipelineError::here(shard.eviction.fault(&shard.config.name))
 }
 
-/// Takes frames until the end of the block, and sends the acknowledgements that become due. Returns once the replica may be
-/// finalised, which the caller does.
+/// Receives frames until the end of the block, sending acks as they become ready. Returns when the
+/// caller can finalize the replica.
 async fn frame_loop<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
@@ -354,7 +361,8 @@ async fn frame_loop<E: Env>(
         if !is_copy(header) {
             shard.common.background.handle_client(arrived);
         }
-        // Forwarded before it is written here, so that all nodes write at the same time. The next node verifies it itself.
+        // Forward the frame before writing it locally, so that all nodes write in parallel. The
+        // next node does its own verification.
         if let Some(downstream) = downstream {
             frame.join_small_pieces();
             let mut pieces = frame.payload.clone();
@@ -366,8 +374,8 @@ async fn frame_loop<E: Env>(
                 &mut pieces,
             );
             if let Err(error) = sending.await {
-                // A node that takes no more frames says why, and which node is to blame. `ack_loop` reads that, and its outcome
-                // ends this loop, too.
+                // A node that stops accepting frames reports the reason and the node at fault. Give
+                // `ack_loop` time to read that report, which also ends this loop.
                 let last_word = shard.env.now().after_ms(LAST_WORD_MS);
                 shard.env.sleep_until(last_word).await;
                 return Err(PipelineError::next(error.to_string()));
@@ -376,7 +384,8 @@ async fn frame_loop<E: Env>(
         let began = shard.env.now();
         let durability = match work {
             Work::Write(durability) => {
-                // `aux` has the checksums. The replica store verifies the bytes against them before it takes them.
+                // `aux` holds the checksums. The replica store verifies the data against them
+                // before accepting it.
                 let write = writer.write(head.offset, &frame.payload, &frame.aux);
                 let written = shard.within(shard.work_timeout_ms(), write).await;
                 written
@@ -413,7 +422,7 @@ async fn frame_loop<E: Env>(
     }
 }
 
-/// No frame came for a while. Frees the buffers of the replica for other streams.
+/// Frees the replica's buffers for other streams after the writer has been idle for a while.
 async fn rest<E: Env>(
     shard: &Rc<Shard<E>>,
     writer: &mut ReplicaWriter<E::Disk>,
@@ -432,7 +441,7 @@ async fn rest<E: Env>(
     Ok(())
 }
 
-/// Sends the acknowledgements that are due. Their bytes become visible to readers first.
+/// Sends all acks that are ready. The acknowledged bytes are made visible to readers first.
 async fn send_acks<D: Disk>(
     acks: &mut impl AckSink,
     progress: &Progress,
@@ -453,7 +462,7 @@ async fn send_acks<D: Disk>(
     }
 }
 
-/// Takes the acknowledgements of the next node. Returns only when the stream breaks.
+/// Receives acks from the next node. Returns only if the stream breaks.
 async fn ack_loop<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
@@ -469,7 +478,8 @@ async fn ack_loop<E: Env>(
         let give_up = deadline(shard.env.now());
         let Some(ack) = until(&shard.env, give_up, acks.next()).await else {
             let now = shard.env.now();
-            // The timer started later than this wait: nothing was outstanding when the wait began.
+            // The ack timer started after this wait began, because nothing was outstanding at that
+            // point.
             if deadline(now) > now {
                 continue;
             }

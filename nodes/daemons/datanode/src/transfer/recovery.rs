@@ -1,5 +1,6 @@
-//! Block recovery: what the primary DataNode does, and what each location does for it. `hadal_blockpool::recovery` decides
-//! which replicas take part and how long the block will be.
+//! Block recovery, covering both the primary DataNode and the other replica locations.
+//! `hadal_blockpool::recovery` decides which replicas participate and what the block's final length
+//! is.
 
 use crate::error::fault_of;
 use crate::shard::Shard;
@@ -14,10 +15,11 @@ use hadal_quic::CallClient;
 use hadal_types::{Block, BlockId, BlockPoolId, GenerationStamp, Role, StorageUuid, TxId};
 use std::rc::Rc;
 
-/// Recoveries that this node leads at once. Further ones are ignored: the NameNode orders them again.
+/// The maximum number of recoveries that this node coordinates at once. Additional commands are
+/// ignored, and the NameNode reissues them.
 const RECOVERIES_MAX: u32 = 64;
 
-/// The command RECOVERBLOCK: leads the recovery of a block, in a task of its own.
+/// Handles the RECOVERBLOCK command by coordinating the block's recovery in a separate task.
 pub(crate) fn recover<E: Env>(shard: &Rc<Shard<E>>, work: RecoveryWork) {
     let Some(counted) = shard.common.recoveries.count_below(RECOVERIES_MAX) else {
         tracing::warn!(
@@ -87,8 +89,8 @@ async fn lead_recovery<E: Env>(shard: &Rc<Shard<E>>, work: &RecoveryWork) -> Res
     Ok(())
 }
 
-/// Reports the result to the NameNode that is active now, which need not be the one that ordered the recovery. It refuses the
-/// result if it has ordered another recovery since.
+/// Reports the result to the currently active NameNode, which may not be the one that requested the
+/// recovery. The NameNode rejects the result if it has since started another recovery.
 async fn commit_by_active<E: Env>(
     shard: &Rc<Shard<E>>,
     commit: datanode::Request,
@@ -99,12 +101,13 @@ async fn commit_by_active<E: Env>(
     }
 }
 
-/// The result of `call`, or `None` after the stream time-out. A silent location must not stop a recovery.
+/// Returns the result of `call`, or `None` after the stream timeout. An unresponsive location must
+/// not stall the recovery.
 async fn with_timeout<E: Env, T>(shard: &Rc<Shard<E>>, call: impl Future<Output = T>) -> Option<T> {
     shard.within(shard.config.stream_timeout_ms, call).await
 }
 
-/// One call to another DataNode.
+/// Makes a single call to another DataNode.
 async fn call<E: Env>(
     shard: &Rc<Shard<E>>,
     target: &ReplicaTarget,
@@ -149,7 +152,8 @@ async fn ask_location<E: Env>(
     recovery_id: GenerationStamp,
 ) -> Answer {
     let said = if is_here(shard, target) {
-        // Stopping the local writer can hang on its disk. That must not delay the other locations.
+        // Stopping the local writer can hang on a bad disk, which must not delay the other
+        // locations.
         with_timeout(shard, init_replica(shard, block, recovery_id))
             .await
             .unwrap_or_else(|| Err(Fault::new(FaultClass::Retry, "the disk does not answer")))
@@ -209,8 +213,9 @@ async fn update_location<E: Env>(
     }
 }
 
-/// InitReplicaRecovery on this node: stops the writer, so that the replica cannot change any more, and returns its state before
-/// the recovery. `None` if there is no replica.
+/// Runs InitReplicaRecovery on this node. Stops the writer so that the replica can no longer
+/// change, and returns the replica's state from before the recovery, or `None` if there is no
+/// replica.
 pub(crate) async fn init_replica<E: Env>(
     shard: &Rc<Shard<E>>,
     block: Block,
@@ -231,9 +236,10 @@ pub(crate) async fn init_replica<E: Env>(
     }))
 }
 
-/// UpdateReplica on this node: finalises the replica with the new length and the recovery id as its stamp, and reports it.
-/// `block.length` is the length that [`init_replica`] returned; it must still be right. If the replica gets shorter while `upgrade` is
-/// open, a copy of it as it was is set aside.
+/// Runs UpdateReplica on this node. Finalizes the replica with the new length and with the recovery
+/// ID as its generation stamp, then reports it. `block.length` is the length that [`init_replica`]
+/// returned, and must still be current. If the replica is truncated while `upgrade` is in progress,
+/// a copy of the original is saved in the trash.
 pub(crate) async fn update_replica<E: Env>(
     shard: &Rc<Shard<E>>,
     block: Block,

@@ -1,21 +1,22 @@
-//! The writer of a block as the receiver sees it: a QUIC stream, or a front end of this shard.
+//! The receiver's view of a block's writer, which is either a QUIC stream or a front end on this
+//! shard.
 
 use hadal_blockpool::PipelineError;
 use hadal_env::Conn;
 use hadal_proto::frame::Ack;
 use hadal_quic::{AckSender, Frame, FrameReceiver};
 
-/// Where the frames of a block come from.
+/// The source of a block's frames.
 pub trait FrameSource {
-    /// The next frame. Frames are numbered from 0, and none is requested after the one that
-    /// finishes the block. Cancel-safe.
+    /// Returns the next frame. Frames are numbered from 0, and this is not called again after the
+    /// frame that finishes the block. This method is cancel safe.
     fn next_frame(&mut self) -> impl Future<Output = Result<Frame, PipelineError>>;
 }
 
-/// Where the acknowledgments of a block go.
+/// The destination for a block's acks.
 pub trait AckSink {
-    /// Sends one. The first has no sequence number and confirms the setup of the pipeline. One with
-    /// a fault can come at any time, and is the last.
+    /// Sends an ack. The first ack has no sequence number and confirms the pipeline setup. An ack
+    /// with a fault can be sent at any time and is always the last.
     fn send_ack(&mut self, ack: &Ack) -> impl Future<Output = Result<(), PipelineError>>;
 }
 

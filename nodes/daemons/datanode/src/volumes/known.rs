@@ -1,5 +1,6 @@
-//! Remembers which volumes this DataNode has, on each of them and in `datanode.state_dir`. This tells a disk that is not mounted
-//! from a new one. Otherwise the DataNode would write to the empty mount point, that is, to the disk below it.
+//! Keeps a list of this DataNode's volumes, stored on each volume and in `datanode.state_dir`. The
+//! list distinguishes an unmounted disk from a new one. Without it, the DataNode would write to the
+//! empty mount point and thus to the underlying disk.
 
 use crate::config::{DatanodeConfig, volume_dir};
 use hadal_env::{Disk, DiskError, File, OpenOptions};
@@ -9,26 +10,28 @@ use std::path::{Path, PathBuf};
 use store_record::checksum::crc32c;
 use store_replica::read_identity;
 
-/// Name of the list in a data directory.
+/// The file name of the list in a data directory.
 const NAME: &str = "known_volumes";
-/// Name of the file by which an operator accepts an empty directory as a new volume.
+/// The name of the marker file that an operator creates to accept an empty directory as a new
+/// volume.
 const ACCEPTED: &str = "accepted_as_new";
-/// Longest list that is read or written: some thousand volumes.
+/// The maximum size of the list, enough for a few thousand volumes.
 const BYTES_MAX: usize = 256 << 10;
 
 /// The storage in each data directory.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct KnownVolumes(BTreeMap<PathBuf, StorageUuid>);
 
-/// A data directory that held a volume and is empty.
+/// A data directory that used to hold a volume but is now empty.
 pub(crate) struct Missing {
     pub(crate) dir: PathBuf,
-    /// What to do about it.
+    /// An explanation that tells the operator what to do.
     pub(crate) reason: String,
 }
 
 impl KnownVolumes {
-    /// One line `storage directory` for each volume, and a last one with the CRC32C of those before.
+    /// Encodes one `storage directory` line per volume, followed by a line with the CRC32C of the
+    /// preceding lines.
     fn encode(&self) -> String {
         let lines = self.0.iter();
         let mut text: String = lines
@@ -51,7 +54,8 @@ impl KnownVolumes {
         body.lines().map(line).collect::<Option<_>>().map(Self)
     }
 
-    /// Reads a list. It is empty if the file is missing or damaged: the other copies have the same content.
+    /// Reads one copy of the list. Returns an empty list if the file is missing or corrupt, since
+    /// the other copies have the same content.
     async fn read<D: Disk>(disk: &D, path: &Path) -> Result<Self, DiskError> {
         let file = match disk.open(path, OpenOptions::read()).await {
             Err(error) if error.is_not_found() => return Ok(Self::default()),
@@ -87,7 +91,8 @@ impl KnownVolumes {
         disk.sync_dir(dir).await
     }
 
-    /// Joins all copies of the list, and finds the data directories that are empty but held a volume.
+    /// Merges all copies of the list and finds the data directories that used to hold a volume but
+    /// are now empty.
     pub(crate) async fn find<D: Disk>(disk: &D, config: &DatanodeConfig) -> (Self, Vec<Missing>) {
         let mut known = Self::default();
         let (mut here, mut empty) = (BTreeSet::new(), Vec::new());
@@ -98,7 +103,7 @@ impl KnownVolumes {
                     known.add_from(disk, &dir.join(NAME)).await;
                 }
                 Ok(None) => empty.push(dir),
-                // Opening the directory will fail in the same way, and report it.
+                // Opening the directory will hit the same error and report it.
                 Err(_) => {}
             }
         }
@@ -115,7 +120,7 @@ impl KnownVolumes {
         }
         let mut missing = Vec::new();
         for dir in empty {
-            // Not missing if the volume is in another directory now.
+            // The volume is not missing if it has moved to another directory.
             let Some(storage) = known.0.get(dir).filter(|storage| !here.contains(*storage)) else {
                 continue;
             };
@@ -142,8 +147,8 @@ impl KnownVolumes {
         }
     }
 
-    /// Writes the list of what is in each directory now. A directory whose volume failed keeps its entry: the volume may come
-    /// back.
+    /// Writes the list of the volumes currently in each directory. A directory whose volume has
+    /// failed keeps its entry, because the volume may come back.
     pub(crate) async fn remember<D: Disk>(
         mut self,
         disk: &D,
@@ -185,10 +190,11 @@ fn state_file(config: &DatanodeConfig) -> Option<PathBuf> {
     Some(dir.join(format!("{}.volumes", config.name)))
 }
 
-/// Accepts an empty data directory, which held a volume before, as a new volume. The DataNode creates the volume at its next start.
+/// Accepts an empty data directory that used to hold a volume as a new volume. The DataNode creates
+/// the volume the next time it starts.
 ///
 /// # Errors
-/// A message if the directory holds a volume or cannot be written to.
+/// Returns a message if the directory holds a volume or is not writable.
 pub fn accept_volume(dir: &Path) -> Result<(), String> {
     let shown = dir.display();
     if volume_dir(dir).join("VERSION").exists() {

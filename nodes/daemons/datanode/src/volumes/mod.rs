@@ -1,4 +1,4 @@
-//! What the data directories hold at the start.
+//! Inspects the data directories at startup.
 
 pub(crate) mod known;
 pub(crate) mod restart_meta;
@@ -13,15 +13,17 @@ use std::path::{Path, PathBuf};
 use store_record::{Contents, Record};
 use store_replica::{DiskSpace, VolumeIdentity, read_identity};
 
-/// The record of the highest acknowledged epoch. Every data directory has a copy, so it survives as long as one volume does.
-/// Without it, a restarted DataNode could obey a deposed NameNode.
+/// The record of the highest acknowledged epoch. Every data directory has a copy, so the record
+/// survives as long as one volume does. Without it, a restarted DataNode could accept commands from
+/// a deposed NameNode.
 pub(crate) struct EpochRecord<D: Disk> {
     records: Vec<(PathBuf, Record<D>)>,
 }
 
 impl<D: Disk> EpochRecord<D> {
-    /// Makes the epoch durable in every directory. Returns the directories in which that failed, with the reason: the caller must
-    /// take them out of use. Fails with the last error if no directory is left.
+    /// Persists the epoch in every directory. Returns each directory that failed and the reason,
+    /// and the caller must take those directories out of service. Fails with the last error if no
+    /// directories remain.
     pub(crate) async fn store(&mut self, epoch: Epoch) -> Result<Vec<(PathBuf, String)>, String> {
         let mut failed = Vec::new();
         let mut kept = Vec::new();
@@ -39,14 +41,14 @@ impl<D: Disk> EpochRecord<D> {
     }
 }
 
-/// What the data directories hold. This is known before any NameNode is asked.
+/// The contents of the data directories, as determined before contacting any NameNode.
 pub(crate) struct Found<D: Disk> {
     pub(crate) locks: Vec<D::Lock>,
-    /// Directories that can be used.
+    /// The usable directories.
     pub(crate) dirs: Vec<PathBuf>,
-    /// The account of space on the disk of each of them.
+    /// Space accounting for each usable directory's disk.
     pub(crate) spaces: Vec<DiskSpace>,
-    /// Directories that cannot.
+    /// The unusable directories, each with the reason.
     pub(crate) failed: Vec<(PathBuf, String)>,
     pub(crate) datanode: Option<DatanodeUuid>,
     pub(crate) namespace: Option<NamespaceInfo>,
@@ -83,8 +85,8 @@ async fn open<D: Disk>(disk: &D, dir: &Path) -> Result<Opened<D>, RunError> {
     })
 }
 
-/// Whether the disk of a directory failed. Other errors are mistakes of the operator, such as a directory that belongs to another
-/// DataNode.
+/// Returns whether the error is a disk failure. Other errors are operator mistakes, such as
+/// configuring a directory that belongs to another DataNode.
 fn is_disk_failure(error: &RunError) -> bool {
     use store_record::RecordError;
     use store_replica::StoreError;
@@ -96,11 +98,12 @@ fn is_disk_failure(error: &RunError) -> bool {
     )
 }
 
-/// Opens the data directories of every nameservice, for each of which `configs` and the result have an entry. A directory that cannot be
-/// used counts as a failed volume.
+/// Opens the data directories of every nameservice. Both `configs` and the result have one entry
+/// per nameservice. An unusable directory counts as a failed volume.
 ///
 /// # Errors
-/// Too many failed volumes, or a directory that is in use, damaged or of another DataNode.
+/// Fails if too many volumes have failed, or if a directory is in use, is corrupt, or belongs to
+/// another DataNode.
 pub(crate) async fn find<D: Disk>(
     disk: &D,
     configs: &[&DatanodeConfig],
@@ -129,8 +132,8 @@ pub(crate) async fn find<D: Disk>(
     Ok(all)
 }
 
-/// A disk that is missing for one nameservice is missing for all that have no volume there. Otherwise a new nameservice would begin in
-/// the empty mount point.
+/// If a disk is missing for one nameservice, marks it as missing for every nameservice that has no
+/// volume there. Otherwise, a new nameservice would create its volume in the empty mount point.
 async fn share_missing<D: Disk>(
     disk: &D,
     configs: &[&DatanodeConfig],
@@ -185,7 +188,7 @@ async fn open_all<D: Disk>(
     let mut has_epoch = false;
     let mut owner: Option<(PathBuf, VolumeIdentity)> = None;
     for (dir, space) in config.dirs.iter().zip(spaces) {
-        // Its disk is probably not mounted. What is written there now would be hidden once it is.
+        // The disk is probably not mounted. Anything written here now would be hidden once it is.
         if let Some(missing) = missing.iter().find(|missing| missing.dir == *dir) {
             found.failed.push((dir.clone(), missing.reason.clone()));
             continue;
@@ -207,7 +210,7 @@ async fn open_all<D: Disk>(
                 has_epoch = true;
                 found.epoch = found.epoch.max(Epoch(u64::from_le_bytes(epoch)));
             }
-            // This DataNode has obeyed nobody yet.
+            // This DataNode has not acknowledged any NameNode yet.
             None if opened.contents == Contents::Empty => {}
             None => damaged.push((dir.clone(), opened.record.path().to_owned())),
         }
@@ -223,12 +226,13 @@ async fn open_all<D: Disk>(
         found.record.records.push((dir.clone(), opened.record));
     }
     if let Some((_, path)) = damaged.first().filter(|_| !has_epoch) {
-        // It is unknown whom this DataNode obeyed, so starting would not be safe.
+        // The last acknowledged epoch is unknown, so it is not safe to start.
         let path = path.display().to_string();
         return Err(RunError::Damaged { path });
     }
     for (dir, path) in damaged {
-        // The epoch is always written to all directories in use, so any intact copy has the highest one.
+        // The epoch is always written to every directory in use, so any intact copy has the highest
+        // epoch.
         tracing::warn!("{} is damaged and is written again", path.display());
         found.record.records.retain(|(other, _)| *other != dir);
         let mut record = Record::recreate(disk, &path).await?;
@@ -267,7 +271,7 @@ fn check_same_owner(
     )))
 }
 
-/// Fails when more volumes failed than are tolerated, or all of them.
+/// Fails if more volumes have failed than are tolerated, or if all volumes have failed.
 pub(crate) fn check_tolerated(
     config: &DatanodeConfig,
     failed: &[(PathBuf, String)],

@@ -1,4 +1,5 @@
-//! Remembers which replicas were open when the process ended for an upgrade, so that their writers can continue.
+//! Records which replicas were open when the process shut down for an upgrade, so that their
+//! writers can resume.
 
 use hadal_env::{Disk, Env};
 use hadal_types::{Block, BlockId, GenerationStamp};
@@ -6,16 +7,17 @@ use std::path::{Path, PathBuf};
 use store_record::{Contents, Record, RecordError, peek};
 use store_replica::ReplicaStore;
 
-/// Open replicas remembered for each data directory: as many as fit into a record. After the restart, others wait for block
-/// recovery (RWR).
+/// The maximum number of open replicas recorded per data directory, which is as many as fit in one
+/// record. After the restart, any others wait for block recovery (RWR).
 pub(crate) const REPLICAS_MAX: usize = 160;
-/// Bytes of one remembered replica.
+/// The size of one replica entry in bytes.
 const ENTRY_LEN: usize = 24;
-/// Name of the record in each data directory.
+/// The file name of the record in each data directory.
 const RECORD: &str = "restarting";
 
-/// The record of open replicas. All numbers are little-endian `u64`: when the record expires, in milliseconds since 1970; then
-/// for each replica the block id, the generation stamp and the number of acknowledged bytes.
+/// Encodes the record of open replicas as little-endian `u64` values. The expiration time comes
+/// first, in milliseconds since the Unix epoch. It is followed by the block ID, generation stamp,
+/// and acknowledged length of each replica.
 fn encode(expires_ms: u64, open: &[Block]) -> Vec<u8> {
     let mut payload = expires_ms.to_le_bytes().to_vec();
     for block in open {
@@ -26,7 +28,7 @@ fn encode(expires_ms: u64, open: &[Block]) -> Vec<u8> {
     payload
 }
 
-/// `None` if the record is empty or malformed.
+/// Decodes a record. Returns `None` if it is empty or malformed.
 fn decode(payload: &[u8]) -> Option<(u64, Vec<Block>)> {
     let word = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_le_bytes);
     let (expires, open) = payload.split_at_checked(8)?;
@@ -49,7 +51,8 @@ async fn write_record<D: Disk>(disk: &D, dir: &Path, payload: &[u8]) -> Result<(
     record.store(payload).await
 }
 
-/// Reads the record and empties it: it must not be used after a second restart, when the replicas may have changed.
+/// Reads the record and clears it. The record must not be reused after a second restart, because
+/// the replicas may have changed by then.
 async fn take_record<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -64,7 +67,7 @@ async fn take_record<D: Disk>(
     Ok(Some(found))
 }
 
-/// Writes down the open replicas of a data directory, each with its acknowledged bytes.
+/// Saves a data directory's open replicas and their acknowledged lengths.
 pub(crate) async fn save<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -75,8 +78,8 @@ pub(crate) async fn save<D: Disk>(
     write_record(disk, dir, &encode(expires_ms, &open)).await
 }
 
-/// After a restart for an upgrade: makes the replicas that were open before RBW again, so that their writers can continue.
-/// Does nothing if the restart took too long: the writers have given up by then.
+/// After an upgrade restart, returns previously open replicas to RBW so that their writers can
+/// resume. Does nothing if the restart took too long, because the writers will have given up.
 pub(crate) async fn resume<E: Env>(env: &E, dirs: &[PathBuf], store: &ReplicaStore<E::Disk>) {
     for dir in dirs {
         let (expires_ms, open) = match take_record(env.disk(), dir).await {

@@ -1,4 +1,4 @@
-//! The lease of the active role, served by real JournalNodes.
+//! Tests the active NameNode's lease against real JournalNodes.
 
 use crate::namenode::info;
 use crate::{Cluster, workload};
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 pub(crate) const TTL: u32 = 600;
 
-/// Somebody who asks JournalNodes about the active role.
+/// A client that sends election requests to the JournalNodes.
 struct Asker {
     env: SimEnv,
     addresses: Vec<(String, SocketAddr)>,
@@ -89,7 +89,8 @@ impl Cluster {
         scenario: impl FnOnce(Asker) -> F + 'static,
     ) -> T {
         let env = self.world.env_of(node);
-        // A later one of the same name goes on counting.
+        // Derive the sequence number from the clock, so that a later client with the same name
+        // keeps counting upward.
         let seq = env.now().as_ms();
         let addresses = self.addresses.clone();
         self.world.block_on(node, async move {
@@ -103,7 +104,8 @@ impl Cluster {
     }
 }
 
-/// One lease per JournalNode, told to everybody who asks; a renewal below the acceptor's promise is refused.
+/// Each JournalNode grants one lease and reports it to any caller. A renewal below the acceptor's
+/// promised epoch is rejected.
 #[test]
 fn leases_are_granted_beside_real_promises() {
     let cluster = Cluster::formatted(41);
@@ -127,7 +129,7 @@ fn leases_are_granted_beside_real_promises() {
         let release = Call::Release { term: 1, seq: 1 };
         assert_eq!(client.ask(1, release).await, Err(FaultClass::Forbidden));
     });
-    // The claim promises epoch 1, a second one epoch 2.
+    // The JournalNodes promise epoch 1 to the first claim and epoch 2 to the second.
     cluster.run(41, workload);
     cluster.run(42, workload);
     cluster.asking(cluster.namenode, |mut nn1| async move {
@@ -138,15 +140,16 @@ fn leases_are_granted_beside_real_promises() {
     });
 }
 
-/// A restarted JournalNode grants nothing for one lease time, then only to the owner of the last epoch, and then to
-/// anyone.
+/// A restarted JournalNode grants no leases for one lease period. After that, it first accepts only
+/// the owner of the last epoch, and later any NameNode.
 #[test]
 fn a_restarted_journalnode_is_silent_then_prefers_the_last_owner() {
     let cluster = Cluster::formatted(43);
     let nn2 = cluster.member("nn2", Role::Namenode);
     cluster.run(43, workload);
     cluster.restart(0, Crash::Power);
-    // Long enough for its peers to confirm its count, not for the silence.
+    // This is long enough for the peers to confirm the node's count, but shorter than its silent
+    // period.
     cluster.world.run_for(Duration::from_millis(300));
     cluster.asking(nn2, |mut nn2| async move {
         assert_eq!(nn2.lease(0, 0, 0).await, Err(Refusal::Silence));
@@ -167,7 +170,7 @@ fn a_restarted_journalnode_is_silent_then_prefers_the_last_owner() {
     });
 }
 
-/// A node that may have forgotten promises grants nothing, but says what it knows.
+/// A node that may have lost its promises grants no leases, but still reports its view.
 #[test]
 fn learners_grant_nothing() {
     let cluster = Cluster::formatted(44);

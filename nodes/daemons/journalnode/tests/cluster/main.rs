@@ -1,4 +1,4 @@
-//! Three JournalNodes with their real driver and store, in the simulated world.
+//! Runs three JournalNodes with the real driver and store in the simulator.
 #![allow(unreachable_pub, reason = "modules of one test binary")]
 
 mod election;
@@ -99,7 +99,8 @@ impl Cluster {
 }
 
 async fn claimed(nn: &mut Namenode) -> u64 {
-    // A node that has just started waits for its peers first; one that promised a dead claim is claimed above.
+    // Retry, because a node that has just started waits for its peers first, and an epoch promised
+    // to a dead writer takes a higher claim to supersede.
     for _ in 0..3 {
         if let Ok(end) = nn.claim().await {
             let (ops, _) = nn.read(Until::End(end)).await.expect("readable");
@@ -118,7 +119,7 @@ async fn claimed(nn: &mut Namenode) -> u64 {
     panic!("no claim got through: {:?}", nn.claim().await);
 }
 
-/// Two segments, a dead writer, a power failure of every JournalNode.
+/// Writes two segments, drops the writer, and cuts power to every JournalNode.
 #[test]
 fn writes_survive_power_failures() {
     for seed in 1..=8 {
@@ -140,7 +141,7 @@ fn writes_survive_power_failures() {
     }
 }
 
-/// What only one of two holds is copied to the other by the recovery.
+/// If only one of the two running nodes has some edits, recovery copies them to the other.
 #[test]
 fn recovery_copies_from_a_peer() {
     for seed in 1..=8 {
@@ -149,7 +150,7 @@ fn recovery_copies_from_a_peer() {
             claimed(&mut nn).await;
             assert!(nn.begin().await && nn.write(3).await);
         });
-        // The writer is gone; the next one loses JN0 in the middle of a segment.
+        // The first writer is gone. The next one loses JN0 in the middle of a segment.
         let world = cluster.world.handle();
         let jns = cluster.journalnodes.clone();
         cluster.run(seed + 1, move |mut nn| async move {
@@ -179,7 +180,7 @@ fn recovery_copies_from_a_peer() {
     }
 }
 
-/// A JournalNode that restarts in the middle of a segment goes on in it.
+/// A JournalNode that restarts in the middle of a segment resumes writing to it.
 #[test]
 fn laggards_catch_up_inside_the_segment() {
     let cluster = Cluster::formatted(3);
@@ -227,7 +228,7 @@ fn a_second_process_on_the_directory_is_refused() {
     );
 }
 
-/// Unformatted nodes and nodes of another namespace are named.
+/// The errors identify unformatted nodes and nodes from another namespace.
 #[test]
 fn unformatted_and_foreign_nodes_refuse_by_name() {
     let cluster = Cluster::new(5);
@@ -257,8 +258,9 @@ fn unformatted_and_foreign_nodes_refuse_by_name() {
     });
 }
 
-/// Each disk operation of a JournalNode fails once, or is cut by a power failure. After a failure the node stops with
-/// its own exit code and the others go on. After a restart nothing acknowledged is missing.
+/// Fails each of a JournalNode's disk operations in turn, or interrupts it with a power failure.
+/// After a failure, the node exits with the dedicated exit code and the others continue. No
+/// acknowledged edits are missing after a restart.
 #[test]
 fn every_disk_operation_may_fail_or_be_cut() {
     let count = {
@@ -281,7 +283,8 @@ fn every_disk_operation_may_fail_or_be_cut() {
             let disk = cluster.world.disk_of(jn1);
             disk.fail_op(disk.operations() + k, fault);
             cluster.run(11, workload);
-            // What nobody waits for (the next segment's file) may be under way, and fail behind the workload.
+            // Background work, such as preparing the next segment's file, may still be running and
+            // fail after the workload ends.
             cluster.world.run_for(Duration::from_secs(1));
             let status = cluster.world.status(jn1);
             match &status {
@@ -295,7 +298,7 @@ fn every_disk_operation_may_fail_or_be_cut() {
             let disk = cluster.world.disk_of(jn1);
             disk.forget_planned();
             cluster.world.restart(jn1);
-            // The one that failed must count now.
+            // Crash another node, so that the quorum has to include the one that failed.
             cluster.world.crash(cluster.journalnodes[2], Crash::Power);
             cluster.run(12, |mut nn| async move {
                 assert_eq!(claimed(&mut nn).await, 6);
@@ -311,7 +314,7 @@ async fn workload(mut nn: Namenode) {
     assert!(nn.begin().await && nn.write(3).await && nn.roll().await && nn.write(3).await);
 }
 
-/// A node on an old disk image comes back as a learner.
+/// A node restored from an old disk image comes back as a learner.
 #[test]
 fn a_node_on_an_old_disk_image_is_a_learner() {
     let cluster = Cluster::formatted(21);
@@ -354,7 +357,7 @@ fn unreadable_promises_are_not_new_ones() {
     assert!(error.to_string().contains("learner"));
 }
 
-/// Segments that were finalised while a JournalNode was down are copied, and are durable there.
+/// A JournalNode fetches and persists the segments that were finalized while it was down.
 #[test]
 fn missed_segments_are_copied() {
     let cluster = Cluster::formatted(41);
@@ -391,8 +394,8 @@ fn missed_segments_are_copied() {
     });
 }
 
-/// A JournalNode on an empty disk is formatted and filled by its peers and the writer, and votes again. Then the
-/// cluster goes on with one of the others gone.
+/// A JournalNode with an empty disk is formatted and refilled by its peers and the writer, and then
+/// votes again. After that, the cluster survives the loss of another node.
 #[test]
 fn a_wiped_journalnode_votes_again() {
     for seed in 51..=54 {

@@ -1,4 +1,5 @@
-//! The part of a NameNode that a journal needs: the real writer over the simulated network, one step at a time.
+//! A minimal NameNode for journal tests. It drives the real writer over the simulated network, one
+//! step at a time.
 
 use bytes::Bytes;
 use hadal_env::{Clock, Conn, Env, Expect, Net, Runtime};
@@ -162,7 +163,7 @@ impl Namenode {
         }
     }
 
-    /// Waits for an ack that is due; false when none is.
+    /// Waits for an outstanding ack. Returns false if there is none.
     async fn read_ack(&mut self) -> bool {
         for jn in 0..self.streams.len() {
             let Some(open) = &mut self.streams[jn] else {
@@ -190,7 +191,7 @@ impl Namenode {
         false
     }
 
-    /// Goes on until `wanted` happens; false when the writer ended before.
+    /// Runs until `wanted` matches an event. Returns `None` if the writer stops first.
     pub async fn wait<T>(&mut self, wanted: impl Fn(&Event) -> Option<T>) -> Option<T> {
         let end = self.env.now().after_ms(60_000);
         loop {
@@ -219,7 +220,7 @@ impl Namenode {
         }
     }
 
-    /// Goes on for a while.
+    /// Keeps driving the writer for `ms` milliseconds.
     pub async fn pause(&mut self, ms: u64) {
         let end = self.env.now().after_ms(ms);
         while self.env.now() < end {

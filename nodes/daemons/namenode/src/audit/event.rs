@@ -1,28 +1,29 @@
-//! What the audit log says about one operation.
+//! Formats the audit log line for a single operation.
 
 use hadal_proto::client::{Audit, HadoopProtocol, Paths, ProxiedClient, Reply, Request};
 use hadal_proto::{Fault, admin};
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
-/// Bytes of most events. Longer ones cost a second allocation.
+/// The initial buffer size, which fits most events. Longer events cost a second allocation.
 const TEXT_LEN: usize = 224;
 
-/// How a user came to this NameNode.
+/// How a user reached this NameNode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Origin<'a> {
-    /// With a certificate, from this address.
+    /// Directly from this address, authenticated by a certificate.
     Certificate(IpAddr),
     /// Through a node that speaks Hadoop's protocols.
     Proxied(&'a ProxiedClient),
-    /// It is a node that asks for itself, which the audit log does not show.
+    /// The caller is a node acting on its own behalf. Such calls are not audited.
     Node,
 }
 
-/// A user, and the beginning of their audit lines. It is written once for a user's stream, and for each call that a node relays.
+/// A user and the preformatted prefix of their audit lines. It is built once per user stream, and
+/// once per call for calls that a node relays.
 #[derive(Clone)]
 pub(crate) struct Asker {
-    /// Two parts: the user; the line from `ugi` to `cmd`.
+    /// The user name, followed by the part of the line from `ugi` to `cmd`.
     text: String,
     line_at: usize,
     is_node: bool,
@@ -69,20 +70,21 @@ impl Asker {
     }
 }
 
-/// An operation of a user. It is displayed as HDFS writes it, with tabs between the fields.
+/// A user operation. It is displayed in HDFS's format, with tab-separated fields.
 ///
-/// Every call pays for it. So its text is written as soon as it is known, without formatting macros and into one string.
+/// Every call pays for building one, so the text is appended to a single string as soon as it is
+/// known, without formatting macros.
 #[derive(Debug)]
 pub(crate) struct AuditEvent {
-    /// When it was answered, in milliseconds since 1970.
+    /// The time of the response, in milliseconds since the Unix epoch.
     pub(crate) at_ms: u64,
-    /// Whether the user had the permission.
+    /// Whether the user had permission.
     allowed: bool,
     command: Audit,
     is_of_node: bool,
     protocol: &'static str,
-    /// Four parts: the file whose owner and permission the line shows, if any; the user; the line from `ugi` to `perm`; owner and
-    /// permission, once they are known.
+    /// Four parts, in order: the file whose owner and permissions the line shows (if any), the
+    /// user, the line from `ugi` to `perm`, and the owner and permissions once they are known.
     text: String,
     user_at: usize,
     line_at: usize,
@@ -90,7 +92,7 @@ pub(crate) struct AuditEvent {
 }
 
 impl AuditEvent {
-    /// A call. The line shows the paths as the caller wrote them.
+    /// Creates the event for a client call. Paths are logged exactly as the caller wrote them.
     pub(crate) fn new(asker: &Asker, request: &Request) -> Self {
         let (command, [source, target]) = (request.audit(), request.paths());
         let file = target.single().or(source.single());
@@ -100,7 +102,7 @@ impl AuditEvent {
         event
     }
 
-    /// What an operator asks; `None` if the audit log does not show it.
+    /// Creates the event for an admin request, or returns `None` if the request is not audited.
     pub(crate) fn of_operator(
         at_ms: u64,
         user: &str,
@@ -118,12 +120,13 @@ impl AuditEvent {
         Some(event)
     }
 
-    /// Writes the line up to the operation.
+    /// Formats the line up to and including the operation name.
     fn begin(asker: &Asker, command: Audit, file: &str) -> Self {
         let mut text = String::with_capacity(TEXT_LEN);
         text.push_str(file);
         text.push_str(&asker.text);
-        // HDFS names its methods like Hadal the requests, but in lower case at the start.
+        // HDFS's method names match Hadal's request names, except that they start with a lowercase
+        // letter.
         let mut letters = command.name.chars();
         if let Some(first) = letters.next() {
             text.push(first.to_ascii_lowercase());
@@ -142,7 +145,7 @@ impl AuditEvent {
         }
     }
 
-    /// Continues the line up to owner and permission.
+    /// Appends the paths, up to the start of the owner and permissions.
     fn put_paths(&mut self, source: Paths<'_>, target: Paths<'_>) {
         self.text.push_str("\tsrc=");
         put_path(&mut self.text, source);
@@ -156,13 +159,14 @@ impl AuditEvent {
         &self.text[self.user_at..self.line_at]
     }
 
-    /// The file that the operation creates or changes, if the line shows its owner and permission.
+    /// Returns the file that the operation creates or changes, if the line shows its owner and
+    /// permissions.
     pub(crate) fn file(&self) -> Option<&str> {
         let file = &self.text[..self.user_at];
         (!file.is_empty()).then_some(file)
     }
 
-    /// Notes owner, group and permission of [`Self::file`] after the operation.
+    /// Records the owner, group, and permissions of [`Self::file`] after the operation.
     pub(crate) fn set_ownership(&mut self, owner: &str, group: &str, permission: u16) {
         self.text.truncate(self.ownership_at);
         put_escaped(&mut self.text, owner);
@@ -172,14 +176,14 @@ impl AuditEvent {
         put_symbols(&mut self.text, permission);
     }
 
-    /// The operation has this outcome. Returns whether the audit log shows it.
+    /// Records the operation's outcome and returns whether it should be logged.
     pub(crate) fn end(&mut self, outcome: &Result<Reply, Fault>) -> bool {
         let allowed = self.command.allowed(outcome);
         self.allowed = allowed != Some(false);
         allowed.is_some() && !self.is_of_node
     }
 
-    /// What is displayed, in parts.
+    /// Returns the pieces that make up the displayed line.
     pub(crate) fn parts(&self) -> [&str; 5] {
         let ownership = &self.text[self.ownership_at..];
         let is_shown = self.allowed && !ownership.is_empty();
@@ -213,7 +217,8 @@ fn put_path(line: &mut String, paths: Paths<'_>) {
     }
 }
 
-/// Writes an address like Java's `InetAddress`: with a slash, and IPv6 without abbreviation.
+/// Formats an address like Java's `InetAddress`, with a leading slash and without abbreviating
+/// IPv6.
 fn put_address(line: &mut String, address: IpAddr) {
     match address.to_canonical() {
         IpAddr::V4(address) => {
@@ -237,9 +242,10 @@ fn put_address(line: &mut String, address: IpAddr) {
     }
 }
 
-/// Writes text with the escapes of a Java string, as in HDFS. So no name can end a field or a line.
+/// Appends text using Java string escapes, as HDFS does, so that a name cannot terminate a field or
+/// a line.
 fn put_escaped(line: &mut String, text: &str) {
-    // Looks at all bytes even after one that is not plain: the compiler then takes many at a time.
+    // Check every byte instead of short-circuiting, so that the compiler can vectorize the loop.
     let is_plain = text.bytes().fold(true, |is_plain, byte| {
         is_plain & (b' '..=0x7f).contains(&byte) & (byte != b'"') & (byte != b'\\')
     });
@@ -266,7 +272,7 @@ fn put_escaped(line: &mut String, text: &str) {
     }
 }
 
-/// Writes permission bits as in `rwxr-xr-t`.
+/// Appends permission bits in symbolic form, such as `rwxr-xr-t`.
 fn put_symbols(line: &mut String, permission: u16) {
     let has = |bit: u32| (permission >> bit) & 1 == 1;
     for bit in (1..9).rev() {
@@ -294,7 +300,7 @@ mod tests {
         }
     }
 
-    /// The expected lines are from logs of HDFS, but for the names of hosts and realms.
+    /// The expected lines come from HDFS logs, except for the host and realm names.
     #[test]
     fn lines_are_those_of_hdfs() {
         let rpc = |address| client(address, HadoopProtocol::Rpc, None);

@@ -1,6 +1,7 @@
-//! The audit log: one line for each operation of a user, in HDFS's format.
+//! The audit log, which has one line per user operation in HDFS's format.
 //!
-//! The thread that sends an answer puts the line into [`AuditLog`]. Another thread adds the time and writes it to a file.
+//! The thread that sends a response adds the line to [`AuditLog`]. Another thread adds the
+//! timestamp and writes the line to a file.
 
 mod event;
 mod queue;

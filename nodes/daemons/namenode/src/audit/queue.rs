@@ -1,4 +1,4 @@
-//! The queue between the thread of the namespace and the one that writes the audit log.
+//! The queue between the namespace thread and the audit log writer thread.
 
 use super::event::AuditEvent;
 use hadal_config::config::OnFull;
@@ -7,24 +7,24 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// How long the writer lets events gather between two writes. So on a busy NameNode nobody has to wake it, which takes much longer
-/// than noting an event.
+/// How long the writer lets events accumulate between writes. On a busy NameNode this avoids having
+/// to wake the writer, which costs much more than queuing an event.
 const GATHERING: Duration = Duration::from_millis(10);
 
-/// The most text for which a queue keeps memory.
+/// The maximum capacity that a text buffer retains after it is cleared.
 const TEXT_KEPT: usize = 4 << 20;
 
-/// Bytes of a time as log4j writes it: `2020-08-15 04:08:44,462`.
+/// The length of a log4j timestamp, such as `2020-08-15 04:08:44,462`.
 const TIME_LEN: usize = 23;
 
-/// How a line begins, with room for the time.
+/// The prefix of every line, with space reserved for the timestamp.
 const HEAD: &[u8] = b"                        INFO FSNamesystem.audit: ";
 
-/// Lines on their way to the file, complete but for the time.
+/// Lines waiting to be written, complete except for their timestamps.
 #[derive(Default)]
 pub struct AuditText {
     text: Vec<u8>,
-    /// For each line when its operation was answered, in milliseconds since 1970, and its length.
+    /// The response time (in milliseconds since the Unix epoch) and length of each line.
     lines: Vec<(u64, usize)>,
 }
 
@@ -45,13 +45,14 @@ impl AuditText {
         self.lines.clear();
     }
 
-    /// How many there are.
+    /// Returns the number of lines.
     #[must_use]
     pub fn count(&self) -> usize {
         self.lines.len()
     }
 
-    /// For each line when its operation was answered, in milliseconds since 1970, and the 23 bytes for that time.
+    /// Yields each line's response time, in milliseconds since the Unix epoch, along with the 23
+    /// bytes reserved for its timestamp.
     pub fn times(&mut self) -> impl Iterator<Item = (u64, &mut [u8])> {
         let mut rest = &mut self.text[..];
         self.lines.iter().map(move |(at_ms, length)| {
@@ -61,14 +62,14 @@ impl AuditText {
         })
     }
 
-    /// All lines.
+    /// Returns the text of all lines.
     #[must_use]
     pub fn text(&self) -> &[u8] {
         &self.text
     }
 }
 
-/// The events that are not written yet. Clones share them.
+/// A queue of events that have not been written yet. Clones share the queue.
 #[derive(Clone)]
 pub struct AuditLog {
     shared: Arc<Shared>,
@@ -78,27 +79,27 @@ struct Shared {
     queue: Mutex<Queue>,
     /// Wakes the writer.
     filled: Condvar,
-    /// Wakes calls that wait for room.
+    /// Wakes calls that are waiting for room.
     emptied: Notify,
     is_full: AtomicBool,
     on_full: OnFull,
     most: usize,
-    /// Since the start.
+    /// The number of events lost since startup.
     lost: AtomicU64,
 }
 
 #[derive(Default)]
 struct Queue {
     lines: AuditText,
-    /// Dropped since the writer last came.
+    /// The number of events dropped since the writer last drained the queue.
     dropped: u64,
-    /// The writer found nothing, and waits for the next event.
+    /// Whether the writer found the queue empty and is waiting for the next event.
     is_awaited: bool,
     has_ended: bool,
 }
 
 impl AuditLog {
-    /// A queue of at most `most` events.
+    /// Creates a queue that holds at most `most` events.
     #[must_use]
     pub fn new(most: usize, on_full: OnFull) -> Self {
         let shared = Shared {
@@ -124,7 +125,8 @@ impl AuditLog {
         let shared = &*self.shared;
         let mut queue = self.queue();
         let length = queue.lines.count();
-        // With `Wait` there can be some more: calls that were under way when it became full.
+        // With `Wait`, calls that were already in progress when the queue filled up can push it
+        // past the limit.
         if length >= shared.most && shared.on_full == OnFull::Drop {
             queue.dropped += 1;
             shared.lost.fetch_add(1, Ordering::Relaxed);
@@ -141,24 +143,26 @@ impl AuditLog {
         }
     }
 
-    /// Whether calls may go on: the queue is not full, or drops what is too much.
+    /// Returns whether calls may proceed, which is the case if the queue is not full or is
+    /// configured to drop excess events.
     pub(crate) fn has_room(&self) -> bool {
         self.shared.on_full != OnFull::Wait || !self.shared.is_full.load(Ordering::Relaxed)
     }
 
-    /// Resolves once it [has room](Self::has_room).
+    /// Resolves once the queue [has room](Self::has_room).
     pub(crate) async fn room(&self) {
         while !self.has_room() {
             let mark = self.shared.emptied.mark();
-            // Again, since the writer may have come before the mark.
+            // Check again, because the writer may have drained the queue before the mark was taken.
             if !self.has_room() {
                 self.shared.emptied.changed(mark).await;
             }
         }
     }
 
-    /// For the writer: waits for events, and exchanges them for `written`, which keeps its memory. Returns how many were dropped
-    /// after them; `None` after [`Self::end`], when there are no more.
+    /// Waits for events and swaps them into `written`, whose memory the queue then reuses. Called
+    /// by the writer. Returns the number of events that were dropped after these, or `None` once
+    /// [`Self::end`] has been called and the queue is empty.
     pub fn take(&self, written: &mut AuditText) -> Option<u64> {
         written.clear();
         let shared = &*self.shared;
@@ -186,18 +190,19 @@ impl AuditLog {
         Some(dropped)
     }
 
-    /// There will be no more events: the writer ends when it has written the last.
+    /// Signals that there will be no more events. The writer exits after writing the remaining
+    /// ones.
     pub fn end(&self) {
         self.queue().has_ended = true;
         self.shared.filled.notify_one();
     }
 
-    /// For the writer: counts events that it could not write.
+    /// Counts events that the writer failed to write.
     pub fn count_lost(&self, events: u64) {
         self.shared.lost.fetch_add(events, Ordering::Relaxed);
     }
 
-    /// How many events were lost since the start.
+    /// Returns the number of events lost since startup.
     #[must_use]
     pub fn lost(&self) -> u64 {
         self.shared.lost.load(Ordering::Relaxed)
@@ -242,7 +247,7 @@ mod tests {
         assert!(log.room().now_or_never().is_some());
         log.push(&event(1));
         assert!(log.room().now_or_never().is_none(), "it is full");
-        // A call that was under way already.
+        // Simulate a call that was already in progress.
         log.push(&event(2));
         let mut taken = AuditText::default();
         assert_eq!(log.take(&mut taken), Some(0));

@@ -1,5 +1,6 @@
-//! Client calls that arrive while this NameNode takes over the active role or hands it over. They wait until that is decided.
-//! Refusing them would cost clients more time, since they pause before they try again.
+//! Holds client calls that arrive while this NameNode is taking over or handing over the active
+//! role, until the transition is resolved. Rejecting the calls would delay clients more, because
+//! they back off before retrying.
 
 use super::open_call::OpenCall;
 use hadal_proto::client::ClientCall;
@@ -8,15 +9,16 @@ use hadal_types::FormatVersion;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
-/// Most calls that wait. Any more are answered at once, as a standby would.
+/// The maximum number of waiting calls. Additional calls immediately get the response that a
+/// standby would give.
 const CALLS_MAX: usize = 4096;
-/// Most bytes of all waiting calls, encoded: a single call can be as large as a frame.
+/// The maximum total encoded size of the waiting calls. A single call can be as large as a frame.
 const BYTES_MAX: usize = 64 << 20;
 
 /// A call and its responder.
 type Answerable<R> = (ClientCall, R);
 
-/// The waiting calls in the order of their arrival.
+/// The waiting calls, in arrival order.
 pub(crate) struct AwaitingRole<R = Box<OpenCall>>(RefCell<Queue<R>>);
 
 struct Queue<R> {
@@ -47,7 +49,7 @@ impl<R> Default for AwaitingRole<R> {
 }
 
 impl<R> AwaitingRole<R> {
-    /// Keeps a call; gives it back when there is no room.
+    /// Queues a call, or hands it back if the queue is full.
     #[expect(clippy::result_large_err, reason = "what comes back is what went in")]
     pub(crate) fn push(
         &self,
@@ -105,7 +107,7 @@ mod tests {
         }
     }
 
-    /// Large calls cannot fill the memory, and small ones still find room after them.
+    /// Large calls cannot exhaust memory, and small calls still fit after a large one is rejected.
     #[test]
     fn waiting_calls_are_bounded_by_bytes_too() {
         let awaiting_role = AwaitingRole::<u32>::default();

@@ -1,4 +1,5 @@
-//! Keeps one user from slowing down all others, like HDFS's fair call queue: each user has a share of the shard's time.
+//! Gives each user a share of the shard's time, so that one user cannot slow down all the others.
+//! Similar to HDFS's fair call queue.
 
 use hadal_env::Notify;
 use hadal_env::{Clock, Compute, Env};
@@ -7,72 +8,80 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Time that the calls of a user may take in a row while nobody else calls. Then all other tasks of the shard run. Each time the edits
-/// so far go to the JournalNodes, and small batches cost much: with a limit of 0.25 ms, 64 callers made half as many directories.
+/// How long one user's calls may run without yielding when no other user is active. Each yield lets
+/// the shard's other tasks run and sends the pending edits to the JournalNodes. Small batches are
+/// expensive: with a limit of 0.25 ms, 64 callers created half as many directories.
 const ALONE: Duration = Duration::from_millis(5);
-/// The same while others call, too. It is shorter, as one call goes through several tasks, and each may have to wait.
+/// The same limit while other users are active. It is shorter because a call passes through several
+/// tasks, each of which may have to wait.
 const BESIDE_OTHERS: Duration = Duration::from_micros(100);
-/// After this part of [`ALONE`] a round begins early: see [`FairShare::begin_rounds`]. A round costs a look at the network, so a few
-/// short calls begin none.
+/// The portion of [`ALONE`] after which a round starts early (see [`FairShare::begin_rounds`]).
+/// Each round polls the network, so a few short calls should not trigger one.
 const EARLY: Duration = Duration::from_millis(1);
-/// How long others count after their last call. Whoever looks at the web page calls once a second, and does not slow others down.
+/// How long other users count as active after their last call. The web UI calls once per second,
+/// which should not slow anyone down.
 const OTHERS_MS: u64 = 100;
-/// Time that the calls of all users together may take in a round, if there are several.
+/// The total time that all users' calls may take in one round when several users are active.
 const ALL: Duration = Duration::from_millis(1);
 
-/// How much longer than a listing its user pauses afterwards, while others call and the machine is short of processors. To encode,
-/// send and free the answer takes longer than to find it, and whoever lists large directories with many threads would keep all
-/// processors busy.
+/// The pause after a listing, as a multiple of the listing's duration. It applies only while other
+/// users are active and the machine is short on CPU. Encoding, sending, and freeing a listing takes
+/// longer than producing it, so a user who lists large directories from many threads would keep
+/// every CPU busy.
 const PAUSE: u32 = 20;
-/// Shorter pauses are added up first, because no timer is shorter. So listings of small directories rarely wait.
+/// The shortest pause, given the timer resolution. Shorter pauses accumulate until they reach it,
+/// so listings of small directories rarely wait.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
-/// The longest pause for one listing. It may only seem to have taken long, because the thread lost its processor.
+/// The longest pause for a single listing, which may have only looked slow because the thread was
+/// descheduled.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
-/// The longest pause for all listings of a user.
+/// The longest combined pause for all of a user's listings.
 const PAUSES_MAX: Duration = Duration::from_millis(100);
-/// How often to look whether the machine is short of processors.
+/// How often to check whether the machine is short on CPU.
 const LOOK: Duration = Duration::from_millis(10);
-/// How long a shortage counts. The pauses themselves end it, and the next look would let a burst of listings through.
+/// How long a CPU shortage stays in effect. The pauses themselves relieve the shortage, so the next
+/// check would otherwise let a burst of listings through.
 const SHORTAGE: Duration = Duration::from_millis(500);
 
-/// Divides the shard's time among users. In a round every task of the shard runs once.
+/// Divides the shard's time among users. In each round, every task on the shard runs once.
 #[derive(Default)]
 pub(crate) struct FairShare {
     users: RefCell<BTreeMap<String, Taken>>,
-    /// Time taken in this round while there were several users.
+    /// The time used in this round while several users were active.
     total: Cell<Duration>,
-    /// Number of rounds so far.
+    /// The number of rounds so far.
     rounds: Cell<u64>,
     last_user: RefCell<String>,
-    /// Until then more than one user counts.
+    /// The time until which more than one user counts as active.
     shared_until: Cell<Tick>,
-    /// A user who calls alone took at least [`EARLY`].
+    /// Notified when the only active user has used at least [`EARLY`].
     early: Notify,
     processors: Cell<Processors>,
 }
 
-/// When the processors were last looked at, and until when they count as too few.
+/// When CPU load was last checked, and until when the machine counts as short on CPU.
 #[derive(Clone, Copy, Default)]
 struct Processors {
     looked: Tick,
     short_until: Tick,
 }
 
-/// What a user took. Each round makes it less.
+/// A user's usage, which decays with each round.
 #[derive(Default)]
 struct Taken {
     time: Duration,
-    /// It was too much: calls wait until it is little again.
+    /// Whether the user has exceeded their share. If so, their calls wait until the usage has
+    /// decayed.
     rests: bool,
-    /// The end of the pauses for all listings so far.
+    /// The time at which the accumulated listing pauses end.
     pauses_until: Tick,
-    /// The next call waits for that.
+    /// Whether the next call has to wait for those pauses to end.
     pauses: bool,
 }
 
 impl FairShare {
-    /// Waits while this user, or all users together, have taken their share. Meanwhile the journal, DataNodes and other users are
-    /// served.
+    /// Waits while this user's share, or the combined share of all users, is used up. The journal,
+    /// DataNodes, and other users are served in the meantime.
     pub(crate) async fn wait<E: Env>(&self, env: &E, user: &str) {
         if let Some(until) = self.take_pause(user) {
             env.sleep_until(until).await;
@@ -82,14 +91,15 @@ impl FairShare {
         }
     }
 
-    /// Whether [`Self::wait`] would return at once.
+    /// Returns whether [`Self::wait`] would return immediately.
     pub(crate) fn has_turn(&self, user: &str) -> bool {
         let users = self.users.borrow();
         self.total.get() < ALL && users.get(user).is_none_or(|it| !it.rests && !it.pauses)
     }
 
-    /// Begins rounds, for ever, before the share of a user who calls alone is used up. So they wait only if their calls keep other
-    /// tasks from running. Each wait cuts a batch of edits in two.
+    /// Runs forever, starting a new round before the only active user exhausts their share. That
+    /// user then waits only if their calls keep other tasks from running. This matters because
+    /// every wait splits a batch of edits in two.
     pub(crate) async fn begin_rounds<E: Env>(&self, env: &E) {
         loop {
             let mark = self.early.mark();
@@ -98,12 +108,13 @@ impl FairShare {
         }
     }
 
-    /// Resolves when every task that is ready now has run. The role loop could not tell: it is the shard's main future, which also
-    /// runs while many tasks are still waiting for their turn.
+    /// Resolves after every task that is currently ready has run. The role loop cannot detect this,
+    /// because it is the shard's main future and can run while many tasks are still waiting for
+    /// their turn.
     async fn next_round<E: Env>(&self, env: &E) {
         let round = self.rounds.get();
         env.yield_now().await;
-        // The first task that runs again begins the next round for all.
+        // The first task to resume starts the next round for all of them.
         if self.rounds.get() == round {
             self.begin_round(env.now());
         }
@@ -114,7 +125,7 @@ impl FairShare {
         rests || self.total.get() >= ALL
     }
 
-    /// The user's last call was a listing, which took this long.
+    /// Records that the user's last call was a listing with the given duration.
     pub(crate) fn note_listing(&self, env: &(impl Clock + Compute), user: &str, took: Duration) {
         let now = env.now();
         if now < self.shared_until.get()
@@ -140,7 +151,8 @@ impl FairShare {
         now < processors.short_until
     }
 
-    /// One call waits for the listings before it. The user's other callers go on.
+    /// Takes the pending pause, so that one call waits for the preceding listings while the user's
+    /// other callers continue.
     fn take_pause(&self, user: &str) -> Option<Tick> {
         let mut users = self.users.borrow_mut();
         let taken = users.get_mut(user).filter(|taken| taken.pauses)?;
@@ -152,7 +164,8 @@ impl FairShare {
         self.rounds.set(self.rounds.get() + 1);
         self.total.set(Duration::ZERO);
         let forgiven = match now < self.shared_until.get() {
-            // So every second round is without this user. If nobody needs them, rounds are very short.
+            // This makes the user sit out every other round. Those rounds are very short if no one
+            // else needs them.
             true => BESIDE_OTHERS / 2,
             false => ALONE,
         };
@@ -163,7 +176,8 @@ impl FairShare {
         });
     }
 
-    /// Carries out a call, which gets the present time, and counts its time for this user. Returns how long it took.
+    /// Runs a call, passing it the current time, and charges its duration to the user. Returns the
+    /// duration.
     pub(crate) fn take(&self, clock: &impl Clock, user: &str, call: impl FnOnce(Tick)) -> Duration {
         let began = clock.now();
         call(began);
@@ -264,7 +278,7 @@ mod tests {
         assert!(in_a_row.count() < 50, "5 ms are over, and nobody else ran");
     }
 
-    /// The machine is always short of processors.
+    /// Reports that the machine is always short on CPU.
     impl Compute for SlowCalls {
         fn are_processors_short(&self) -> bool {
             true
@@ -281,7 +295,7 @@ mod tests {
         list(1);
         assert_eq!(share.take_pause("lister"), None, "nobody else calls");
         share.take(&clock, "modest", |_| {});
-        // The second one seems to have taken very long.
+        // The second listing appears to have taken a very long time.
         list(1);
         list(1_000);
         let until = share.take_pause("lister").expect("a pause");

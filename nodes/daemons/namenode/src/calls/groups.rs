@@ -1,5 +1,5 @@
-//! The groups of callers. They are looked up on other threads than the shard's, so that a slow directory service delays only the
-//! calls of the users it is asked about.
+//! Resolves callers' groups. Lookups run off the shard's thread, so a slow directory service only
+//! delays calls from the users being looked up.
 
 use crate::config::{GroupLookup, NamenodeConfig};
 use hadal_env::Notify;
@@ -11,20 +11,23 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Age in milliseconds at which the groups of a user are looked up again. The old ones are used until the answer comes. The
-/// lookup may have a cache of its own that keeps answers longer.
+/// The age in milliseconds at which a user's groups are refreshed. The old groups are used until
+/// the lookup completes. The lookup may have its own cache that keeps results for longer.
 const FRESH_MS: u64 = 1_000;
-/// If a user has not called for so many milliseconds, the next call waits for new groups, but no longer than [`PATIENCE_MS`].
+/// If a user has been idle for this many milliseconds, their next call waits up to [`PATIENCE_MS`]
+/// for fresh groups.
 const IDLE_MS: u64 = 10_000;
 const PATIENCE_MS: u64 = 1_000;
-/// Age in milliseconds at which groups are not used any more, however slow the directory service is. HDFS uses groups for this
-/// long, too (`hadoop.security.groups.cache.secs`).
+/// The age in milliseconds at which cached groups expire, no matter how slow the directory service
+/// is. HDFS caches groups for the same time (`hadoop.security.groups.cache.secs`).
 const OVERDUE_MS: u64 = 300_000;
-/// Most users remembered. Hadoop's clients can invent names, so those who called lately must not be forgotten for new ones.
+/// The maximum number of cached users. Hadoop clients can make up user names, so new names must not
+/// evict recently active users.
 const USERS_MAX: usize = 10_000;
-/// Most look-ups at the same time: each keeps a thread for as long as it takes.
+/// The maximum number of concurrent lookups. Each one occupies a thread until it completes.
 const LOOKUPS_MAX: usize = 16;
-/// Most calls of new users that wait for a look-up. Further ones are told to try again.
+/// The maximum number of calls from new users that may wait for a lookup. Additional calls are told
+/// to retry.
 const WAITING_MAX: usize = 256;
 
 /// A user with known groups.
@@ -34,44 +37,44 @@ struct User {
     refresh: Refresh,
 }
 
-/// The state of the look-up that replaces a user's groups.
+/// The state of the lookup that refreshes a user's groups.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Refresh {
-    /// No call has asked for one.
+    /// No call has requested a refresh.
     Unasked,
-    /// One has, but too many were under way.
+    /// A call requested a refresh, but too many lookups were in progress.
     Wanted,
-    /// Calls wait for it until this time.
+    /// A refresh is in progress, and calls wait for it until the given time.
     UnderWay(Tick),
 }
 
-/// What a call does about the groups of its user.
+/// What a call must do to obtain its user's groups.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Next {
     Use,
-    /// It begins a look-up, and asks again.
+    /// Start a lookup, then check again.
     LookUp,
-    /// It waits for the look-up, and uses the old groups if that has not ended by then.
+    /// Wait for the lookup until the given time, then fall back to the old groups.
     WaitUntil(Tick),
-    /// They are unknown, or too old.
+    /// Wait for a lookup, because the groups are unknown or have expired.
     Wait,
 }
 
-/// A cache of the groups of users.
+/// A cache of users' groups.
 pub(crate) struct Groups {
     lookup: GroupLookup,
     superuser: String,
     supergroup: String,
-    /// Half of the users that are remembered: those who called last.
+    /// The half of the cache that holds the most recently active users.
     users: RefCell<BTreeMap<String, User>>,
-    /// The other half. Whoever calls again changes over.
+    /// The older half of the cache. A user who calls again is moved to the recent half.
     earlier: RefCell<BTreeMap<String, User>>,
-    /// Users without known groups that are being looked up.
+    /// Users that are being looked up and have no cached groups.
     new: RefCell<Vec<String>>,
     under_way: Cell<usize>,
-    /// Calls that wait for one.
+    /// The number of calls waiting for a lookup.
     waiting: Cell<usize>,
-    /// A look-up ended.
+    /// Notified when a lookup completes.
     ended: Notify,
 }
 
@@ -96,17 +99,19 @@ impl Groups {
         }
     }
 
-    /// A user with its groups; `None` when they are not known yet. [`ensure_known`] waits for them.
+    /// Returns a user and their groups, or `None` if the groups are not known yet. Use
+    /// [`ensure_known`] to wait for them.
     pub(crate) fn caller(&self, user: &str) -> Option<Rc<Caller>> {
         self.with(user, |known| Rc::clone(&known.caller))
     }
 
-    /// Whether a call that arrived at this time can use the groups that are known, and need not ask for new ones.
+    /// Returns whether a call that arrived at the given time can use the cached groups without
+    /// triggering a refresh.
     pub(crate) fn are_fresh(&self, user: &str, arrived: Tick) -> bool {
         self.with(user, |known| arrived.ms_since(known.looked_up) < FRESH_MS) == Some(true)
     }
 
-    /// Decides for a call that arrived at this time. Groups that are too old are forgotten.
+    /// Decides what a call that arrived at the given time must do. Expired groups are evicted.
     fn next(&self, user: &str, arrived: Tick) -> Next {
         let next = self.with(user, |known| {
             let age_ms = arrived.ms_since(known.looked_up);
@@ -136,7 +141,7 @@ impl Groups {
         next.unwrap_or(Next::Wait)
     }
 
-    /// Runs `f` on what is known of a user.
+    /// Runs `f` on a user's cache entry.
     fn with<T>(&self, user: &str, f: impl FnOnce(&mut User) -> T) -> Option<T> {
         if let Some(known) = self.users.borrow_mut().get_mut(user) {
             return Some(f(known));
@@ -155,7 +160,7 @@ impl Groups {
         users.insert(user, known);
     }
 
-    /// Forgets all groups, so that each user is looked up again before the next call is answered.
+    /// Clears the cache, so that each user is looked up again before their next call is answered.
     pub(crate) fn forget(&self) {
         self.users.borrow_mut().clear();
         self.earlier.borrow_mut().clear();
@@ -180,7 +185,7 @@ impl Groups {
     }
 }
 
-/// The place of a call that waits.
+/// A guard that occupies one of the slots for waiting calls.
 struct Place<'a>(&'a Cell<usize>);
 
 impl<'a> Place<'a> {
@@ -199,8 +204,8 @@ impl Drop for Place<'_> {
     }
 }
 
-/// Resolves once the groups of a user are known that were recent when the call `arrived`. That is usually at once. It also resolves
-/// when too many calls wait already.
+/// Resolves once the user's cached groups are recent enough for a call that `arrived` at the given
+/// time, which is usually immediately. Also resolves if too many calls are already waiting.
 pub(crate) async fn ensure_known<E: Env>(env: &E, groups: &Rc<Groups>, user: &str, arrived: Tick) {
     let mut place = None;
     loop {
@@ -230,7 +235,7 @@ pub(crate) async fn ensure_known<E: Env>(env: &E, groups: &Rc<Groups>, user: &st
             groups.new.borrow_mut().push(user.to_owned());
             look_up(env, groups, user);
         }
-        // Look-ups end on this thread, so none did since the check above.
+        // Lookups complete on this thread, so none can have completed since the check above.
         groups.ended.changed(groups.ended.mark()).await;
     }
 }
@@ -266,7 +271,7 @@ mod tests {
         }
     }
 
-    /// Hadoop's clients say themselves who they are, so names cost nothing.
+    /// Hadoop clients assert their own identity, so they can make up any number of names.
     #[test]
     fn invented_users_do_not_displace_those_who_call() {
         let groups = Groups::with_lookup(Arc::new(|_| Vec::new()), "hdfs", "supergroup");
@@ -304,7 +309,8 @@ mod tests {
         assert!(!groups.caller("ann").unwrap().superuser);
     }
 
-    /// Neither for their own look-up, nor when those of others take all threads.
+    /// An active user waits neither for their own lookup nor when other users' lookups occupy all
+    /// threads.
     #[test]
     fn who_calls_all_the_time_does_not_wait_for_a_slow_directory_service() {
         for under_way in [0, LOOKUPS_MAX] {

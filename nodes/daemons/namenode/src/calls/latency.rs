@@ -1,4 +1,4 @@
-//! Histograms of how long clients wait for an answer, for each kind of call.
+//! Client latency histograms for each kind of call.
 
 use hadal_proto::admin::{self, CALL_TIME_BUCKETS};
 use hadal_proto::client::Request;
@@ -11,7 +11,8 @@ struct Times {
     buckets: [AtomicU64; CALL_TIME_BUCKETS],
 }
 
-/// All calls answered since the process started; the index is the request's tag. Threads that count do not wait for each other.
+/// The latencies of all calls answered since startup, indexed by request tag. Threads can record
+/// calls without blocking each other.
 #[derive(Debug)]
 pub struct CallTimes(Vec<Times>);
 
@@ -22,7 +23,7 @@ impl Default for CallTimes {
 }
 
 impl CallTimes {
-    /// Counts a call with this tag on the wire.
+    /// Records a call with the given wire tag.
     pub fn answered(&self, tag: u8, began: Tick, now: Tick) {
         let us = now.0.saturating_sub(began.0) / 1_000;
         let times = &self.0[usize::from(tag)];
@@ -30,7 +31,7 @@ impl CallTimes {
         times.buckets[admin::CallTimes::bucket_of(us)].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Only kinds of calls that occurred.
+    /// Returns the histograms for the kinds of calls that have occurred.
     pub(crate) fn report(&self) -> Vec<admin::CallTimes> {
         let named = Request::VARIANTS.iter().map(|(tag, name)| {
             let times = &self.0[usize::from(*tag)];

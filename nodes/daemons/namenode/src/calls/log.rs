@@ -1,4 +1,4 @@
-//! What metrics and logs say about the calls of clients.
+//! Metrics and logging for client calls.
 
 use super::latency::CallTimes;
 use crate::audit::{Asker, AuditEvent, AuditLog, Origin};
@@ -12,15 +12,16 @@ use std::net::IpAddr;
 use tracing::Span;
 use tracing::field::Empty;
 
-/// The other end of a stream of clients' calls: a user, or a node that calls for users.
+/// The peer on a client call stream, which is either a user or a node that calls on behalf of
+/// users.
 pub struct ClientPeer {
     principal: Principal,
-    /// `None` for a node.
+    /// `None` if the peer is a node.
     user: Option<Asker>,
 }
 
 impl ClientPeer {
-    /// The peer with this certificate and address.
+    /// Creates a peer from its certificate and address.
     #[must_use]
     pub fn new(principal: Principal, address: IpAddr) -> Self {
         let is_user = matches!(principal.role, Role::Client | Role::Admin);
@@ -28,7 +29,7 @@ impl ClientPeer {
         Self { principal, user }
     }
 
-    /// A front end in the NameNode's own process.
+    /// Creates the peer for a front end in the NameNode's own process.
     pub(crate) fn front_end() -> Self {
         let principal = Principal {
             role: Role::Namenode,
@@ -40,7 +41,8 @@ impl ClientPeer {
         }
     }
 
-    /// The user who makes a call: the peer itself, or the user for whom a node makes it.
+    /// Returns the user making a call, which is either the peer itself or the user that a node is
+    /// acting for.
     fn asker(&self, proxied: Option<&ProxiedUser>) -> Result<Cow<'_, Asker>, Fault> {
         let peer = &self.principal;
         let forbidden = |message| Err(Fault::new(FaultClass::Forbidden, message));
@@ -61,7 +63,7 @@ impl ClientPeer {
     }
 }
 
-/// What is noted of one call until it is answered.
+/// The details recorded for a call until its response is sent.
 pub struct CallNotes {
     event: AuditEvent,
     client: ClientId,
@@ -69,21 +71,22 @@ pub struct CallNotes {
     /// The request's tag on the wire.
     tag: u8,
     pub(crate) arrived: Tick,
-    /// When the namespace began with it, and when it was done.
+    /// When the namespace started and finished evaluating the call.
     evaluated: Option<(Tick, Tick)>,
-    /// Ends when the call is answered.
+    /// Ends when the response is sent.
     pub(crate) span: Span,
 }
 
 impl CallNotes {
-    /// A call that arrived from this peer.
+    /// Starts recording a call that arrived from `peer`.
     ///
     /// # Errors
-    /// The peer may not speak for the user it names, or is none.
+    /// Fails if the peer may not act for the user it names, or if the peer is a node and names no
+    /// user.
     pub fn new(clock: &impl Clock, peer: &ClientPeer, call: &ClientCall) -> Result<Self, Fault> {
         let asker = peer.asker(call.proxied.as_ref())?;
         let span = match call.request {
-            // Health checks would bury all other traces.
+            // Health checks would drown out all other traces.
             Request::GetServiceState if call.trace.is_none() => Span::none(),
             _ => hadal_trace::span!(
                 call.trace,
@@ -105,13 +108,14 @@ impl CallNotes {
         })
     }
 
-    /// The user who makes the call.
+    /// Returns the user making the call.
     pub(crate) fn user(&self) -> &str {
         self.event.user()
     }
 
-    /// Notes when the namespace evaluated it, and with `audited` what became of the file: the namespace, and the newest inode
-    /// before the call. To be called at once, before another call changes that.
+    /// Records when the namespace evaluated the call. If `audited` is set, also records the file's
+    /// resulting ownership. `audited` holds the namespace and the newest inode from before the
+    /// call. This must be called immediately, before another call can change the file.
     pub fn note_evaluated(
         &mut self,
         began: Tick,
@@ -130,7 +134,7 @@ impl CallNotes {
         };
         let newest = namesystem.newest_inode();
         let ownership = if newest > newest_before {
-            // The last inode that a call makes is that of its path, so it need not be looked for.
+            // The last inode that a call creates is the one for its path, so no lookup is needed.
             namesystem.ownership_of(newest)
         } else {
             namesystem.ownership(file)
@@ -141,18 +145,18 @@ impl CallNotes {
     }
 }
 
-/// Where a NameNode tells of answered calls: histograms, the log of slow calls, the audit log. All threads that send answers
-/// share it.
+/// Records completed calls in the histograms, the slow call log, and the audit log. Shared by all
+/// threads that send responses.
 pub struct CallLog {
     pub(crate) times: CallTimes,
     slow_call_ms: u64,
-    /// When the journal hangs, all calls are slow.
+    /// Rate-limits the slow call log, because every call is slow when the journal hangs.
     slow_call_limit: LogLimit,
     audit: Option<AuditLog>,
 }
 
 impl CallLog {
-    /// Calls that take `slow_call_ms` are logged; 0 for none.
+    /// Creates a log that reports calls taking at least `slow_call_ms`. A value of 0 disables this.
     #[must_use]
     pub fn new(slow_call_ms: u64, audit: Option<AuditLog>) -> Self {
         Self {
@@ -163,7 +167,7 @@ impl CallLog {
         }
     }
 
-    /// A call has this outcome, and its answer leaves now.
+    /// Records the outcome of a call whose response is about to be sent.
     pub fn answered(
         &self,
         clock: &impl Clock,

@@ -28,37 +28,39 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Where the answer to a ticket goes.
+/// The responder that is waiting on a ticket.
 pub(crate) enum Waiting {
     Client(Box<OpenCall>),
     Datanode(Responder<DatanodeProtocol>),
     Admin(Responder<AdminProtocol>),
 }
 
-/// A network shard, and the answers that it gets at the end of the turn.
+/// A network shard and the responses to hand to it at the end of the turn.
 struct Destination {
     shard: Arc<NetworkShard>,
-    /// Each with the last edit that it could have seen.
+    /// Each response is paired with the last edit that it could have observed.
     answers: Vec<(TxId, Answered)>,
 }
 
-/// The calls that are not answered yet, and where their answers go.
+/// The outstanding calls and the destinations of their responses.
 pub(crate) struct Calls {
-    /// Each with its ticket and the number of the shard that sends its answer, in the order of the tickets.
+    /// The outstanding calls in ticket order, each with its ticket and the number of the shard that
+    /// sends its response.
     waiting: RefCell<VecDeque<(u64, u16, Waiting)>>,
     next_ticket: Cell<u64>,
     sender: Arc<AnswerSender>,
-    /// Answers sent here that leave at the end of the turn: each client's stream is woken once.
+    /// Wakeups for responses sent from this shard. They are deferred to the end of the turn, so
+    /// that each client's stream is woken only once.
     wakes: RefCell<Vec<PendingWake>>,
-    /// Whether other shards accept the connections and send the answers.
+    /// Whether other shards accept the connections and send the responses.
     pub(crate) are_relayed: Cell<bool>,
-    /// These shards, by their numbers.
+    /// The network shards, by number.
     destinations: RefCell<BTreeMap<u16, Destination>>,
-    /// Client calls that wait until a change of the active role is over.
+    /// Client calls that are waiting for a role change to finish.
     pub(crate) awaiting_role: AwaitingRole,
     pub(crate) groups: Rc<Groups>,
     pub(crate) share: FairShare,
-    /// Requests accepted by each shard; the index is its number.
+    /// The number of requests accepted by each shard, indexed by shard number.
     requests: RefCell<Vec<Rc<Cell<u64>>>>,
     leases_recovered: Cell<u64>,
 }
@@ -94,7 +96,7 @@ impl Calls {
 
     pub(crate) fn take_waiting(&self, ticket: u64) -> Option<(u16, Waiting)> {
         let mut waiting = self.waiting.borrow_mut();
-        // Nearly all calls are answered in the order of their arrival.
+        // Almost all calls are answered in arrival order.
         let (_, shard, call) = if waiting.front()?.0 == ticket {
             waiting.pop_front()?
         } else {
@@ -104,7 +106,7 @@ impl Calls {
         Some((shard, call))
     }
 
-    /// Adds a network shard. Its answers wait for the commits that `outboxes` tell of.
+    /// Adds a network shard. Its responses wait for the commits announced through `outboxes`.
     pub(crate) fn add_shard(&self, shard: &Arc<NetworkShard>, outboxes: &Outboxes<Answered>) {
         let first = shard.sender.set(Arc::clone(&self.sender));
         debug_assert!(first.is_ok(), "a network shard belongs to one NameNode");
@@ -117,7 +119,7 @@ impl Calls {
         destinations.insert(shard.number, destination);
     }
 
-    /// Sends an answer at the end of the turn, but not before the edit `after` is committed.
+    /// Sends a response at the end of the turn, but not before the edit `after` is committed.
     pub(crate) fn send<E: Clock + Random>(
         &self,
         env: &E,
@@ -135,7 +137,7 @@ impl Calls {
         }
     }
 
-    /// The end of the turn: its answers leave.
+    /// Ends the turn and sends its responses.
     pub(crate) fn flush(&self) {
         self.wakes.borrow_mut().clear();
         for Destination { shard, answers } in self.destinations.borrow_mut().values_mut() {
@@ -145,7 +147,8 @@ impl Calls {
         }
     }
 
-    /// Fails the calls whose answers wait for commits at other shards. Their edits may be committed all the same.
+    /// Fails the calls whose responses are waiting for commits on other shards. Their edits may
+    /// still be committed.
     pub(crate) fn fail_held(&self, fault: &Fault) {
         for Destination { shard, .. } in self.destinations.borrow().values() {
             shard.outbox.give_up(|answered| answered.failed(fault));
@@ -177,12 +180,12 @@ impl Calls {
             .collect();
     }
 
-    /// Counts a file that the NameNode closed for its writer.
+    /// Counts a file that the NameNode closed on behalf of its writer.
     pub(crate) fn note_lease_recovered(&self) {
         self.leases_recovered.set(self.leases_recovered.get() + 1);
     }
 
-    /// The counter of the requests that this shard accepted.
+    /// Returns the counter of requests accepted by the given shard.
     pub(crate) fn requests_of(&self, shard: u16) -> Rc<Cell<u64>> {
         let (mut requests, at) = (self.requests.borrow_mut(), usize::from(shard));
         if requests.len() <= at {

@@ -1,4 +1,4 @@
-//! A client's call that is not answered yet.
+//! An outstanding client call.
 
 use super::log::{CallNotes, ClientPeer};
 use hadal_env::Clock;
@@ -7,16 +7,18 @@ use hadal_proto::client::{ClientCall, ClientProtocol, Reply, Request};
 use hadal_quic::Responder;
 use hadal_types::BlockId;
 
-/// A client's call that is not answered yet. It changes hands often, and is always boxed for that.
+/// A client call that has not been answered yet. It is moved often, so it is always boxed.
 pub(crate) struct OpenCall {
     pub(crate) responder: Responder<ClientProtocol>,
     pub(crate) notes: CallNotes,
-    /// The block of a call for a new generation stamp or another DataNode; zero for all others.
+    /// The block, if the call requests a new generation stamp or an additional DataNode. Zero for
+    /// all other calls.
     pub(crate) block: BlockId,
 }
 
 impl OpenCall {
-    /// A call that arrived from this peer. `None` if it was refused: the peer may not speak for the user it names, or is none.
+    /// Opens a call that arrived from `peer`. Rejects it and returns `None` if the peer may not act
+    /// for the user it names, or if the peer is a node and names no user.
     pub(crate) fn new(
         clock: &impl Clock,
         peer: &ClientPeer,
@@ -41,12 +43,13 @@ impl OpenCall {
         }))
     }
 
-    /// The user who makes the call.
+    /// Returns the user making the call.
     pub(crate) fn user(&self) -> &str {
         self.notes.user()
     }
 
-    /// Answers a call that this NameNode takes from nobody now. The logs do not show it.
+    /// Responds to a call that this NameNode currently rejects for all callers. The call is not
+    /// logged.
     pub(crate) fn answer(self: Box<Self>, outcome: Result<Reply, Fault>) {
         self.responder.answer(outcome);
     }

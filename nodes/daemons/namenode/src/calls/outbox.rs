@@ -1,7 +1,7 @@
-//! Answers on their way from the thread of the namespace to another one, which sends them.
+//! Passes responses from the namespace thread to the thread that sends them.
 //!
-//! Each waits until all edits that it could have seen are committed. The thread that writes the journal tells of commits, so the
-//! namespace is not woken for them.
+//! Each response waits until all edits that it could have observed are committed. The journal
+//! thread announces commits directly, so they do not wake the namespace thread.
 
 use hadal_env::Notify;
 use hadal_types::TxId;
@@ -9,18 +9,19 @@ use std::collections::VecDeque;
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The answers for one thread that sends them.
+/// The responses queued for one sending thread.
 pub(crate) struct Outbox<A> {
     state: Mutex<State<A>>,
-    /// Wakes the thread that sends.
+    /// Wakes the sending thread.
     filled: Notify,
 }
 
 struct State<A> {
-    /// The last edit known to be on a majority of JournalNodes. Such an edit is never lost, whoever is active, so this never
-    /// decreases.
+    /// The last edit known to be on a majority of JournalNodes. Such an edit survives any failover,
+    /// so this never decreases.
     committed: TxId,
-    /// Each with the last edit that it could have seen. These never decrease. There are at most `awaiting_commit_max` of the namespace.
+    /// Held responses, each paired with the last edit that it could have observed, in nondecreasing
+    /// txid order. The length is bounded by the namespace's `awaiting_commit_max`.
     held: VecDeque<(TxId, A)>,
     ready: Vec<A>,
     has_ended: bool,
@@ -45,7 +46,7 @@ impl<A> Outbox<A> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the state, and wakes the thread that sends if there is something new for it.
+    /// Modifies the state and wakes the sending thread if more responses became ready.
     fn change(&self, change: impl FnOnce(&mut State<A>)) {
         let mut state = self.lock();
         let before = state.ready.len();
@@ -57,7 +58,8 @@ impl<A> Outbox<A> {
         }
     }
 
-    /// Adds answers, each with the last edit that it could have seen; zero if it may leave at once.
+    /// Adds responses, each paired with the last edit that it could have observed. A txid of zero
+    /// means that the response can be sent immediately.
     pub(crate) fn put(&self, answers: impl IntoIterator<Item = (TxId, A)>) {
         self.change(|state| {
             for (after, answer) in answers {
@@ -71,7 +73,7 @@ impl<A> Outbox<A> {
         });
     }
 
-    /// Everything up to `txid` is committed.
+    /// Records that all edits up to `txid` are committed.
     pub(crate) fn commit(&self, txid: TxId) {
         self.change(|state| {
             state.committed = state.committed.max(txid);
@@ -83,7 +85,7 @@ impl<A> Outbox<A> {
         });
     }
 
-    /// Waits for no more commits: what is held leaves as `change` makes it.
+    /// Stops waiting for commits and releases each held response after passing it through `change`.
     pub(crate) fn give_up(&self, change: impl FnMut(A) -> A) {
         self.change(|state| {
             let held = state.held.drain(..).map(|(_, answer)| answer);
@@ -91,13 +93,14 @@ impl<A> Outbox<A> {
         });
     }
 
-    /// There will be nobody to send answers.
+    /// Closes the outbox. No more responses will be sent.
     pub(crate) fn end(&self) {
         self.lock().has_ended = true;
         self.filled.notify();
     }
 
-    /// Waits for answers that may leave, and exchanges them for `sent`, which keeps its memory. `false` after [`Self::end`].
+    /// Waits for responses that are ready and swaps them into `sent`, whose memory the outbox then
+    /// reuses. Returns `false` after [`Self::end`].
     pub(crate) async fn take(&self, sent: &mut Vec<A>) -> bool {
         sent.clear();
         loop {
@@ -117,7 +120,7 @@ impl<A> Outbox<A> {
     }
 }
 
-/// All outboxes of a NameNode, for the thread that writes the journal. Clones share them.
+/// The journal thread's handle to all of a NameNode's outboxes. Clones share the outboxes.
 pub(crate) struct Outboxes<A>(Arc<Mutex<Registry<A>>>);
 
 struct Registry<A> {
@@ -145,14 +148,14 @@ impl<A> Outboxes<A> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds one. It hears of all commits from now on, and of those before.
+    /// Adds an outbox, which is notified of all past and future commits.
     pub(crate) fn add(&self, outbox: Arc<Outbox<A>>) {
         let mut registry = self.lock();
         outbox.commit(registry.committed);
         registry.all.push(outbox);
     }
 
-    /// Everything up to `txid` is committed.
+    /// Records that all edits up to `txid` are committed.
     pub(crate) fn commit(&self, txid: TxId) {
         let mut registry = self.lock();
         registry.committed = registry.committed.max(txid);
@@ -167,7 +170,7 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
 
-    /// What may leave now.
+    /// Takes the responses that are ready to send.
     fn taken(outbox: &Outbox<&'static str>) -> Vec<&'static str> {
         let mut answers = Vec::new();
         let _ = outbox.take(&mut answers).now_or_never();
@@ -193,7 +196,8 @@ mod tests {
         assert_eq!(taken(&outbox), ["d", "e"]);
     }
 
-    /// A thread whose first client comes late does not wait for a commit that was told before.
+    /// A thread that gets its first client late does not wait for a commit that was already
+    /// announced.
     #[test]
     fn an_outbox_learns_of_earlier_commits() {
         let (outboxes, outbox) = (Outboxes::default(), Arc::new(Outbox::default()));
@@ -203,7 +207,8 @@ mod tests {
         assert_eq!(taken(&outbox), ["a"]);
     }
 
-    /// After a lost role other edits get the same txids. Their commit must not release the answers of the lost ones.
+    /// After the active role is lost, txids are reused for other edits. Committing those must not
+    /// release the responses for the lost edits.
     #[test]
     fn answers_of_lost_edits_leave_as_faults() {
         let outbox = Outbox::default();

@@ -1,4 +1,5 @@
-//! Answers on their way out. The thread that sends them logs them, signs their tokens and encodes them.
+//! Outgoing responses. The thread that sends a response also logs it, signs its tokens, and encodes
+//! it.
 
 use super::log::CallLog;
 use super::open_call::OpenCall;
@@ -13,7 +14,7 @@ use hadal_proto::datanode::{self, DatanodeProtocol};
 use hadal_quic::{PendingWake, Responder};
 use std::sync::{Arc, OnceLock};
 
-/// The outcome of a call, and where it goes.
+/// The outcome of a call and the responder to send it to.
 pub(crate) enum Answered {
     Client(Box<OpenCall>, Result<Reply, Fault>),
     Datanode(
@@ -24,7 +25,7 @@ pub(crate) enum Answered {
 }
 
 impl Answered {
-    /// The same call with this fault for its outcome.
+    /// Replaces the call's outcome with the given fault.
     pub(crate) fn failed(self, fault: &Fault) -> Self {
         let fault = fault.clone();
         match self {
@@ -35,7 +36,7 @@ impl Answered {
     }
 }
 
-/// What it takes to send an answer. All threads of a NameNode that send answers share it.
+/// The state needed to send responses, shared by all NameNode threads that send them.
 pub(crate) struct AnswerSender {
     pub(crate) tokens: Tokens,
     pub(crate) log: CallLog,
@@ -49,7 +50,7 @@ impl AnswerSender {
         }
     }
 
-    /// Sends an answer. It leaves when the returned value is dropped, at the latest.
+    /// Sends a response. It goes out no later than when the returned value is dropped.
     pub(crate) fn send<E: Clock + Random>(&self, env: &E, answered: Answered) -> PendingWake {
         match answered {
             Answered::Client(mut open, mut outcome) => {
@@ -71,13 +72,14 @@ impl AnswerSender {
     }
 }
 
-/// A network shard, as the shard of the namespace knows it: a thread that accepts connections and sends answers.
+/// The namespace shard's handle to a network shard, which is a thread that accepts connections and
+/// sends responses.
 pub(crate) struct NetworkShard {
-    /// From 1 on. The shard of the namespace is 0.
+    /// The shard number, starting at 1. The namespace shard is 0.
     pub(crate) number: u16,
-    /// The answers that it is to send.
+    /// The responses queued for this shard to send.
     pub(crate) outbox: Arc<Outbox<Answered>>,
-    /// Set before the first answer comes.
+    /// Set before the first response is queued.
     pub(crate) sender: OnceLock<Arc<AnswerSender>>,
 }
 

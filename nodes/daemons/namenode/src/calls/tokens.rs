@@ -1,7 +1,7 @@
-//! Puts block tokens into the answers to clients, and the keys to check them into the answers to DataNodes.
+//! Adds block tokens to client responses, and adds the keys that verify them to DataNode responses.
 //!
-//! The keys live as long as this process, whatever its role: a standby signs for clients that read from it, and DataNodes know its
-//! keys before it becomes active.
+//! The keys last for the lifetime of the process, regardless of its role. A standby signs tokens
+//! for clients that read from it, and DataNodes already know its keys when it becomes active.
 
 use crate::config::NamenodeConfig;
 use hadal_env::{Clock, Random};
@@ -11,7 +11,7 @@ use hadal_token::{Access, Signer};
 use hadal_types::{BlockId, GenerationStamp, Tick};
 use std::sync::{PoisonError, RwLock};
 
-/// Signs block tokens, on any thread; `None` if they are off.
+/// Signs block tokens from any thread. Holds `None` if tokens are disabled.
 pub(crate) struct Tokens(Option<RwLock<Signer>>);
 
 /// A token to be signed.
@@ -21,11 +21,11 @@ struct Place<'a> {
     token: &'a mut BlockToken,
 }
 
-/// What a token allows.
+/// The access that a token grants.
 enum Right<'a> {
-    /// The replicas are there already.
+    /// Access to replicas that already exist.
     Use(Access),
-    /// To create the replicas on these DataNodes and write them.
+    /// Permission to create and write replicas on these DataNodes.
     Create(GenerationStamp, &'a [ReplicaTarget]),
 }
 
@@ -78,8 +78,9 @@ impl Tokens {
         Some(ask(now, &signer))
     }
 
-    /// Signs the tokens in an answer for this user: for writing in the answers to writers, for reading in those to readers.
-    /// `asked` is the block of a call for a new generation stamp or another DataNode; zero for all others.
+    /// Signs the tokens in a response for this user. Writers get write tokens and readers get read
+    /// tokens. `asked` is the block if the call requested a new generation stamp or an additional
+    /// DataNode, and zero otherwise.
     pub(crate) fn sign<E: Clock + Random>(
         &self,
         env: &E,
@@ -99,7 +100,8 @@ impl Tokens {
                         ..
                     }),
             } if locations.is_readable => locations.all_mut().map(to_read).collect(),
-            // To `GetAdditionalDatanode`. The caller named most of these DataNodes, and the new one gets a copy from another.
+            // This is a response to `GetAdditionalDatanode`. The caller chose most of these
+            // DataNodes, and the new one gets its replica from one of the others.
             Response::LocatedBlock { block } if asked != BlockId::default() => {
                 block.iter_mut().map(to_append).collect()
             }
@@ -131,7 +133,8 @@ impl Tokens {
         });
     }
 
-    /// Signs the token in an answer to a DataNode. It names no user: only DataNodes present it.
+    /// Signs the token in a response to a DataNode. The token has no user, since only DataNodes
+    /// present it.
     pub(crate) fn sign_for_datanode<E: Clock + Random>(
         &self,
         env: &E,
@@ -150,7 +153,7 @@ impl Tokens {
         }
     }
 
-    /// Adds the keys to an answer, if the DataNode is registered.
+    /// Adds the keys to a response if the DataNode is registered.
     pub(crate) fn add_keys<E: Clock + Random>(&self, env: &E, response: &mut datanode::Response) {
         use datanode::Response::{Heartbeat, Registered};
         let is_registered = match response {

@@ -1,4 +1,5 @@
-//! The task that saves images on a standby and uploads them. [`hadal_namesystem::Checkpointer`] decides what to do when.
+//! The task that saves and uploads images on a standby. [`hadal_namesystem::Checkpointer`] decides
+//! what to do and when.
 
 use crate::checkpoint::{self, Saved};
 use crate::images::upload::upload;
@@ -10,11 +11,11 @@ use hadal_types::{HaState, TxId};
 use std::pin::pin;
 use std::rc::Rc;
 
-/// Longest time until a change of the role is noticed without a wake-up.
+/// The longest it can take to notice a role change without a wakeup.
 const ROLE_CHECK_MS: u64 = 1_000;
 
-/// Runs for ever and acts only on a standby. When this NameNode is promoted, the save or upload under way stops by itself. The
-/// promotion does not wait for it.
+/// Runs forever, but only does work while this NameNode is a standby. On promotion, any save or
+/// upload in progress stops on its own, and the promotion does not wait for it.
 pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
     let images = Rc::clone(&node.images);
     let mut was_standby = false;
@@ -55,7 +56,8 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
     }
 }
 
-/// Whether this is a standby, its last edit, its newest image.
+/// Returns whether this NameNode is a standby, along with the txids of its last edit and its newest
+/// image.
 fn look<E: Env>(node: &Node<E>) -> (bool, TxId, TxId) {
     match node.namesystem.borrow().as_ref() {
         Some(namesystem) => (

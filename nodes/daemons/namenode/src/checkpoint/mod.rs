@@ -1,8 +1,9 @@
-//! Images: loads the newest one at start, and saves new ones.
+//! Loads the newest image at startup and saves new images.
 //!
-//! A section of the container holds chunks of the namesystem, each preceded by its length (`u32`, little-endian), because the
-//! container does not preserve their boundaries. Section 0 holds the journal's running digest at the image's txid. It proves that
-//! the edits read next continue the log from which the image was made.
+//! Each section of the container holds namesystem chunks. The container does not preserve chunk
+//! boundaries, so each chunk is prefixed with its length (`u32`, little-endian). Section 0 holds
+//! the journal's running digest at the image's txid, which proves that the edits read next continue
+//! the log that the image was built from.
 
 pub(crate) mod checkpointer;
 pub(crate) mod upgrade;
@@ -26,12 +27,13 @@ use std::pin::pin;
 use std::rc::Rc;
 use store_fsimage::{Image, ImageError, ImageWriter, SectionId, newest_read, retain};
 
-/// The section with the journal's running digest.
+/// The section that holds the journal's running digest.
 const LOG_SECTION: SectionId = SectionId(0);
-/// Longest chunk accepted. The namesystem makes chunks of about 256 KiB.
+/// The maximum accepted chunk size. The namesystem produces chunks of about 256 KiB.
 const CHUNK_MAX: usize = 64 << 20;
 
-/// Loads the newest readable image, or an empty namespace if there is none. Also returns the journal's running digest there.
+/// Loads the newest readable image, or an empty namespace if there is none. Also returns the
+/// journal's running digest at that point.
 pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<(Namesystem, LogDigest), RunError> {
     let config = &node.config;
     let dir = images_dir(&config.dir);
@@ -44,8 +46,9 @@ pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<(Namesystem, LogD
             Err(RunError::Image(error)) if !matches!(error, ImageError::NoSection { .. }) => {
                 Err(error)
             }
-            // Its content makes no sense although each part passed its checksum. If the digest of the whole file is wrong, too, it is
-            // damage, and an older image is tried. If not, the error stands: a bug or a newer version wrote it.
+            // Every part passed its checksum, but the content is invalid. If the whole-file digest
+            // is also wrong, the image is corrupt, so fall back to an older one. Otherwise, report
+            // the error, because the image was written by a bug or by a newer version.
             Err(error) => image.verify().await.map(|()| Err(error)),
             Ok(read) => Ok(Ok(read)),
         }
@@ -70,18 +73,20 @@ pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<(Namesystem, LogD
     Ok((namesystem, digest))
 }
 
-/// The content of an image file.
+/// The contents of an image file.
 pub struct ImageContents {
-    /// Identity of the namespace.
+    /// The identity of the namespace.
     pub namespace: NamespaceInfo,
-    /// The namespace, at the image's txid.
+    /// The namespace as of the image's txid.
     pub view: View,
 }
 
-/// Reads and verifies an image file, of any namespace and with any name. Needs no cluster.
+/// Reads and verifies an image file, regardless of its name or namespace. Does not need a running
+/// cluster.
 ///
 /// # Errors
-/// [`RunError::Image`], [`RunError::BrokenImage`], or the disk fails.
+/// Returns [`RunError::Image`] or [`RunError::BrokenImage`] if the image is invalid, or a disk
+/// error if it cannot be read.
 pub async fn read_image<D: Disk>(
     disk: &D,
     compute: &(impl Compute + Clone),
@@ -161,14 +166,16 @@ async fn read<D: Disk>(
     Ok((loaded, LogDigest(digest)))
 }
 
-/// The namesystem's section with this number. `None` for sections of newer versions, which are skipped.
+/// Returns the namesystem section with this ID, or `None` for sections added by newer versions,
+/// which are skipped.
 fn section_of(id: SectionId) -> Option<Section> {
     let number = u8::try_from(id.0).ok();
     number.and_then(Section::from_u8)
 }
 
-/// `-saveNamespace`: saves an image of everything applied now, once it is committed. The view is a snapshot, so edits may go on
-/// meanwhile. A NameNode that has not read the journal to its end refuses: operators begin new journals from such images.
+/// Saves an image of all edits applied so far, once they are committed (`-saveNamespace`). The view
+/// is a snapshot, so edits can continue in the meantime. A NameNode that has not read to the end of
+/// the journal rejects the request, because operators start new journals from these images.
 pub(crate) async fn save_namespace<E: Env>(node: Rc<Node<E>>) -> Result<TxId, Fault> {
     if node.images.saving.replace(true) {
         return Err(
@@ -214,15 +221,17 @@ async fn save<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
     }
 }
 
-/// Waits until everything up to `txid` is committed, for an image that holds it. `losses` is their number when it was applied.
+/// Waits until all edits up to `txid` are committed, so that an image can include them. `losses` is
+/// the loss count at the time `txid` was applied.
 pub(crate) async fn until_committed<E: Env>(
     node: &Rc<Node<E>>,
     txid: TxId,
     losses: u64,
 ) -> Result<(), Fault> {
     let _watch = node.watch_commits();
-    // An image must hold committed edits only. If the tree was dropped meanwhile, a committed txid says nothing about this view:
-    // its edits are lost, and others got their txids.
+    // An image may only contain committed edits. If the tree was dropped in the meantime, the
+    // committed txid says nothing about this view, because the view's edits were lost and their
+    // txids were reused.
     loop {
         let mark = node.edit_log.committed.mark();
         if node.edit_log.losses() != losses {
@@ -249,20 +258,21 @@ pub(crate) async fn until_committed<E: Env>(
     }
 }
 
-/// How the saving of an image ended.
+/// The outcome of saving an image.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Saved {
-    /// It is durable and published.
+    /// The image is durable and published.
     Published(TxId),
-    /// It was given up, and the unfinished file is removed.
+    /// The save was canceled, and the incomplete file was removed.
     Cancelled,
 }
 
-/// A checkpoint on a standby: saves an image of everything applied, which is all committed.
+/// Checkpoints a standby by saving an image of all applied edits, which are already committed.
 ///
-/// `stop` is checked between chunks, so that a checkpoint never delays a promotion. A disk write is never interrupted: an
-/// aborted write could be taken for a disk failure. The image is written slowly (`namenode.image_transfer_rate`) to leave the
-/// processor and the disk to other processes on the machine.
+/// `stop` is checked between chunks, so that a checkpoint never delays a promotion. Disk writes are
+/// never interrupted, because an aborted write could be mistaken for a disk failure. The write is
+/// throttled (`namenode.image_transfer_rate`) to leave CPU and disk capacity for other processes on
+/// the machine.
 pub(crate) async fn save_standby<E: Env>(
     node: &Rc<Node<E>>,
     stop: &dyn Fn() -> bool,
@@ -294,7 +304,8 @@ async fn write<E: Env>(
     let txid = view.txid();
     let last = view.clone();
     let written = write_image(node, view, digest, bytes_per_second, stop).await;
-    // Only this view still holds what was deleted since. Freeing that can take long, so another core does it.
+    // This view is the last reference to everything deleted since it was taken. Freeing that can be
+    // slow, so do it on another core.
     drop(node.env.compute(move || drop(last)));
     let written = written.map_err(|error| Fault::new(FaultClass::DiskFailed, error.to_string()))?;
     if matches!(written, Saved::Published(_)) {
@@ -324,7 +335,7 @@ async fn write_image<E: Env>(
     Ok(saved)
 }
 
-/// Writes the content of an image and publishes it.
+/// Writes the contents of an image and publishes it.
 pub(crate) async fn fill<E: Env>(
     node: &Rc<Node<E>>,
     mut writer: ImageWriter<E::Disk>,
@@ -364,7 +375,8 @@ pub(crate) async fn fill<E: Env>(
                 .await?;
             writer.write(chunk).await?;
         }
-        // The calls above can all return at once, and other tasks must run between chunks.
+        // The calls above may all complete immediately, so yield to let other tasks run between
+        // chunks.
         env.yield_now().await;
     }
     let Some(info) = writer.finish_unless(stop).await? else {
@@ -374,7 +386,8 @@ pub(crate) async fn fill<E: Env>(
     Ok(Saved::Published(txid))
 }
 
-/// All chunks of an image: the namespace as of the view, then the present locations of its blocks.
+/// Produces all chunks of an image: first the namespace as of the view, then the current block
+/// locations.
 struct Chunks<E: Env> {
     saving: ImageSaving<E>,
     locations: Option<LocationSource>,
@@ -386,7 +399,8 @@ impl<E: Env> Chunks<E> {
         if let Some(chunk) = self.saving.next().await {
             return Some(chunk);
         }
-        // If the namespace is being loaded again, the image is complete without the locations: DataNodes report them.
+        // If the namespace is being reloaded, finish the image without the locations. DataNodes
+        // report them anyway.
         let slot = node.namesystem.borrow();
         let namesystem = slot.as_ref()?;
         let view = &self.view;

@@ -1,7 +1,7 @@
-//! Rolling upgrades: what operators order, and the image to which one can go back.
+//! Handles operator commands for rolling upgrades and maintains the rollback image.
 //!
-//! Each NameNode writes that image itself, from the namespace as it was when the upgrade began. So a rollback needs no particular one of
-//! them.
+//! Each NameNode writes its own rollback image from the namespace as it was at the start of the
+//! upgrade, so a rollback does not depend on any particular NameNode.
 
 use super::{Saved, fill, until_committed};
 use crate::identity;
@@ -22,14 +22,15 @@ use std::pin::pin;
 use std::rc::Rc;
 use store_fsimage::{ImageWriter, list_rollback, retain_rollback, rollback_ckpt_name};
 
-/// How often the state of the upgrade is compared with what is on the disk.
+/// How often the upgrade state is compared with what is on disk.
 const LOOK_MS: u64 = 1_000;
-/// How soon an image that could not be written is tried again.
+/// The delay before retrying an image that could not be written.
 const RETRY_MS: u64 = 30_000;
-/// Time limit for the answers of the other NameNodes.
+/// The timeout for responses from the other NameNodes.
 const ANSWER_MS: u64 = 2_000;
 
-/// Writes the image for a rollback, and removes it when the upgrade is finalized, for ever.
+/// Runs forever, writing the rollback image for each upgrade and removing it when the upgrade is
+/// finalized.
 pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
     loop {
         let mark = node.upgrade.wake.mark();
@@ -70,7 +71,7 @@ async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
     let rate = node.images.gentle_rate(view.image_bytes());
     let written = async {
         if list_rollback(disk, &dir).await?.contains(&txid) {
-            // It was written before a restart.
+            // The image was already written before a restart.
             return Ok(Saved::Published(txid));
         }
         let writer = ImageWriter::create_rollback(disk, &dir, info, txid, version).await?;
@@ -82,15 +83,15 @@ async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
                 "the rolling upgrade that began at txid {txid} can go back to its image"
             );
             node.upgrade.image.set(Some(txid));
-            // The upgrade may have been finalized meanwhile.
+            // The upgrade may have been finalized in the meantime.
             node.upgrade.known.set(None);
             forget(node, txid, losses);
         }
         Ok(Saved::Cancelled) => unreachable!("`stop` is always false"),
-        // The snapshot stays, and is tried again.
+        // Keep the snapshot so that the write is retried.
         Err(error) => {
             tracing::error!("no image for a rollback: {error}");
-            // If the disk is full, others need the room of what was written.
+            // Remove the partial file. If the disk is full, other writes need the space.
             let unfinished = dir.join(rollback_ckpt_name(txid));
             if let Err(error) = disk.remove_file(&unfinished).await {
                 tracing::debug!("what was written of it stays: {error}");
@@ -99,15 +100,17 @@ async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
     }
 }
 
-/// Whether the upgrade that began at that txid is not open any more. An operator may end one whose image does not fit on the disk.
+/// Returns whether the upgrade that started at `txid` has ended. An operator may end an upgrade
+/// whose image does not fit on the disk.
 fn has_ended<E: Env>(node: &Rc<Node<E>>, txid: TxId) -> bool {
     let slot = node.namesystem.borrow();
     let settled = slot.as_ref().and_then(Namesystem::settled_format);
     settled.is_some_and(|(_, open)| open.is_none_or(|open| open.txid != txid))
 }
 
-/// Drops that snapshot, but not one that was taken meanwhile. Only it still holds what was deleted since. Freeing that can take long, so
-/// another core does it.
+/// Drops the given snapshot, unless a newer one has replaced it. The snapshot is the last reference
+/// to everything deleted since it was taken. Freeing that can be slow, so it is done on another
+/// core.
 fn forget<E: Env>(node: &Rc<Node<E>>, txid: TxId, losses: u64) {
     let mut slot = node.upgrade.snapshot.borrow_mut();
     let snapshot =
@@ -115,11 +118,12 @@ fn forget<E: Env>(node: &Rc<Node<E>>, txid: TxId, losses: u64) {
     drop(node.env.compute(move || drop(snapshot)));
 }
 
-/// Brings the disk in line with the namespace: the version in its identity, and which images for rollbacks there are.
+/// Updates the identity's format version and the set of rollback images on disk to match the
+/// namespace.
 async fn follow<E: Env>(node: &Rc<Node<E>>) -> Result<(), String> {
     let settled = {
         let slot = node.namesystem.borrow();
-        // Before all edits are read, an upgrade may look closed that is open.
+        // Until all edits have been read, an upgrade in progress may appear to have ended.
         let caught_up = slot
             .as_ref()
             .filter(|namesystem| namesystem.has_caught_up());
@@ -148,7 +152,7 @@ async fn follow<E: Env>(node: &Rc<Node<E>>) -> Result<(), String> {
     Ok(())
 }
 
-/// `dfsadmin -rollingUpgrade`.
+/// Handles `dfsadmin -rollingUpgrade`.
 pub(crate) fn command<E: Env>(
     node: &Rc<Node<E>>,
     shard: u16,
@@ -172,7 +176,8 @@ pub(crate) fn command<E: Env>(
     }
 }
 
-/// Begins an upgrade. The snapshot and the journal's digest are taken in one go with the edit, so they belong together.
+/// Starts an upgrade. The snapshot and the journal's digest are captured in the same step as the
+/// edit, so they are consistent with each other.
 fn prepare<E: Env>(node: &Rc<Node<E>>, shard: u16, responder: Responder<AdminProtocol>) {
     let (now, journal) = (node.env.now(), &node.edit_log.writer);
     node.hand_out();
@@ -186,12 +191,12 @@ fn prepare<E: Env>(node: &Rc<Node<E>>, shard: u16, responder: Responder<AdminPro
     node.admin_call(shard, Request::RollingUpgrade { action }, responder);
     node.hand_out();
     let mut slot = node.namesystem.borrow_mut();
-    // There is none if it was refused, or is open already.
+    // There is no view if the request was rejected or an upgrade is already in progress.
     if let Some(view) = slot.as_mut().and_then(Namesystem::take_rollback_view) {
         match journal.digest_of_all(now) {
             Some(digest) => node.upgrade.save(view, digest, node.edit_log.losses()),
-            // The writer had room for this edit, so another NameNode has taken over meanwhile. If the edit is committed all the same, each
-            // NameNode meets it in the journal.
+            // The writer had room for this edit, so another NameNode must have taken over since. If
+            // the edit is committed anyway, every NameNode will find it in the journal.
             None => tracing::warn!("no image for a rollback: the journal takes no more edits"),
         }
     }
@@ -214,8 +219,9 @@ async fn status<E: Env>(node: &Rc<Node<E>>) -> Result<Response, Fault> {
     Ok(Response::RollingUpgrade { status })
 }
 
-/// The newest version that this NameNode, the others and the JournalNodes speak. Those that are away do not count: if their software is
-/// too old, they say so when they start.
+/// Returns the newest version supported by this NameNode, the other NameNodes, and the
+/// JournalNodes. Nodes that are down are ignored. If their software is too old, they report an
+/// error at startup.
 async fn common_version<E: Env>(node: &Rc<Node<E>>) -> FormatVersion {
     let others = others(node).await;
     let others = others.iter().map(|other| other.speaks);
@@ -225,7 +231,7 @@ async fn common_version<E: Env>(node: &Rc<Node<E>>) -> FormatVersion {
     others.chain(members).fold(own, FormatVersion::min)
 }
 
-/// What the other NameNodes say of themselves, as far as they answer.
+/// Returns the descriptions of the other NameNodes that respond.
 async fn others<E: Env>(node: &Rc<Node<E>>) -> Vec<Description> {
     let peers = node.config.peers.iter();
     let asked = peers.map(|peer| within(&node.env, ANSWER_MS, describe(&node.env, peer)));

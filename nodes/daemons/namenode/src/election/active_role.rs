@@ -1,5 +1,5 @@
-//! Who is active, as far as this NameNode is concerned: the controller that decides it, the orders it gave, and role changes that
-//! somebody waits for.
+//! This NameNode's view of the active role: the failover controller, the commands it has issued,
+//! and the role changes that callers are waiting for.
 
 use super::controller::SharedController;
 use hadal_failover::{CommandId, StepDownReason};
@@ -10,29 +10,30 @@ use hadal_types::{Epoch, HaState, Tick};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 
-/// How many promotions the web page can show.
+/// The maximum number of promotions shown in the web UI.
 const PROMOTIONS_MAX: usize = 20;
 
-/// Who asked for a role change and gets its outcome.
+/// The caller that requested a role change and receives its outcome.
 pub(crate) enum Requester {
     Operator(Responder<AdminProtocol>),
     Peer(Responder<HaProtocol>),
 }
 
-/// The active role: who has it, and what is under way to change that.
+/// Tracks which NameNode is active and which role changes are in progress.
 pub(crate) struct ActiveRole {
-    /// Decides. The lease keeper has it, too.
+    /// The failover controller, which is shared with the lease keeper.
     pub(crate) controller: SharedController,
-    /// Orders of the controller that the role loop has not taken yet.
+    /// Commands from the controller that the role loop has not picked up yet.
     orders: RefCell<VecDeque<Order>>,
-    /// Role changes under way.
+    /// Role changes in progress.
     commands: RefCell<BTreeMap<CommandId, Requester>>,
     next_command: Cell<u64>,
-    /// The role is being handed over: accepted edits are finished, new calls wait.
+    /// Whether a handover is in progress. During a handover, accepted edits are completed and new
+    /// calls wait.
     handing_over: Cell<bool>,
-    /// The NameNode the role was handed to, and until when clients are pointed to it.
+    /// The NameNode that took over the role, and the time until which clients are redirected to it.
     successor: RefCell<Option<(String, Tick)>>,
-    /// How this NameNode became active the last times.
+    /// This NameNode's most recent promotions to active.
     promotions: RefCell<VecDeque<Promotion>>,
 }
 
@@ -49,19 +50,19 @@ impl ActiveRole {
         }
     }
 
-    /// Queues an order for the role loop. Returns how many wait.
+    /// Queues a command for the role loop and returns the queue length.
     pub(crate) fn push_order(&self, order: Order) -> usize {
         let mut orders = self.orders.borrow_mut();
         orders.push_back(order);
         orders.len()
     }
 
-    /// The next order for the role loop.
+    /// Takes the next command for the role loop.
     pub(crate) fn take_order(&self) -> Option<Order> {
         self.orders.borrow_mut().pop_front()
     }
 
-    /// Notes who gets the outcome of a role change.
+    /// Registers the caller that receives the outcome of a role change.
     pub(crate) fn begin_command(&self, requester: Requester) -> CommandId {
         let id = CommandId(self.next_command.get());
         self.next_command.set(id.0 + 1);
@@ -69,33 +70,36 @@ impl ActiveRole {
         id
     }
 
-    /// Who gets the outcome of this role change, once.
+    /// Removes and returns the caller that is waiting for this role change.
     pub(crate) fn end_command(&self, id: CommandId) -> Option<Requester> {
         self.commands.borrow_mut().remove(&id)
     }
 
-    /// Whether the role is being handed over.
+    /// Returns whether a handover is in progress.
     pub(crate) fn is_handing_over(&self) -> bool {
         self.handing_over.get()
     }
 
-    /// Begins or ends a hand-over.
+    /// Marks the start or end of a handover.
     pub(crate) fn set_handing_over(&self, begins: bool) {
         self.handing_over.set(begins);
     }
 
-    /// Whether this NameNode may answer as the active one: it holds the lease in this epoch and does not hand the role over.
+    /// Returns whether this NameNode may serve as active, meaning that it holds the lease for this
+    /// epoch and is not in a handover.
     pub(crate) fn may_serve(&self, now: Tick, epoch: Epoch) -> bool {
         !self.is_handing_over() && self.controller.read().may_serve(now, epoch)
     }
 
-    /// Points clients to this NameNode until then, unless the JournalNodes name another.
+    /// Redirects clients to the named NameNode until `until`, unless the JournalNodes report a
+    /// different one.
     pub(crate) fn set_successor(&self, name: &str, until: Tick) {
         *self.successor.borrow_mut() = Some((name.to_owned(), until));
     }
 
-    /// The active NameNode as the JournalNodes last named it, if that is not `own`, else the successor of a recent hand-over.
-    /// Empty when none is known.
+    /// Returns the active NameNode last reported by the JournalNodes, unless that is `own`.
+    /// Otherwise, returns the successor from a recent handover, or an empty string if there is
+    /// none.
     pub(crate) fn active_hint(&self, now: Tick, own: &str) -> String {
         let hint = self.controller.read().active_hint(now);
         if let Some(other) = hint.filter(|hint| hint.name != own) {
@@ -106,7 +110,7 @@ impl ActiveRole {
         named.map(|(name, _)| name.clone()).unwrap_or_default()
     }
 
-    /// Keeps a promotion for the web page.
+    /// Records a promotion for the web UI.
     pub(crate) fn note_promotion(&self, promotion: Promotion) {
         let mut promotions = self.promotions.borrow_mut();
         if promotions.len() == PROMOTIONS_MAX {
@@ -115,21 +119,21 @@ impl ActiveRole {
         promotions.push_back(promotion);
     }
 
-    /// The last promotions, the oldest first.
+    /// Returns the most recent promotions, oldest first.
     pub(crate) fn promotions(&self) -> Vec<Promotion> {
         self.promotions.borrow().iter().cloned().collect()
     }
 }
 
-/// An order to the role loop.
+/// A command for the role loop.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Order {
-    /// Claim the journal and serve.
+    /// Claim the journal and start serving.
     Claim,
-    /// Leave the active role at once.
+    /// Leave the active role immediately.
     StepDown(StepDownReason),
-    /// Finish what was accepted, then leave the role to this NameNode.
+    /// Finish the accepted edits, then hand the role over to the named NameNode.
     HandOver { to: String, reason: String },
-    /// Become standby or observer.
+    /// Become a standby or an observer.
     Follow(HaState),
 }

@@ -1,7 +1,8 @@
-//! The failover controller, shared by the shard that serves and the thread that renews the lease.
+//! The failover controller, shared by the serving shard and the thread that renews the lease.
 //!
-//! The controller does no I/O and takes the time as an argument, so a mutex is enough to share it. The lease is renewed however
-//! long the serving shard is busy, and that shard checks the lease before each answer.
+//! The controller does no I/O and takes the time as an argument, so a mutex is enough to share it.
+//! The lease is renewed no matter how long the serving shard is busy, and that shard checks the
+//! lease before each response.
 
 use hadal_env::Notify;
 use hadal_failover::{Controller, Output};
@@ -9,21 +10,22 @@ use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Most orders that wait for the serving shard. The controller gives the next order when the last one was carried out; only an
-/// order that cancels it comes earlier.
+/// The maximum number of commands queued for the serving shard. The controller issues the next
+/// command only after the previous one has completed, unless the new command cancels it.
 pub(crate) const ORDERS_MAX: usize = 8;
 
 struct State {
     controller: Controller,
-    /// Calls to JournalNodes and peers: the lease keeper makes them.
+    /// Calls to JournalNodes and peers, for the lease keeper to make.
     calls: VecDeque<Output>,
-    /// Everything else: the serving shard carries it out.
+    /// All other outputs, for the serving shard to execute.
     orders: VecDeque<Output>,
-    /// Whether this NameNode was a candidate when the controller was last used. A change wakes the serving shard.
+    /// Whether this NameNode was a candidate when the controller was last used. A change wakes the
+    /// serving shard.
     was_candidate: bool,
 }
 
-/// Clones share the controller.
+/// A handle to the failover controller. Clones share the controller.
 #[derive(Clone)]
 pub(crate) struct SharedController {
     state: Arc<Mutex<State>>,
@@ -46,7 +48,7 @@ impl SharedController {
             keeper: Notify::new(),
             server,
         };
-        // Queues what the controller wants done from the start.
+        // Queue the controller's initial outputs.
         drop(shared.tell());
         shared
     }
@@ -55,13 +57,14 @@ impl SharedController {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The controller, to read. Drop the returned value before the next `read` or `tell`: the mutex is not reentrant.
+    /// Locks the controller for reading. The mutex is not reentrant, so drop the guard before the
+    /// next `read` or `tell`.
     pub(crate) fn read(&self) -> impl Deref<Target = Controller> {
         ReadGuard(self.lock())
     }
 
-    /// The controller, to change. When the returned value is dropped, the controller's outputs are queued and the threads that
-    /// carry them out are woken.
+    /// Locks the controller for modification. Dropping the guard queues the controller's outputs
+    /// and wakes the threads that execute them.
     pub(crate) fn tell(&self) -> WriteGuard<'_> {
         WriteGuard {
             state: Some(self.lock()),
@@ -69,12 +72,13 @@ impl SharedController {
         }
     }
 
-    /// The next call for the lease keeper.
+    /// Takes the next call for the lease keeper.
     pub(crate) fn next_call(&self) -> Option<Output> {
         self.lock().calls.pop_front()
     }
 
-    /// The next order for the serving shard, and the length of the queue including it.
+    /// Takes the next command for the serving shard. Also returns the queue length, including that
+    /// command.
     pub(crate) fn next_order(&self) -> Option<(Output, usize)> {
         let mut state = self.lock();
         let waiting = state.orders.len();
@@ -92,7 +96,7 @@ impl Deref for ReadGuard<'_> {
     }
 }
 
-/// The locked controller, see [`SharedController::tell`].
+/// A guard for the locked controller. See [`SharedController::tell`].
 pub(crate) struct WriteGuard<'a> {
     /// `None` only during `drop`.
     state: Option<MutexGuard<'a, State>>,
@@ -125,7 +129,8 @@ impl Drop for WriteGuard<'_> {
                 order => state.orders.push_back(order),
             }
         }
-        // Client calls wait while this NameNode is a candidate, so the serving shard must know.
+        // Client calls wait while this NameNode is a candidate, so the serving shard has to be
+        // notified of changes.
         let is_candidate = state.controller.is_candidate();
         let is_news = std::mem::replace(&mut state.was_candidate, is_candidate) != is_candidate;
         let has_orders = !state.orders.is_empty();

@@ -1,7 +1,9 @@
-//! The lease keeper makes the failover controller's calls to JournalNodes and other NameNodes, and runs its timers.
+//! The lease keeper makes the failover controller's calls to JournalNodes and other NameNodes, and
+//! runs its timers.
 //!
-//! In a daemon it has a thread and connections of its own, so that nothing the serving shard does can delay a renewal. If that
-//! shard hangs, the controller misses its health reports and gives the lease up.
+//! In a daemon, it has its own thread and connections, so nothing the serving shard does can delay
+//! a renewal. If that shard hangs, the controller stops receiving health reports and gives up the
+//! lease.
 
 use super::controller::SharedController;
 use super::peers::{self, Peer};
@@ -19,13 +21,14 @@ use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
 
-/// Longest sleep, so that a missed wake-up cannot stop the renewals for ever.
+/// The maximum sleep time, so that a missed wakeup cannot stop renewals forever.
 const SLEEP_MS: u64 = 1_000;
 
-/// Keeps the lease of a NameNode, on whatever thread [`LeaseKeeper::run`] is called.
+/// Maintains a NameNode's lease on whichever thread calls [`LeaseKeeper::run`].
 pub struct LeaseKeeper {
     controller: SharedController,
-    /// Empty where no lease is needed: for the only NameNode of a cluster, and with a shared directory for edits.
+    /// Empty if no lease is needed, which is the case with a single NameNode or a shared edits
+    /// directory.
     journalnodes: Vec<JournalnodePeer>,
     peers: Vec<Peer>,
     info: NamespaceInfo,
@@ -65,7 +68,7 @@ impl LeaseKeeper {
         }
     }
 
-    /// Keeps the lease for as long as it is polled.
+    /// Maintains the lease for as long as the future is polled.
     pub async fn run<E: Env>(self, env: E) {
         let journalnodes = self.journalnodes.into_iter();
         let keeper = Rc::new(Keeper {
@@ -134,7 +137,7 @@ async fn ask_journalnode<E: Env>(keeper: &Keeper<E>, jn: Jn, id: CallTag, reques
     }
 }
 
-/// The JournalNode's answer, or why there is none.
+/// Returns the JournalNode's response, or the reason there was none.
 async fn ask<E: Env>(
     keeper: &Keeper<E>,
     jn: Jn,
@@ -151,8 +154,8 @@ async fn ask<E: Env>(
     }
 }
 
-/// Keeps a connection to JournalNode `jn`, for ever. The log hears of it from the connection that reads edits
-/// ([`crate::links`]).
+/// Maintains a connection to JournalNode `jn` forever. Logging is left to the connection that reads
+/// edits ([`crate::role::links`]).
 async fn keep_link<E: Env>(keeper: Rc<Keeper<E>>, jn: Jn) {
     let (member, client) = &keeper.journalnodes[jn];
     connection::keep(&keeper.env, member, |change| match change {

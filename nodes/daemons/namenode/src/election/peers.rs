@@ -1,7 +1,8 @@
-//! The connections to the other NameNodes, for calls of `HaProtocol`.
+//! Connections to the other NameNodes for `HaProtocol` calls.
 //!
-//! If the configuration names a NameNode of another cluster by mistake, the active role could be handed to it. So no calls are
-//! made to such a NameNode. The log reports it, and commands that name it fail with the reason.
+//! If the configuration mistakenly lists a NameNode from another cluster, the active role could be
+//! handed to it. To prevent that, no calls are made to such a NameNode. The mismatch is logged, and
+//! commands that name that NameNode fail with an explanation.
 
 use crate::config::NamenodePeer;
 use crate::images::fetch::describe;
@@ -12,14 +13,14 @@ use hadal_quic::{CallClient, CallError};
 use hadal_types::{NamespaceInfo, Role};
 use std::cell::RefCell;
 
-/// Average pause between two attempts to connect to a NameNode.
+/// The average delay between attempts to connect to a NameNode.
 const REDIAL_MS: u64 = 300;
 
 /// Another NameNode.
 pub(crate) struct Peer {
     member: NamenodePeer,
     client: RefCell<Option<CallClient<HaProtocol>>>,
-    /// Set when it is of another cluster: a sentence that says so.
+    /// An error message, set if the peer belongs to another cluster.
     foreign: RefCell<Option<String>>,
 }
 
@@ -54,7 +55,8 @@ pub(crate) async fn run<E: Env>(env: &E, own: &NamespaceInfo, peer: &Peer) {
     }
 }
 
-/// Checks that it serves the same namespace. One that does not answer, because it is starting or down, keeps its last result.
+/// Checks that the peer serves the same namespace. If the peer does not respond because it is
+/// starting or down, the previous result is kept.
 async fn check_identity<E: Env>(env: &E, own: &NamespaceInfo, peer: &Peer) {
     let member = &peer.member;
     let Ok(description) = describe(env, member).await else {
@@ -79,7 +81,7 @@ async fn check_identity<E: Env>(env: &E, own: &NamespaceInfo, peer: &Peer) {
     }
 }
 
-/// Makes one call to another NameNode. Returns its answer, or why there is none.
+/// Calls another NameNode. Returns its response, or the reason there was none.
 pub(crate) async fn ask(
     peers: &[Peer],
     name: &str,

@@ -1,5 +1,6 @@
-//! The calls of clients on their way to the namespace. Each may have to wait: for room in the audit log, for the groups of its user,
-//! and for that user's share of the time. Then the later calls of its stream wait behind it, and no others.
+//! Delivers client calls to the namespace. A call may have to wait for room in the audit log, for
+//! its user's groups, or for that user's fair share of time. A waiting call only blocks later calls
+//! on the same stream.
 
 use super::mailbox::{Batches, Posted, Poster, StreamNumber};
 use crate::calls::groups;
@@ -13,14 +14,16 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-/// Reads of one stream that are evaluated before other tasks run, which then send the answers. So a client that sends many
-/// reads at once gets the first answers while the others are evaluated. Mutations have no such limit: the more of them share a
-/// journal batch the better, since each batch costs a write on every JournalNode.
+/// The number of consecutive reads from one stream to evaluate before yielding to the tasks that
+/// send responses. A client that pipelines many reads thus gets the first responses while the rest
+/// are being evaluated. Mutations have no such limit. Each journal batch costs a write on every
+/// JournalNode, so the more mutations share a batch, the better.
 const READS_IN_A_ROW: usize = 16;
-/// Calls of one stream that a network shard posts before its other streams have their turn.
+/// The number of calls that a network shard posts from one stream before yielding to its other
+/// streams.
 const POSTS_IN_A_ROW: usize = 64;
 
-/// A call, and what its answer needs.
+/// A call and the state needed to respond to it.
 pub(crate) type Opened = (ClientCall, Box<OpenCall>);
 
 /// A client's stream of calls.
@@ -30,7 +33,7 @@ pub(crate) struct ClientStream<C: Conn> {
 }
 
 impl<C: Conn> ClientStream<C> {
-    /// The next call that is not refused at once; `None` when the stream has ended.
+    /// Returns the next call that is not rejected outright, or `None` when the stream ends.
     async fn next(&mut self, clock: &impl Clock) -> Option<Opened> {
         loop {
             let (call, responder) = self.requests.next().await?;
@@ -41,7 +44,7 @@ impl<C: Conn> ClientStream<C> {
         }
     }
 
-    /// Reads the calls on a network shard, and posts them to the namespace.
+    /// Reads calls on a network shard and posts them to the namespace.
     pub(crate) async fn post(mut self, env: impl Env, mut poster: Poster<Opened>) {
         loop {
             for _ in 0..POSTS_IN_A_ROW {
@@ -56,7 +59,7 @@ impl<C: Conn> ClientStream<C> {
         }
     }
 
-    /// Reads and serves the calls on the only shard.
+    /// Reads and serves calls when there is only one shard.
     pub(crate) async fn serve<E: Env>(mut self, node: Rc<Node<E>>) {
         let (count, mut reads) = (node.calls.requests_of(0), Reads::default());
         while let Some((call, open)) = self.next(&node.env).await {
@@ -71,7 +74,7 @@ impl<C: Conn> ClientStream<C> {
     }
 }
 
-/// Counts the reads of a stream in a row.
+/// Counts consecutive reads on a stream.
 #[derive(Clone, Copy, Default)]
 struct Reads(usize);
 
@@ -85,7 +88,7 @@ impl Reads {
         self.0 == READS_IN_A_ROW
     }
 
-    /// Lets other tasks run if there were [`READS_IN_A_ROW`].
+    /// Yields to other tasks after [`READS_IN_A_ROW`] consecutive reads.
     async fn give_way(&mut self, env: &impl Env) {
         if self.are_enough() {
             self.0 = 0;
@@ -94,7 +97,7 @@ impl Reads {
     }
 }
 
-/// Whether [`wait_for_turn`] has nothing to do.
+/// Returns whether [`wait_for_turn`] would return immediately.
 fn has_turn<E: Env>(node: &Node<E>, open: &OpenCall) -> bool {
     let audit = node.config.audit.as_ref();
     audit.is_none_or(|audit| audit.has_room())
@@ -116,14 +119,15 @@ async fn wait_for_turn<E: Env>(node: &Rc<Node<E>>, open: &OpenCall) {
     node.calls.share.wait(&node.env, open.user()).await;
 }
 
-/// The calls that wait, by stream. A stream is here for as long as a task works off its calls. Their number is bounded like that of
-/// all unanswered calls of a stream.
+/// The waiting calls, by stream. A stream has an entry for as long as a task is draining its calls.
+/// The limit on a stream's outstanding calls also bounds its backlog.
 type Backlogs = Rc<RefCell<BTreeMap<StreamNumber, VecDeque<Posted<Opened>>>>>;
 
-/// Serves the calls that the network shard with this number posts.
+/// Serves the calls posted by the given network shard.
 ///
-/// It empties the mailbox without giving way, and leaves each call that must wait to another task. So nobody waits behind more of
-/// another user's calls than that user's share allows, however many there are in the mailbox.
+/// This drains the mailbox without yielding, and hands any call that has to wait to another task.
+/// As a result, no caller waits behind more of another user's calls than that user's share allows,
+/// no matter how many are in the mailbox.
 pub(crate) async fn serve_posted<E: Env>(node: Rc<Node<E>>, shard: u16, batches: Batches<Opened>) {
     let (count, backlogs) = (node.calls.requests_of(shard), Backlogs::default());
     while let Ok(first) = batches.recv().await {
@@ -150,13 +154,14 @@ pub(crate) async fn serve_posted<E: Env>(node: Rc<Node<E>>, shard: u16, batches:
             node.client_call(shard, call, open);
         }
         if !batches.is_empty() {
-            // Otherwise the answers would wait for as long as this shard has calls.
+            // Yield, or responses would be delayed for as long as this shard keeps posting calls.
             node.env.yield_now().await;
         }
     }
 }
 
-/// Serves the calls of a stream, each in its turn, until none is left. `reads` are those that it has just had.
+/// Serves a stream's backlog until it is empty, waiting for each call's turn. `reads` counts the
+/// consecutive reads that the stream has just made.
 async fn work_off<E: Env>(
     node: Rc<Node<E>>,
     shard: u16,

@@ -12,15 +12,15 @@ use hadal_proto::client::{ClientCall, Reply};
 use hadal_quic::Responder;
 use std::rc::Rc;
 
-/// Administrative calls of one shard that may wait for the namespace.
+/// The maximum number of admin calls from one shard that may wait for the namespace.
 const ADMIN_CALLS_MAX: usize = 64;
 
 pub(crate) type AdminCall = (admin::Request, Responder<AdminProtocol>);
 
-/// Starts a front end on a shard, once the NameNode takes calls from there.
+/// Starts a front end on a shard once the NameNode accepts calls from that shard.
 pub type StartFrontEnd = Box<dyn FnOnce(LocalCalls)>;
 
-/// The calls of one client. When one of them has to wait for its turn, the later ones wait behind it.
+/// One client's stream of calls. If a call has to wait for its turn, later calls queue behind it.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalStream(StreamNumber);
 
@@ -33,7 +33,7 @@ pub struct LocalCalls {
 }
 
 impl LocalCalls {
-    /// The handle, and the administrative calls that the namespace must serve for it.
+    /// Creates the handle, along with a receiver for the admin calls that the namespace must serve.
     pub(crate) fn new(mailbox: Rc<Mailbox<Opened>>) -> (Self, Receiver<AdminCall>) {
         let (admin, admin_calls) = async_channel::bounded(ADMIN_CALLS_MAX);
         let peer = ClientPeer::front_end();
@@ -47,16 +47,16 @@ impl LocalCalls {
         )
     }
 
-    /// Adds a client.
+    /// Creates a stream for a new client.
     #[must_use]
     pub fn stream(&self) -> LocalStream {
         LocalStream(self.mailbox.add_stream())
     }
 
-    /// Makes a call for the user in [`ClientCall::proxied`].
+    /// Makes a call on behalf of the user in [`ClientCall::proxied`].
     ///
     /// # Errors
-    /// The NameNode's, as a native client would get them.
+    /// Returns the same faults that a native client would get from the NameNode.
     pub async fn call(
         &self,
         clock: &impl Clock,
@@ -70,13 +70,13 @@ impl LocalCalls {
         outcome.await
     }
 
-    /// Makes an administrative call. The front end must have checked that its user may do so.
+    /// Makes an admin call. The front end must already have checked that its user is authorized.
     ///
     /// # Errors
-    /// As [`Self::call`].
+    /// Fails for the same reasons as [`Self::call`].
     pub async fn admin(&self, request: admin::Request) -> Result<admin::Response, Fault> {
         let (responder, outcome) = Responder::local();
-        // If the namespace is gone, dropping the responder answers the call.
+        // If the namespace has shut down, dropping the responder completes the call.
         drop(self.admin.send((request, responder)).await);
         outcome.await
     }

@@ -1,7 +1,7 @@
-//! The way from a network shard to the shard of the namespace, for the calls of all its clients.
+//! Carries the calls of all of a network shard's clients to the namespace shard.
 //!
-//! Most clients make one call at a time. With a channel and a task for each of them, every call would pay for a hand-over of
-//! its own.
+//! Most clients make one call at a time. With a channel and a task per client, every call would pay
+//! for its own cross-thread handoff.
 
 use async_channel::{Receiver, Sender};
 use event_listener::Event;
@@ -11,15 +11,15 @@ use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::rc::Rc;
 
-/// Most calls handed over at once: each hand-over may wake a thread.
+/// The maximum number of calls in one handoff. Each handoff may wake a thread.
 const BATCH: usize = 128;
-/// Batches that may wait for the other thread.
+/// The maximum number of batches queued for the other thread.
 const BATCHES_MAX: usize = 16;
-/// A stream asks for a receipt after so many bytes of requests, and reads no more while two are outstanding. So its calls take
-/// bounded memory wherever they wait.
+/// A stream requests a receipt after this many request bytes, and stops reading while two receipts
+/// are outstanding. This bounds the memory used by its calls, wherever they are queued.
 const RECEIPT_BYTES: usize = 256 << 10;
 
-/// The number of a stream among those of its network shard.
+/// Identifies a stream within its network shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct StreamNumber(u64);
 
@@ -27,31 +27,31 @@ pub(crate) struct StreamNumber(u64);
 pub(crate) struct Posted<T> {
     pub(crate) stream: StreamNumber,
     pub(crate) call: T,
-    /// To be dropped when the call waits no longer.
+    /// Must be dropped once the call is no longer waiting.
     pub(crate) receipt: Option<Sender<Infallible>>,
 }
 
-/// The end of a mailbox at the shard of the namespace. The calls of a stream come in the order in which they were made.
+/// The namespace shard's end of a mailbox. Each stream's calls arrive in the order they were made.
 pub(crate) type Batches<T> = Receiver<Vec<Posted<T>>>;
 
-/// The end of a mailbox at its network shard.
+/// The network shard's end of a mailbox.
 pub(crate) struct Mailbox<T> {
     gathering: Rc<Gathering<T>>,
     streams: Cell<u64>,
 }
 
-/// The next batch. Only one thread touches it, so a call pays for no lock until the batch leaves.
+/// The batch being built. Only one thread touches it, so no lock is taken until the batch is sent.
 struct Gathering<T> {
     calls: RefCell<Vec<Posted<T>>>,
-    /// The batch got its first call.
+    /// Notified when the batch gets its first call.
     begun: Notify,
-    /// Streams wait here while it is full, and are woken in that order.
+    /// Streams wait here while the batch is full, and are woken in FIFO order.
     room: Event,
     to: Sender<Vec<Posted<T>>>,
 }
 
 impl<T> Gathering<T> {
-    /// Adds a call once the batch has room. `false` if the namespace is gone.
+    /// Adds a call once the batch has room. Returns `false` if the namespace has shut down.
     async fn add(&self, posted: Posted<T>) -> bool {
         while self.calls.borrow().len() == BATCH {
             self.room.listen().await;
@@ -70,18 +70,19 @@ impl<T> Gathering<T> {
         loop {
             let mark = self.begun.mark();
             if self.calls.borrow().is_empty() {
-                // This task then runs after the tasks of all streams that were ready with the first call.
+                // Once woken, this task runs after all the streams that became ready together with
+                // the first call.
                 self.begun.changed(mark).await;
             }
             let length = self.calls.borrow().len();
             let batch = self.calls.replace(Vec::with_capacity(length));
-            // No more than fit: thousands may wait.
+            // Wake only as many streams as fit in a batch, since thousands may be waiting.
             self.room.notify_additional(BATCH);
             if Planted::LoseCalls.is_on() {
                 continue;
             }
             if self.to.send(batch).await.is_err() {
-                // Nobody may wait for room or for a receipt any more.
+                // Release every stream that is waiting for room or for a receipt.
                 self.room.notify(usize::MAX);
                 return drop(self.calls.take());
             }
@@ -90,7 +91,8 @@ impl<T> Gathering<T> {
 }
 
 impl<T> Mailbox<T> {
-    /// Both ends, and a future that carries calls from one to the other. Spawn that on the network shard.
+    /// Returns both ends and a future that moves calls between them. Spawn the future on the
+    /// network shard.
     pub(crate) fn new() -> (Self, Batches<T>, impl Future<Output = ()>) {
         let (to, batches) = async_channel::bounded(BATCHES_MAX);
         let gathering = Rc::new(Gathering {
@@ -107,7 +109,8 @@ impl<T> Mailbox<T> {
         StreamNumber(self.streams.replace(self.streams.get() + 1))
     }
 
-    /// Posts a call of a stream that limits its calls by itself. It is dropped if the namespace is gone.
+    /// Posts a call from a stream that does its own flow control. The call is dropped if the
+    /// namespace has shut down.
     pub(crate) async fn post(&self, stream: StreamNumber, call: T) {
         self.gathering
             .add(Posted {
@@ -118,7 +121,7 @@ impl<T> Mailbox<T> {
             .await;
     }
 
-    /// Adds a stream that the mailbox slows down while its calls wait.
+    /// Adds a stream to which the mailbox applies backpressure while its calls are waiting.
     pub(crate) fn poster(&self) -> Poster<T> {
         Poster {
             gathering: Rc::clone(&self.gathering),
@@ -133,14 +136,15 @@ impl<T> Mailbox<T> {
 pub(crate) struct Poster<T> {
     gathering: Rc<Gathering<T>>,
     stream: StreamNumber,
-    /// Bytes of requests since the last receipt was asked for.
+    /// The number of request bytes since the last receipt was requested.
     bytes: usize,
     /// Closes when that receipt is dropped.
     outstanding: Option<Receiver<Infallible>>,
 }
 
 impl<T> Poster<T> {
-    /// Posts a call whose request had so many bytes, and waits until the next one may be read. `false` if the namespace is gone.
+    /// Posts a call with the given request size, and waits until the next one may be read. Returns
+    /// `false` if the namespace has shut down.
     pub(crate) async fn post(&mut self, call: T, bytes: usize) -> bool {
         self.bytes += bytes;
         let (mut receipt, mut earlier) = (None, None);
@@ -189,7 +193,8 @@ mod tests {
         assert_eq!(batch, [(0, 0), (1, 1), (0, 2), (1, 3), (0, 4), (1, 5)]);
     }
 
-    /// The namespace takes nothing for a while, and far more streams have a call than the mailbox holds.
+    /// The namespace stops draining for a while, and far more streams have a call than the mailbox
+    /// can hold.
     #[test]
     fn a_full_mailbox_holds_streams_back_and_loses_no_call() {
         const STREAMS: usize = 3 * BATCH * BATCHES_MAX;
@@ -201,7 +206,7 @@ mod tests {
                 async move { poster.post(call, 1).await }
             };
             let mut posts: FuturesUnordered<_> = (0..STREAMS).map(post).collect();
-            // Returns how many streams still wait.
+            // Returns the number of streams that are still waiting.
             let mut run = || {
                 for _ in 0..2 * BATCHES_MAX {
                     while let Some(Some(_)) = posts.next().now_or_never() {}
@@ -209,7 +214,7 @@ mod tests {
                 }
                 posts.len()
             };
-            // One batch is being handed over, and one is gathered.
+            // In addition to the queued batches, one is being sent and one is being built.
             assert_eq!(run(), STREAMS - (BATCHES_MAX + 2) * BATCH);
             if namespace_ends {
                 drop(batches);

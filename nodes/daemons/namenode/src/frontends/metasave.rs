@@ -1,4 +1,5 @@
-//! `dfsadmin -metasave`: writes what is known of blocks and DataNodes to a file, for people.
+//! Implements `dfsadmin -metasave`, which writes a human-readable dump of block and DataNode state
+//! to a file.
 
 use crate::node::Node;
 use hadal_env::{Disk, DiskError, Env, File, OpenOptions};
@@ -7,10 +8,11 @@ use hadal_proto::{Fault, FaultClass};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// Bytes written at once.
+/// The size of each write, in bytes.
 const PIECE: usize = 1 << 20;
 
-/// Where a file of this name goes. The name must not lead to another directory, nor to an audit log.
+/// Returns the path for the named file. The name must not escape the directory or refer to an audit
+/// log.
 fn path_of(dir: &Path, name: &str) -> Result<PathBuf, Fault> {
     let is_name = !matches!(name, "" | "." | "..") && !name.contains(['/', '\0']);
     let is_taken = name.contains("-audit.log");
@@ -26,10 +28,11 @@ fn path_of(dir: &Path, name: &str) -> Result<PathBuf, Fault> {
     }
 }
 
-/// Replaces the file `name` in the log directory. Other calls are served meanwhile, so this is no snapshot.
+/// Overwrites the file `name` in the log directory. Other calls are served in the meantime, so the
+/// result is not a consistent snapshot.
 pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, name: String) -> Result<Response, Fault> {
     let path = path_of(&node.config.log_dir, &name)?;
-    // Refused on a standby before anything is written.
+    // On a standby, this fails before anything is written.
     let mut text = part(&node, 0)?.unwrap_or_default();
     let file = create(node.env.disk(), &path).await.map_err(failed)?;
     let (mut next, mut written) = (1, 0);

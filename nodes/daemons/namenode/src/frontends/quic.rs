@@ -1,4 +1,4 @@
-//! Accepts connections and serves the calls on them.
+//! Accepts connections and serves their calls.
 
 use super::client_calls::{self, ClientStream, Opened};
 use super::local::{AdminCall, LocalCalls, StartFrontEnd};
@@ -30,18 +30,19 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// What a network shard hands to the shard of the namespace.
+/// A mailbox or stream that a network shard hands to the namespace shard.
 pub struct Arrival<C: Conn> {
     by: Arc<NetworkShard>,
     what: Arrived<C>,
 }
 
 enum Arrived<C: Conn> {
-    /// The calls of all its clients. This comes first, and once.
+    /// The mailbox for the calls of all the shard's clients. This is sent once, before anything
+    /// else.
     Mailbox {
         batches: Batches<Opened>,
         admin_calls: async_channel::Receiver<AdminCall>,
-        /// Tells the network shard that its calls are served from now on.
+        /// Notifies the network shard that its calls are now being served.
         taken: async_channel::Sender<()>,
     },
     /// Any other stream.
@@ -54,7 +55,7 @@ enum Accepted<C: Conn> {
     Other(Box<PeerStream<C>>),
 }
 
-/// A stream of a node or an operator.
+/// A stream from a node or an operator.
 struct PeerStream<C: Conn> {
     peer: Principal,
     origin: SocketAddr,
@@ -88,7 +89,7 @@ pub(crate) async fn accept_connections<E: Env>(node: Rc<Node<E>>) {
     }
 }
 
-/// Starts a front end on the shard of the namespace.
+/// Starts a front end on the namespace shard.
 pub(crate) fn start_front_end<E: Env>(node: &Rc<Node<E>>, start: StartFrontEnd) {
     let (mailbox, batches, carrying) = Mailbox::new();
     node.env.spawn("namenode mailbox", carrying);
@@ -113,7 +114,7 @@ fn serve_mailbox<E: Env>(
     });
 }
 
-/// Serves what other shards accepted, until all of those shards have ended.
+/// Serves the streams accepted by other shards, until all of those shards have stopped.
 pub(crate) async fn take_arrivals<E: Env>(
     node: &Rc<Node<E>>,
     arrivals: async_channel::Receiver<Arrival<NetConn<E>>>,
@@ -127,7 +128,7 @@ pub(crate) async fn take_arrivals<E: Env>(
             } => {
                 node.calls.add_shard(&by, &node.edit_log.writer.outboxes);
                 serve_mailbox(node, by.number, batches, admin_calls);
-                // A shard without a front end does not listen.
+                // A shard without a front end has dropped the receiver.
                 let _ = taken.try_send(());
             }
             Arrived::Stream(stream) => serve(node, by.number, *stream),
@@ -135,8 +136,9 @@ pub(crate) async fn take_arrivals<E: Env>(
     }
 }
 
-/// A network shard of a NameNode: accepts connections, decodes requests and sends answers. The shard of the namespace has
-/// the other end of `arrivals` ([`crate::Threads::arrivals`]). `shard` is this one's number, from 1 on.
+/// Runs one of a NameNode's network shards, which accepts connections, decodes requests, and sends
+/// responses. The namespace shard holds the other end of `arrivals` ([`crate::Threads::arrivals`]).
+/// `shard` is this shard's number, starting at 1.
 pub async fn receive<E: Env>(
     env: E,
     shard: u16,
@@ -174,8 +176,9 @@ pub async fn receive<E: Env>(
         let (arrivals, by) = (arrivals.clone(), Arc::clone(&by));
         env.spawn("namenode connection", async move {
             let relaying = pin!(relay_streams(&on, &conn, &mailbox, &by, &arrivals));
-            // If the namespace ends before it takes the mailbox, the mailbox stays open inside the
-            // channel, and calls posted to it would never be answered.
+            // Watch for the channel closing. If the namespace stops before receiving the mailbox,
+            // the mailbox stays open inside the channel, and calls posted to it would never be
+            // answered.
             select(relaying, pin!(arrivals.closed())).await;
             if arrivals.is_closed() {
                 conn.close(code::CLOSED, "the NameNode has stopped");
@@ -185,7 +188,7 @@ pub async fn receive<E: Env>(
     shard.outbox.end();
 }
 
-/// Passes the streams of a connection from a network shard to the namespace.
+/// Relays a connection's streams from a network shard to the namespace.
 async fn relay_streams<E: Env>(
     env: &E,
     conn: &NetConn<E>,
@@ -212,27 +215,27 @@ async fn relay_streams<E: Env>(
     }
 }
 
-/// Sends the answers that come from the shard of the namespace.
+/// Sends the responses produced by the namespace shard.
 async fn send_answers<E: Env>(env: E, shard: Arc<NetworkShard>) {
     let mut answers = Vec::new();
     while shard.outbox.take(&mut answers).await {
         let sender = shard.sender.get();
         let sender = sender.expect("set before the first answer");
-        // The senders of the streams run on this thread, after this task.
+        // The tasks that write to the streams run on this thread, after this task.
         for answered in answers.drain(..) {
             drop(sender.send(&env, answered));
         }
     }
 }
 
-/// Who reads a connection.
+/// The shard that reads from a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReadBy {
     Namespace,
     NetworkShard,
 }
 
-/// The next stream of a connection; `None` when it has ended.
+/// Returns the connection's next stream, or `None` once the connection is closed.
 async fn next_stream<E: Env>(
     env: &E,
     conn: &NetConn<E>,
@@ -273,7 +276,8 @@ async fn next_stream<E: Env>(
     }
 }
 
-/// The requests of a call stream, whose answers this shard sends.
+/// Returns the requests on a call stream, and spawns the task that sends its responses on this
+/// shard.
 fn split<E: Env, P: Protocol>(
     env: &E,
     stream: CallStream<NetConn<E>>,
@@ -283,7 +287,7 @@ fn split<E: Env, P: Protocol>(
     requests
 }
 
-/// As [`split`], for the shard of the namespace to take them from.
+/// Like [`split`], but makes the requests available to the namespace shard.
 fn requests<E: Env, P: Protocol>(
     env: &E,
     stream: CallStream<NetConn<E>>,
@@ -298,7 +302,7 @@ fn requests<E: Env, P: Protocol>(
     Requests::Relayed(relayed)
 }
 
-/// Serves a stream in a task of its own. `shard` accepted it.
+/// Serves a stream in its own task. `shard` is the shard that accepted it.
 fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>) {
     let PeerStream {
         peer,
@@ -315,7 +319,8 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
                 let is_long = matches!(request, datanode::Request::BlockReport { .. });
                 node.datanode_call(shard, &peer, origin, request, responder);
                 if is_long {
-                    // The next part may be there already, and everybody else waits while one is compared with the block map.
+                    // Yield, because the next part may already be queued, and comparing a part with
+                    // the block map blocks all other callers.
                     node.env.yield_now().await;
                 }
             }

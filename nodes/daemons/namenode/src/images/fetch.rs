@@ -1,4 +1,5 @@
-//! Fetching of images from a NameNode, both ends: for `-bootstrapStandby` and for operators.
+//! The client and server sides of fetching an image from a NameNode, used by `-bootstrapStandby`
+//! and by operators.
 
 use super::transfer::{self, SendError};
 use super::{Images, offer_of};
@@ -16,15 +17,15 @@ use std::path::Path;
 use std::rc::Rc;
 use store_fsimage::{Image, ImageCopy, image_name, list_rollback, newest, rollback_image_name};
 
-/// Most fetches served at the same time.
+/// The maximum number of fetches served concurrently.
 pub(crate) const SERVING_MAX: usize = 2;
-/// When a client should try again after more than that.
+/// How long a client should wait before retrying when that limit is reached.
 const BUSY_MS: u64 = 5_000;
-/// Attempts to fetch an image. Each continues where the last one broke off.
+/// The number of attempts to fetch an image. Each attempt resumes where the previous one stopped.
 const ATTEMPTS: u32 = 10;
-/// Pause between two attempts.
+/// The delay between attempts.
 const RETRY_MS: u64 = 500;
-/// Longest pause that a busy NameNode may ask for.
+/// The longest delay that a busy NameNode may request.
 const PAUSE_MAX_MS: u64 = 10_000;
 
 /// Serves one fetch.
@@ -75,7 +76,8 @@ async fn serve_one<E: Env, C: Conn>(images: &Rc<Images<E>>, stream: ReadResponde
 
 type Chosen<E> = Option<(Image<<E as Env>::Disk>, u64)>;
 
-/// The requested image, verified, and the offset to start at. `None` when there is no image yet.
+/// Opens and verifies the requested image, and returns it with the offset to start from. Returns
+/// `None` if there is no image yet.
 async fn choose<E: Env>(
     images: &Images<E>,
     header: Result<GetImage, DecodeError>,
@@ -134,27 +136,27 @@ async fn choose<E: Env>(
     Ok(Some((image, asked.offset)))
 }
 
-/// How a NameNode describes itself.
+/// A NameNode's description of itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Description {
-    /// Identity of its namespace.
+    /// The identity of the NameNode's namespace.
     pub info: NamespaceInfo,
-    /// Its role.
+    /// The NameNode's HA state.
     pub state: HaState,
-    /// Last edit it knows to be committed.
+    /// The last edit that the NameNode knows to be committed.
     pub committed: TxId,
-    /// The version in which its namespace is stored.
+    /// The format version of the NameNode's namespace.
     pub format: FormatVersion,
-    /// The upgrade for whose rollback it has an image.
+    /// The upgrade for which the NameNode has a rollback image, if any.
     pub rollback_image: Option<TxId>,
-    /// The newest version that both NameNodes speak.
+    /// The newest version that both NameNodes support.
     pub speaks: FormatVersion,
 }
 
-/// Asks a NameNode for its identity and state.
+/// Queries a NameNode for its identity and state.
 ///
 /// # Errors
-/// The fault it answered, or why there was no answer.
+/// Returns the NameNode's fault, or the reason it did not respond.
 pub async fn describe<E: Env>(env: &E, peer: &NamenodePeer) -> Result<Description, CallError> {
     let expect = Expect::node(Role::Namenode, peer.name.clone());
     let conn = env.net().connect(peer.address, &expect).await?;
@@ -179,19 +181,21 @@ pub async fn describe<E: Env>(env: &E, peer: &NamenodePeer) -> Result<Descriptio
 /// An image that was fetched and published.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fetched {
-    /// Identity of the namespace.
+    /// The identity of the namespace.
     pub info: NamespaceInfo,
-    /// The image; `None` when that NameNode has none yet.
+    /// The image, or `None` if the NameNode does not have one yet.
     pub image: Option<ImageOffer>,
 }
 
-/// Fetches the newest image of a NameNode into an existing directory (`dfsadmin -fetchImage`, `namenode -bootstrapStandby`). At
-/// return the image is verified, durable, and has its final name. It must be of the namespace `namespace_id`; 0 accepts any.
+/// Fetches a NameNode's newest image into an existing directory (`dfsadmin -fetchImage`,
+/// `namenode -bootstrapStandby`). On success, the image is verified, durable, and stored under its
+/// final name. The image must belong to the namespace `namespace_id`. Pass 0 to accept any
+/// namespace.
 ///
-/// After a broken connection the transfer continues where it stopped.
+/// If the connection breaks, the transfer resumes where it stopped.
 ///
 /// # Errors
-/// [`FetchError`].
+/// Returns a [`FetchError`] if the image cannot be fetched.
 pub async fn fetch_image<E: Env>(
     env: &E,
     dir: &Path,
@@ -201,8 +205,8 @@ pub async fn fetch_image<E: Env>(
     fetch(env, dir, from, namespace_id, TxId(0)).await
 }
 
-/// Fetches the image to which the rolling upgrade that began with edit `txid` can go back. Does nothing if that NameNode does not have it
-/// any more, because the upgrade has ended.
+/// Fetches the rollback image for the rolling upgrade that started at edit `txid`. Does nothing if
+/// the NameNode no longer has the image because the upgrade has ended.
 pub(crate) async fn fetch_rollback_image<E: Env>(
     env: &E,
     dir: &Path,
@@ -228,7 +232,7 @@ pub(crate) async fn fetch_rollback_image<E: Env>(
     })
 }
 
-/// `txid`: which image; 0 for the newest.
+/// Fetches the image at `txid`, or the newest image if `txid` is 0.
 async fn fetch<E: Env>(
     env: &E,
     dir: &Path,
@@ -249,7 +253,7 @@ async fn fetch<E: Env>(
             Ok(None) => reason = "the stream broke off".into(),
             Err(CallError::Fault(fault)) if !fault.is_retriable() => {
                 if let Some((_, copy)) = partial.take() {
-                    // A failure to remove the partial file must not hide the reason.
+                    // A failure to remove the partial file must not mask the original error.
                     let _ = copy.abort().await;
                 }
                 return Err(FetchError::Refused {
@@ -276,7 +280,7 @@ async fn fetch<E: Env>(
     })
 }
 
-/// One attempt; `Ok(None)` when the stream broke off.
+/// Makes one attempt. Returns `Ok(None)` if the stream ended prematurely.
 async fn attempt_fetch<E: Env>(
     env: &E,
     dir: &Path,
@@ -299,7 +303,8 @@ async fn attempt_fetch<E: Env>(
     let protocol = ImageProtocol::ID;
     let opened = open_read::<_, _, ImageReply>(&conn, protocol, &asked).await;
     let (reply, mut frames) = match opened {
-        // The image begun was deleted there after a newer one was saved: start over with the newest.
+        // The source deleted the partially fetched image after saving a newer one, so start over
+        // with the newest.
         Err(CallError::Fault(fault)) if fault.class == FaultClass::NotFound && begun.is_some() => {
             if let Some((_, copy)) = partial.take() {
                 copy.abort().await.map_err(local)?;

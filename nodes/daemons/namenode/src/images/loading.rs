@@ -1,5 +1,6 @@
-//! Loads a namespace from an image on all cores. The shard hands out pieces of work and takes the results in their order. So the
-//! work in flight is bounded, and the outcome does not depend on the number of cores.
+//! Loads a namespace from an image using all cores. The shard hands out work items and collects the
+//! results in order. This bounds the work in flight and makes the outcome independent of the number
+//! of cores.
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -11,20 +12,21 @@ use hadal_namesystem::{
     ChunkDone, ChunkWork, ImageError, ImageLoader, Loaded, Namesystem, NamesystemConfig, Section,
 };
 
-/// Pieces in flight per core: one that is worked on, and the next one ready.
+/// The number of work items in flight per core: one running and one queued.
 const UNDER_WAY: usize = 2;
 
 /// An [`ImageLoader`] whose work runs on other cores.
 pub struct ImageLoading<C> {
     compute: C,
     loader: ImageLoader,
-    /// The section of the last chunk.
+    /// The section that the previous chunk belonged to.
     section: Section,
     under_way: FuturesOrdered<LocalBoxFuture<'static, ChunkDone>>,
 }
 
 impl<C: Compute> ImageLoading<C> {
-    /// A loader that has read nothing yet. Of `config` only the settings of the retry cache are used.
+    /// Creates a loader that has not read anything yet. Only the retry cache settings in `config`
+    /// are used.
     pub fn new(compute: C, config: &NamesystemConfig) -> Self {
         Self {
             compute,
@@ -34,10 +36,10 @@ impl<C: Compute> ImageLoading<C> {
         }
     }
 
-    /// Takes the next chunk.
+    /// Feeds the next chunk to the loader.
     ///
     /// # Errors
-    /// [`ImageError`] of this chunk or of one before it.
+    /// Returns an [`ImageError`] if this chunk or an earlier one is invalid.
     pub async fn feed(&mut self, section: Section, chunk: Bytes) -> Result<(), ImageError> {
         if section != self.section {
             self.take_until(0).await?;
@@ -49,10 +51,11 @@ impl<C: Compute> ImageLoading<C> {
         }
     }
 
-    /// There are no more chunks.
+    /// Finishes loading after the last chunk.
     ///
     /// # Errors
-    /// As [`Self::feed`], or when the sections contradict the header or each other.
+    /// Fails for the same reasons as [`Self::feed`], or if the sections contradict the header or
+    /// each other.
     pub async fn finish(mut self) -> Result<Loaded, ImageError> {
         self.take_until(0).await?;
         for work in self.loader.end()? {
@@ -69,7 +72,7 @@ impl<C: Compute> ImageLoading<C> {
             .await
     }
 
-    /// Takes results until no more than `most` pieces are in flight.
+    /// Collects results until at most `most` work items are in flight.
     async fn take_until(&mut self, most: usize) -> Result<(), ImageError> {
         while self.under_way.len() > most {
             let done = self.under_way.next().await.expect("some are under way");
@@ -79,7 +82,7 @@ impl<C: Compute> ImageLoading<C> {
     }
 }
 
-/// As [`Namesystem::load`], with the sorting of the block map on other cores.
+/// Like [`Namesystem::load`], but sorts the block map on other cores.
 pub async fn namesystem_of<C: Compute>(
     compute: &C,
     config: NamesystemConfig,

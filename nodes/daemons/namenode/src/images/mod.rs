@@ -1,4 +1,4 @@
-//! The images of a NameNode: their directory, the transfers under way, and the checkpoint policy.
+//! A NameNode's image directory, in-progress image transfers, and checkpoint policy.
 
 pub(crate) mod fetch;
 pub(crate) mod loading;
@@ -19,12 +19,12 @@ use std::path::{Path, PathBuf};
 use store_fsimage::{ImageCopy, ImageInfo};
 use transfer::gentle_rate;
 
-/// The directory of the images.
+/// Returns the image directory.
 pub(crate) fn images_dir(dir: &Path) -> PathBuf {
     dir.join("images")
 }
 
-/// Describes an image to the NameNode it is sent to.
+/// Builds the description of an image that is sent to the receiving NameNode.
 pub(crate) fn offer_of(info: &ImageInfo) -> ImageOffer {
     ImageOffer {
         txid: info.txid,
@@ -33,7 +33,8 @@ pub(crate) fn offer_of(info: &ImageInfo) -> ImageOffer {
     }
 }
 
-/// An image that has arrived in part. After a broken connection the next upload of the same image continues it.
+/// A partially received image. After a broken connection, the next upload of the same image resumes
+/// it.
 pub(crate) struct Partial<E: Env> {
     pub(crate) offer: ImageOffer,
     pub(crate) copy: ImageCopy<<E as Env>::Disk>,
@@ -44,25 +45,26 @@ pub(crate) struct Images<E: Env> {
     pub(crate) env: E,
     pub(crate) dir: PathBuf,
     pub(crate) info: NamespaceInfo,
-    /// How many images are kept.
+    /// The number of images to keep.
     pub(crate) retained: usize,
-    /// Most bytes per second of one transfer; 0 for no limit.
+    /// The maximum rate of one transfer, in bytes per second. 0 means no limit.
     pub(crate) bytes_per_second: u64,
-    /// The checkpoint period. Work on an image is spread over a part of it.
+    /// The checkpoint period. The work on an image is spread over a fraction of it.
     period_ms: u64,
     pub(crate) policy: RefCell<Checkpointer>,
-    /// The namespace is loaded; before that images are neither accepted nor sent.
+    /// Whether the namespace is loaded. Until it is, images are neither accepted nor sent.
     pub(crate) ready: Cell<bool>,
-    /// One is being saved; a second one is refused.
+    /// Whether an image is being saved. A concurrent save is rejected.
     pub(crate) saving: Cell<bool>,
-    /// An upload is arriving; a second one is refused.
+    /// Whether an upload is being received. A concurrent upload is rejected.
     pub(crate) receiving: Cell<bool>,
     pub(crate) partial: RefCell<Option<Partial<E>>>,
-    /// Number of fetches being served.
+    /// The number of fetches being served.
     pub(crate) serving: Cell<usize>,
-    /// Wakes the checkpointer: an image was published, or the role changed.
+    /// Wakes the checkpointer when an image is published or the role changes.
     pub(crate) wake: Notify,
-    /// The oldest image kept, set when images change and taken by the active NameNode, which then purges older edits.
+    /// The oldest retained image. Set when the images change, and taken by the active NameNode,
+    /// which then purges older edits.
     pub(crate) oldest_kept: Cell<Option<TxId>>,
 }
 
@@ -87,18 +89,20 @@ impl<E: Env> Images<E> {
         }
     }
 
-    /// Rate in bytes per second at which a checkpoint's image of this length is written and sent.
+    /// Returns the rate, in bytes per second, at which to write and send a checkpoint image of this
+    /// length.
     pub(crate) fn gentle_rate(&self, length: u64) -> u64 {
         gentle_rate(length, self.period_ms, self.bytes_per_second)
     }
 
-    /// The namespace is loaded; `image` is the txid of the image it came from, 0 for none.
+    /// Records that the namespace is loaded. `image` is the txid of the image it was loaded from,
+    /// or 0 if there was none.
     pub(crate) fn loaded(&self, image: TxId) {
         self.policy.borrow_mut().note_image(self.env.now(), image);
         self.ready.set(true);
     }
 
-    /// This NameNode saved an image.
+    /// Records that this NameNode saved an image.
     pub(crate) fn saved(&self, txid: TxId) {
         self.policy.borrow_mut().note_image(self.env.now(), txid);
         self.wake.notify();

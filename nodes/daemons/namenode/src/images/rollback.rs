@@ -10,18 +10,19 @@ use hadal_types::{FormatVersion, TxId};
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 
-/// What this NameNode has on its disk because of a rolling upgrade.
+/// Tracks this NameNode's on-disk state for a rolling upgrade.
 #[derive(Default)]
 pub(crate) struct Upgrade {
-    /// The namespace to which a rollback returns, until its image is written.
+    /// The namespace that a rollback would restore. Held until its image has been written.
     pub(crate) snapshot: RefCell<Option<Snapshot>>,
-    /// The upgrade for whose rollback there is an image.
+    /// The upgrade that has a rollback image, if any.
     pub(crate) image: Cell<Option<TxId>>,
-    /// What the disk was last brought in line with. `None`: look again.
+    /// The state that the disk was last synchronized with. `None` forces a recheck.
     pub(crate) known: Cell<Option<(FormatVersion, Option<OpenUpgrade>)>>,
-    /// The version in the directory's identity, if it changed since the start.
+    /// The version in the directory's identity, if it has changed since startup.
     pub(crate) stored: Cell<Option<FormatVersion>>,
-    /// The snapshot (txid and losses) that is known to be committed. What happens to the tree later does not matter to it.
+    /// The txid and loss count of a snapshot that is known to be committed. Later changes to the
+    /// tree do not affect it.
     pub(crate) committed: Cell<Option<(TxId, u64)>>,
     pub(crate) wake: Notify,
 }
@@ -29,24 +30,24 @@ pub(crate) struct Upgrade {
 #[derive(Clone)]
 pub(crate) struct Snapshot {
     pub(crate) view: View,
-    /// The journal's running digest at its txid.
+    /// The journal's running digest at the view's txid.
     pub(crate) digest: LogDigest,
-    /// [`crate::edit_log::EditLog::losses`] when it was taken.
+    /// The value of [`crate::journal::edit_log::EditLog::losses`] when the snapshot was taken.
     pub(crate) losses: u64,
 }
 
 impl Upgrade {
-    /// The upgrade for whose rollback there is an image.
+    /// Returns the upgrade that has a rollback image, if any.
     pub(crate) fn image(&self) -> Option<TxId> {
         self.image.get()
     }
 
-    /// Whether there is an image for the rollback of this upgrade.
+    /// Returns whether this upgrade has a rollback image.
     pub(crate) fn has(&self, upgrade: Option<OpenUpgrade>) -> bool {
         upgrade.is_some_and(|upgrade| self.image.get() == Some(upgrade.txid))
     }
 
-    /// Writes this namespace as an image for a rollback, soon.
+    /// Schedules this view to be written as a rollback image.
     pub(crate) fn save(&self, view: View, digest: LogDigest, losses: u64) {
         *self.snapshot.borrow_mut() = Some(Snapshot {
             view,
@@ -57,13 +58,15 @@ impl Upgrade {
     }
 }
 
-/// A file that is there from before the old journal goes until the new one has begun. It is among the images, because whatever replaces
-/// these ends the rollback, too.
+/// Returns the path of a marker file that exists from before the old journal is removed until the
+/// new one has started. It lives in the image directory, because anything that replaces the images
+/// also ends the rollback.
 pub(crate) fn unfinished(dir: &Path) -> PathBuf {
     images_dir(dir).join("rollback_unfinished")
 }
 
-/// Refuses a directory in which a rollback was interrupted. To go on from there would leave what DataNodes set aside where it is.
+/// Rejects a directory in which a rollback was interrupted. Continuing from that state would leave
+/// replicas stranded in the DataNodes' trash.
 pub(crate) async fn require_finished<D: Disk>(disk: &D, dir: &Path) -> Result<(), RunError> {
     if disk.exists(&unfinished(dir)).await? {
         let dir = dir.display().to_string();

@@ -1,4 +1,4 @@
-//! Encodes the chunks of an image on all cores.
+//! Encodes an image's chunks using all cores.
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -7,15 +7,16 @@ use futures_util::stream::FuturesOrdered;
 use hadal_env::Compute;
 use hadal_namesystem::{ImagePiece, ImageSource, Section};
 
-/// Pieces in flight per core: one that is worked on, and the next one ready.
+/// The number of pieces in flight per core: one running and one queued.
 const UNDER_WAY: usize = 2;
-/// Most chunks made of a piece before they are taken. It bounds the memory, since one directory can be larger than all others.
+/// The maximum number of chunks encoded from a piece before they are consumed. This bounds memory
+/// use, since a single directory can be larger than all the others.
 const AT_ONCE: usize = 8;
 
-/// The next chunks of a piece, and the rest of it if there is any.
+/// The next chunks from a piece, and the remainder of the piece, if any.
 type Made = (Vec<(Section, Bytes)>, Option<ImagePiece>);
 
-/// The chunks of an [`ImageSource`], in its order, encoded on all cores.
+/// Yields the chunks of an [`ImageSource`] in order, encoding them on all cores.
 pub struct ImageSaving<C> {
     compute: C,
     source: ImageSource,
@@ -24,7 +25,7 @@ pub struct ImageSaving<C> {
 }
 
 impl<C: Compute> ImageSaving<C> {
-    /// Starts at the first chunk.
+    /// Creates an encoder positioned at the first chunk.
     pub fn new(compute: C, source: ImageSource) -> Self {
         Self {
             compute,
@@ -34,7 +35,7 @@ impl<C: Compute> ImageSaving<C> {
         }
     }
 
-    /// The next chunk; `None` after the last.
+    /// Returns the next chunk, or `None` after the last one.
     pub async fn next(&mut self) -> Option<(Section, Bytes)> {
         loop {
             if let Some(chunk) = self.made.next() {
@@ -76,7 +77,7 @@ mod tests {
     use std::cell::Cell;
     use std::rc::Rc;
 
-    /// Three cores that finish work at once.
+    /// Simulates three cores that complete work immediately.
     #[derive(Clone, Default)]
     struct Three(Rc<Cell<usize>>);
 
@@ -94,14 +95,14 @@ mod tests {
         }
     }
 
-    /// One directory is larger than what is encoded of a piece at once.
+    /// One directory is too large to encode in a single step.
     #[test]
     fn the_image_is_that_of_one_core() {
         let mut namesystem =
             Namesystem::format(NamesystemConfig::default(), BlockConfig::default(), 1);
         for number in 0..150_000 {
             let inode = InodeId(InodeId::ROOT.0 + 1 + number);
-            // Later pieces have entries, too.
+            // Give later pieces some entries too.
             let parent = match number % 1000 {
                 999 => InodeId(inode.0 - 1),
                 _ => InodeId::ROOT,

@@ -1,4 +1,4 @@
-//! Images sent between simulated NameNodes, with crashes, power failures and damaged bytes.
+//! Tests image transfers between simulated NameNodes under crashes, power failures, and corruption.
 
 use super::fetch::{self, fetch_image};
 use super::upload::{receive, upload};
@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store_fsimage::{Image, ImageError, ImageWriter, SectionId, list};
 
-/// Bytes of content of the images made here.
+/// The content size of the test images, in bytes.
 const CONTENT: usize = 3 << 20;
 
 fn address(number: u8) -> SocketAddr {
@@ -85,7 +85,7 @@ fn config(number: u8, bytes_per_second: u64) -> NamenodeConfig {
     }
 }
 
-/// The part of a NameNode that sends and receives images.
+/// Runs the part of a NameNode that sends and receives images.
 async fn serve(env: SimEnv, number: u8, bytes_per_second: u64) {
     let config = config(number, bytes_per_second);
     let images = Rc::new(Images::new(env.clone(), &config));
@@ -132,7 +132,7 @@ async fn serve(env: SimEnv, number: u8, bytes_per_second: u64) {
 
 struct Pair {
     world: World,
-    /// The node on which the test acts.
+    /// The node that the test drives.
     here: NodeId,
     /// The other node, which runs [`serve`].
     there: NodeId,
@@ -161,7 +161,7 @@ impl Pair {
         Rc::new(Images::new(env, &config(1, self.bytes_per_second)))
     }
 
-    /// Makes an image on a node.
+    /// Creates an image on a node.
     fn make(&self, node: NodeId, txid: u64, namespace_id: u64) {
         let env = self.world.env_of(node);
         self.world.block_on(node, async move {
@@ -192,7 +192,7 @@ impl Pair {
         })
     }
 
-    /// Txids of the published images, each of which must verify.
+    /// Verifies the published images and returns their txids.
     fn found(&self, node: NodeId) -> Vec<u64> {
         let env = self.world.env_of(node);
         self.world.block_on(node, async move {
@@ -228,8 +228,8 @@ impl Pair {
     }
 }
 
-/// An upload is published with the same bytes and survives a power failure. A receiver that has the image already, or got another
-/// one a short while ago, says so.
+/// An uploaded image is published unchanged and survives a power failure. A receiver declines the
+/// upload if it already has the image or recently received another one.
 #[test]
 fn an_upload_is_published() {
     let pair = Pair::new(1, 0);
@@ -246,8 +246,8 @@ fn an_upload_is_published() {
     assert_eq!(pair.found(pair.there), [20, 12]);
 }
 
-/// A checkpoint is not urgent: a small image is sent, and read back by both sides, below the configured rate, so that it does not
-/// delay the active NameNode's clients.
+/// Checkpoints are not urgent, so a small image is sent, and read back on both sides, at less than
+/// the configured rate. This avoids delaying the active NameNode's clients.
 #[test]
 fn a_small_image_is_sent_slowly() {
     let pair = Pair::new(8, 64 << 20);
@@ -255,12 +255,13 @@ fn a_small_image_is_sent_slowly() {
     let before = pair.world.now();
     assert_eq!(pair.upload(12), UploadOutcome::Published);
     let took = (pair.world.now() - before).as_millis();
-    // 3 MiB at 8 MiB/s, and twice at 64 MiB/s.
+    // The 3 MiB are sent at 8 MiB/s and read twice at 64 MiB/s.
     assert!((460..700).contains(&took), "{took} ms");
     assert_eq!(pair.found(pair.there), [12]);
 }
 
-/// An unwanted image is refused before any byte of it is sent. Sending it would take an hour here.
+/// An unwanted image is rejected before any of it is sent. At this rate, sending it would take an
+/// hour.
 #[test]
 fn an_unwanted_image_is_refused_before_it_is_sent() {
     let pair = Pair::new(2, 1_000);
@@ -282,7 +283,7 @@ fn an_unwanted_image_is_refused_before_it_is_sent() {
         })
     });
     assert_eq!((seconds, outcome), (0, UploadOutcome::Failed));
-    // While an image arrives, a second one is refused.
+    // A second upload is rejected while the first is in progress.
     pair.make(pair.here, 50, 7);
     let images = pair.images();
     let first = async move {
@@ -295,7 +296,7 @@ fn an_unwanted_image_is_refused_before_it_is_sent() {
     assert_eq!(pair.found(pair.there), [30]);
 }
 
-/// A throttled upload (100 B/s) stops at once when the role changes.
+/// A throttled upload (100 B/s) stops immediately when the role changes.
 #[test]
 fn a_throttled_upload_is_cancelled_at_once() {
     let pair = Pair::new(3, 100);
@@ -316,11 +317,12 @@ fn a_throttled_upload_is_cancelled_at_once() {
     assert!(pair.found(pair.there).is_empty());
 }
 
-/// The sender or the receiver crashes at any time of an upload. No partial image is ever visible, and the next attempt succeeds.
-/// After a crash of the sender it continues where the first one stopped.
+/// Crashes the sender or receiver at various points during an upload. A partial image is never
+/// visible, and the next attempt succeeds. After a sender crash, that attempt resumes where the
+/// first one stopped.
 #[test]
 fn a_crash_during_an_upload_leaves_no_partial_image() {
-    // 1 MiB/s: the upload takes three seconds.
+    // At 1 MiB/s, the upload takes three seconds.
     for (seed, ms) in (10..).zip([0, 5, 300, 1_500, 2_900, 3_010, 3_060, 3_100, 3_150]) {
         for sender in [true, false] {
             for crash in [Crash::Process, Crash::Power] {
@@ -350,7 +352,8 @@ fn a_crash_during_an_upload_leaves_no_partial_image() {
     }
 }
 
-/// An image that was damaged on the way, or whose digest is not the announced one, is refused and removed.
+/// An image that was corrupted in transit, or that does not match its announced digest, is rejected
+/// and removed.
 #[test]
 fn a_damaged_image_is_refused() {
     for damage in ["digest", "byte", "frame"] {
@@ -433,7 +436,8 @@ fn an_operator_does_not_upload() {
     assert_eq!(fault.class, FaultClass::Forbidden);
 }
 
-/// A fetch continues after a crash of its server. It says when there is no image, or no answer.
+/// A fetch resumes after its server crashes. It also reports when there is no image or the server
+/// is unreachable.
 #[test]
 fn a_fetch_survives_a_crash_of_its_server() {
     let pair = Pair::new(6, 1 << 20);
@@ -464,14 +468,14 @@ fn a_fetch_survives_a_crash_of_its_server() {
     ));
 }
 
-/// Clients that stay connected and stop reading do not keep others from fetching images.
+/// Clients that stay connected but stop reading do not prevent others from fetching images.
 #[test]
 fn fetches_that_stall_give_way_to_others() {
     let pair = Pair::new(9, 0);
     pair.make(pair.there, 12, 7);
     pair.restart(pair.there, Crash::Process);
     let env = pair.world.env_of(pair.here);
-    // Their streams are open until the end of the test, and nobody reads them.
+    // These streams stay open, unread, until the end of the test.
     let _stalled = pair.world.block_on(pair.here, async move {
         let mut stalled = Vec::new();
         for _ in 0..fetch::SERVING_MAX {
@@ -498,8 +502,9 @@ fn fetches_that_stall_give_way_to_others() {
     assert_eq!(fetched.unwrap().image.unwrap().txid, TxId(12));
 }
 
-/// A new NameNode gets identity and image. An existing namespace is not overwritten without force. A missing peer and missing
-/// edits have errors of their own, and leave the directory without a namespace or as it was.
+/// A new NameNode receives the identity and image. An existing namespace is only overwritten with
+/// force. A missing peer and missing edits each produce a distinct error, and leave the directory
+/// either unchanged or without a namespace.
 #[test]
 fn bootstrap_copies_identity_and_image_or_changes_nothing() {
     let pair = Pair::new(7, 0);
@@ -550,8 +555,8 @@ fn bootstrap_copies_identity_and_image_or_changes_nothing() {
     assert_eq!(identity(&pair), Some(info(7)), "nothing was touched");
 }
 
-/// A section whose content is cut short, although all checksums are right, is reported as `BrokenImage`, whichever section it is. A
-/// wrong byte in the file is reported as damage, so that a start falls back to an older image.
+/// Any section that is truncated but has valid checksums is reported as `BrokenImage`. A flipped
+/// bit in the file is reported as corruption, so that startup falls back to an older image.
 #[test]
 fn damage_in_any_section_is_reported() {
     let pair = Pair::new(3, 0);
@@ -609,7 +614,8 @@ fn damage_in_any_section_is_reported() {
     assert_eq!(ids, [0, 1, 2, 3, 4, 7]);
     for at in 0..sections.len() {
         let id = sections[at].0;
-        // First only the section ends early. Then the chunk's length is adapted, so that the chunk itself ends early.
+        // First truncate only the section. Then also adjust the chunk's length, so that the chunk
+        // itself is truncated.
         for reframed in [false, true] {
             let mut cut = sections.clone();
             let content = &mut cut[at].1;
@@ -625,7 +631,7 @@ fn damage_in_any_section_is_reported() {
             );
         }
     }
-    // The file: header, the sections, their table, footer.
+    // Flip bits throughout the file: the header, sections, section table, and footer.
     for at in (16..3 * 4_096).step_by(97) {
         match load(sections.clone(), Some(at)) {
             Err(RunError::Image(ImageError::Damaged { .. })) => {}

@@ -1,4 +1,4 @@
-//! Sends and receives the bytes of images, in the format of [`hadal_proto::image`].
+//! Sends and receives image data in the format defined by [`hadal_proto::image`].
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
@@ -12,39 +12,44 @@ use std::pin::{Pin, pin};
 use store_fsimage::{Image, ImageCopy};
 use store_record::checksum::{crc32c, crc32c_append};
 
-/// Longest image accepted: far more than any namespace needs, and small enough that sums cannot overflow.
+/// The maximum accepted image size. This is far more than any namespace needs, but small enough
+/// that sums cannot overflow.
 const IMAGE_BYTES_MAX: u64 = 1 << 44;
-/// How often a transfer checks whether it is cancelled.
+/// How often a transfer checks for cancellation.
 const STOP_CHECK_MS: u64 = 100;
-/// Fewest bytes in a frame of a throttled transfer.
+/// The minimum frame size in a throttled transfer.
 const FRAME_BYTES_MIN: u64 = ALIGN as u64;
-/// Frames per second of a throttled transfer. The calls that the receiver serves wait while it handles a frame, so frames are
-/// small.
+/// The frame rate of a throttled transfer. Frames are kept small because the receiver cannot serve
+/// calls while it handles one.
 const FRAMES_PER_SECOND: u64 = 128;
-/// Most pieces of work per second while an image is written at a limited rate, however few bytes they produce.
+/// The maximum number of work items per second while writing an image at a limited rate, regardless
+/// of how few bytes they produce.
 const PIECES_PER_SECOND: u64 = 256;
-/// A checkpoint is not urgent: writing its image takes 1/120 of the checkpoint period, and so does sending it ...
+/// Checkpoints are not urgent, so writing an image is spread over 1/120 of the checkpoint period,
+/// as is sending it.
 const SPREAD: u64 = 120;
-/// ... but the rate is at least this, unless the configured limit is lower.
+/// The minimum rate for a checkpoint, unless the configured limit is lower.
 const GENTLE_BYTES_PER_SECOND: u64 = 8 << 20;
-/// Reading an image back for verification may be this many times faster than sending it, since it costs less.
+/// How many times faster an image may be read back for verification than it is sent, since reading
+/// is cheaper.
 const READ_BACK: u64 = 8;
-/// A transfer ends when its receiver takes no frame for so long. Few transfers run at the same time, so that those who only stay
-/// connected would keep all others out.
+/// A transfer is aborted if the receiver accepts no frames for this long. Only a few transfers run
+/// at once, so idle connections would otherwise lock everyone else out.
 pub(crate) const STALL_MS: u64 = 30_000;
-/// A transfer ends when its sender sends nothing for so long. It may read the whole image before the first frame.
+/// A transfer is aborted if the sender sends nothing for this long. The sender may read the whole
+/// image before sending the first frame.
 const SILENCE_MS: u64 = 600_000;
 
-/// Why the sending of an image ended early.
+/// The reason that sending an image stopped early.
 #[derive(Debug)]
 pub(crate) enum SendError {
     /// The image cannot be read.
     Image(store_fsimage::ImageError),
     /// The receiver or the connection failed.
     Net(hadal_env::NetError),
-    /// The receiver took nothing for [`STALL_MS`].
+    /// The receiver accepted no data for [`STALL_MS`].
     Stalled,
-    /// It was cancelled.
+    /// The transfer was canceled.
     Stopped,
 }
 
@@ -55,7 +60,7 @@ pub(crate) async fn stopped<E: Env>(env: &E, stop: &dyn Fn() -> bool) {
     }
 }
 
-/// The value of `future`, or `None` if `stopped` resolves first; then `future` is dropped.
+/// Returns the output of `future`, or drops it and returns `None` if `stopped` resolves first.
 pub(crate) async fn unless<T>(
     stopped: &mut Pin<&mut impl Future<Output = ()>>,
     future: impl Future<Output = T>,
@@ -66,16 +71,16 @@ pub(crate) async fn unless<T>(
     }
 }
 
-/// Rate in bytes per second for a checkpoint's image of `length` bytes, at most `most`. The work is spread over a small part of the
-/// checkpoint period, so that it slows down neither the clients of the active NameNode nor other processes beside the standby. 0
-/// means no limit.
+/// Returns the rate in bytes per second for a checkpoint image of `length` bytes, capped at `most`.
+/// The work is spread over a small fraction of the checkpoint period, so that it does not slow down
+/// the active NameNode's clients or other processes on the standby's host. 0 means no limit.
 pub(crate) fn gentle_rate(length: u64, period_ms: u64, most: u64) -> u64 {
     let spread_ms = (period_ms / SPREAD).max(1);
     let even = length.saturating_mul(1_000) / spread_ms;
     even.max(GENTLE_BYTES_PER_SECOND).min(most)
 }
 
-/// Keeps a transfer, or the writing of an image on a standby, below its rate.
+/// Rate-limits an image transfer or a standby's image write.
 pub(crate) struct Pace {
     start: Tick,
     sent: u64,
@@ -83,7 +88,7 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
-    /// Counts from `start` on. A rate of 0 means no limit.
+    /// Starts measuring at `start`. A rate of 0 means no limit.
     pub(crate) fn new(start: Tick, bytes_per_second: u64) -> Self {
         Self {
             start,
@@ -92,8 +97,8 @@ impl Pace {
         }
     }
 
-    /// The pace for reading back an image that is transferred at `bytes_per_second`. It has a lower bound, because the other side
-    /// waits for the result only for a limited time.
+    /// Returns the pace for reading back an image that is transferred at `bytes_per_second`. The
+    /// rate has a lower bound, because the other side only waits a limited time for the result.
     pub(crate) fn reading_back(start: Tick, bytes_per_second: u64) -> Self {
         let rate = match bytes_per_second {
             0 => 0,
@@ -102,7 +107,7 @@ impl Pace {
         Self::new(start, rate)
     }
 
-    /// Counts what was sent, and waits until more may follow.
+    /// Counts the bytes sent and waits until more may be sent.
     pub(crate) async fn wait<E: Env>(&mut self, env: &E, bytes: u64) {
         self.sent += bytes;
         if self.due() > env.now() {
@@ -110,7 +115,7 @@ impl Pace {
         }
     }
 
-    /// As [`Self::wait`]; `None` when `stopped` came first.
+    /// Like [`Self::wait`], but returns `None` if `stopped` resolves first.
     pub(crate) async fn after<E: Env>(
         &mut self,
         env: &E,
@@ -120,7 +125,7 @@ impl Pace {
         unless(stopped, self.wait(env, bytes)).await
     }
 
-    /// The number of bytes that a piece of work counts for even if it produces fewer.
+    /// Returns the minimum number of bytes charged per work item.
     pub(crate) fn piece_bytes(&self) -> u64 {
         self.bytes_per_second / PIECES_PER_SECOND
     }
@@ -136,7 +141,7 @@ impl Pace {
         }
     }
 
-    /// Bytes per frame, so that many small frames are sent per second.
+    /// Returns the frame size, chosen so that many small frames are sent per second.
     fn frame_bytes(&self) -> u64 {
         match self.bytes_per_second {
             0 => IMAGE_FRAME_BYTES as u64,
@@ -145,7 +150,8 @@ impl Pace {
     }
 }
 
-/// Sends the image from `offset` on, then `Finish`. The caller has verified the image.
+/// Sends the image starting at `offset`, followed by `Finish`. The caller must have verified the
+/// image.
 pub(crate) async fn send<E: Env, C: Conn>(
     env: &E,
     image: &Image<impl Disk>,
@@ -185,7 +191,7 @@ pub(crate) async fn send<E: Env, C: Conn>(
     Ok(())
 }
 
-/// Sends one frame. The receiver must have room for it in time.
+/// Sends one frame, failing if the receiver does not make room for it in time.
 async fn send_frame<E: Env>(
     env: &E,
     stopped: &mut Pin<&mut impl Future<Output = ()>>,
@@ -196,7 +202,7 @@ async fn send_frame<E: Env>(
     sent.map(drop).map_err(SendError::Net)
 }
 
-/// Refuses offers that cannot describe an image.
+/// Rejects offers that cannot describe a valid image.
 pub(crate) fn check_offer(offer: &ImageOffer) -> Result<(), Fault> {
     let length = offer.length;
     let fits = length >= 2 * ALIGN as u64
@@ -216,11 +222,11 @@ pub(crate) fn check_offer(offer: &ImageOffer) -> Result<(), Fault> {
     }
 }
 
-/// Writes frames into `copy` until `Finish`. Returns `Ok(false)` when the stream broke off or its sender fell silent; a later one
-/// can continue the copy.
+/// Writes frames into `copy` until `Finish`. Returns `Ok(false)` if the stream ended prematurely or
+/// the sender timed out, in which case a later stream can resume the copy.
 ///
 /// # Errors
-/// A fault of the sender or of the disk.
+/// Returns a fault from the sender or the disk.
 pub(crate) async fn take<E: Env, C: Conn, D: Disk>(
     env: &E,
     frames: &mut FrameReceiver<C>,
@@ -310,7 +316,8 @@ async fn take_data<D: Disk>(
 mod tests {
     use super::*;
 
-    /// Slow for a small image in a long period, as fast as allowed for a large image or a short period.
+    /// The rate is low for a small image with a long period, and as high as allowed for a large
+    /// image or a short period.
     #[test]
     fn a_checkpoint_goes_as_fast_as_it_must() {
         const MIB: u64 = 1 << 20;
@@ -318,13 +325,13 @@ mod tests {
         let rate = |length| gentle_rate(length, HOUR_MS, 64 * MIB);
         assert_eq!(rate(0), 8 * MIB);
         assert_eq!(rate(54 * MIB), 8 * MIB);
-        // Half a minute of an hour.
+        // With a one-hour period, the work is spread over 30 seconds.
         assert_eq!(rate(600 * MIB), 20 * MIB);
         assert_eq!(rate(54 << 30), 64 * MIB);
-        // A lower limit holds, and 0 stays "no limit".
+        // A limit below the minimum rate is respected, and 0 still means no limit.
         assert_eq!(gentle_rate(54 * MIB, HOUR_MS, MIB), MIB);
         assert_eq!(gentle_rate(54 * MIB, HOUR_MS, 0), 0);
-        // With a period of one second there is no time to spread the work.
+        // A one-second period leaves no time to spread out the work.
         assert_eq!(gentle_rate(54 * MIB, 1_000, 64 * MIB), 64 * MIB);
     }
 

@@ -1,4 +1,4 @@
-//! Uploading of images between NameNodes, both ends.
+//! The sending and receiving sides of image uploads between NameNodes.
 
 use super::transfer::{self, Pace, SendError, stopped, unless};
 use super::{Images, Partial, offer_of};
@@ -16,14 +16,16 @@ use store_fsimage::{Image, ImageCopy, ImageError, retain};
 
 type DiskOf<E> = <E as Env>::Disk;
 
-/// Time limit for the receiver's first answer, which says where to start.
+/// The timeout for the receiver's first ack, which gives the offset to start from.
 const ANSWER_WAIT_MS: u64 = 30_000;
-/// Time limit for its last answer, which comes after it has read the image back and synced it.
+/// The timeout for the receiver's last ack, which is sent after it has read back and synced the
+/// image.
 const PUBLISH_WAIT_MS: u64 = 600_000;
-/// When to try again while another image is arriving.
+/// How long a sender should wait before retrying while another image is being received.
 const BUSY_MS: u64 = 1_000;
 
-/// Sends image `txid` to another NameNode. Gives up soon after `stop` returns true, as when this NameNode is promoted.
+/// Uploads image `txid` to another NameNode. Stops shortly after `stop` returns true, for example
+/// when this NameNode is promoted.
 pub(crate) async fn upload<E: Env>(
     images: &Images<E>,
     peer: &NamenodePeer,
@@ -94,7 +96,7 @@ async fn try_upload<E: Env>(
             Some(Ok(Some(ack))) => Ok(ack),
         }
     };
-    // The receiver may refuse the image, so nothing is read or sent before it has answered.
+    // The receiver may reject the image, so do not read or send anything until it has responded.
     let start = next_ack(ANSWER_WAIT_MS).await?;
     if start.sequence.is_some() || start.offset > length {
         return Err(broken(
@@ -116,7 +118,7 @@ async fn try_upload<E: Env>(
             )));
         }
         Err(SendError::Image(error)) => return Err(broken(error)),
-        // A receiver that stops the stream gives the reason in an acknowledgement.
+        // A receiver that stops the stream sends the reason in an ack.
         Err(SendError::Net(error)) => {
             return Err(match next_ack(ANSWER_WAIT_MS).await {
                 Err(refused @ Failure::Refused(_)) => refused,
@@ -132,7 +134,7 @@ async fn try_upload<E: Env>(
     Ok(())
 }
 
-/// Receives an upload. Returns the image's txid once it is published here.
+/// Receives an upload. Returns the image's txid once it has been published locally.
 pub(crate) async fn receive<E: Env, C: Conn>(
     images: Rc<Images<E>>,
     stream: AppendReceiver<C>,
@@ -180,7 +182,7 @@ pub(crate) async fn receive<E: Env, C: Conn>(
     published
 }
 
-/// Checks whether the image is wanted, and prepares to receive it.
+/// Checks whether the image is wanted and prepares to receive it.
 async fn admit<E: Env>(
     images: &Rc<Images<E>>,
     header: &PutImage,
@@ -249,7 +251,8 @@ async fn admit<E: Env>(
     Ok(arriving)
 }
 
-/// The upload that is arriving. If it is dropped before its end, the next upload continues with what has arrived.
+/// An upload being received. If this is dropped before the upload completes, the next upload
+/// resumes from the data already received.
 struct Arriving<E: Env> {
     images: Rc<Images<E>>,
     partial: Option<Partial<E>>,
@@ -268,7 +271,7 @@ impl<E: Env> Arriving<E> {
         }
     }
 
-    /// `None` when the stream broke off.
+    /// Receives and publishes the image. Returns `None` if the stream ended prematurely.
     async fn take<C: Conn>(
         &mut self,
         frames: &mut hadal_quic::FrameReceiver<C>,
@@ -280,7 +283,8 @@ impl<E: Env> Arriving<E> {
             Ok(true) => {}
             Ok(false) => return Ok(None),
             Err(fault) => {
-                // A frame damaged on the way was not written, so the next attempt can continue. After any other fault start over.
+                // A frame corrupted in transit was not written, so the next attempt can resume.
+                // After any other fault, start over.
                 if fault.class != FaultClass::Corrupt {
                     self.abort().await;
                 }
@@ -288,7 +292,8 @@ impl<E: Env> Arriving<E> {
             }
         }
         let images = Rc::clone(&self.images);
-        // This NameNode may have saved a newer image meanwhile, and `retain` then removed the partial file.
+        // This NameNode may have saved a newer image in the meantime, in which case `retain`
+        // removed the partial file.
         if offer.txid <= images.policy.borrow().image() {
             self.abort().await;
             let newest = images.policy.borrow().image();
@@ -320,7 +325,8 @@ async fn publish<E: Env>(
     offer: &hadal_proto::image::ImageOffer,
 ) -> Result<(), ImageError> {
     let digest = offer.digest.to_le_bytes();
-    // Read back slowly, so that calls to this NameNode, which is probably the active one, are not delayed.
+    // Read the image back slowly to avoid delaying calls to this NameNode, which is probably the
+    // active one.
     let env = &images.env;
     let mut pace = Pace::reading_back(env.now(), images.gentle_rate(offer.length));
     let wait = async |bytes| pace.wait(env, bytes).await;

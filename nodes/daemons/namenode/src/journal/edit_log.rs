@@ -1,4 +1,5 @@
-//! The journal as the thread of the namespace sees it: the writer, the members that it reads from, and how far this NameNode is.
+//! The namespace thread's view of the journal: the writer, the members it reads from, and this
+//! NameNode's progress.
 
 use super::member::Member;
 use super::shared_dir::SharedDirectory;
@@ -13,27 +14,31 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The journal.
+/// The namespace thread's handle to the journal.
 pub(crate) struct EditLog<E: Env> {
-    /// Takes edits while this NameNode is active.
+    /// Accepts edits while this NameNode is active.
     pub(crate) writer: SharedWriter,
-    /// The JournalNodes, or the shared directory, from which edits are read. The writer's thread has connections of its own.
+    /// The JournalNodes or shared directory that edits are read from. The writer's thread has its
+    /// own connections.
     pub(crate) members: Vec<Member<E>>,
     names: Vec<String>,
-    /// Members that hold another namespace than this NameNode: a sentence for each that says which.
+    /// A description of each member that holds a different namespace than this NameNode.
     foreign: RefCell<BTreeMap<Jn, String>>,
-    /// The JournalNodes that do not answer, while too many are silent for a majority.
+    /// The unresponsive JournalNodes. Set only while there are too many of them to reach a
+    /// majority.
     silent: RefCell<Option<Vec<String>>>,
-    /// How many committed edits this standby knows of and has not applied, and since when there are any.
+    /// The number of committed edits that this standby knows about but has not applied, and the
+    /// time it started lagging.
     behind: Cell<(u64, Option<Tick>)>,
-    /// Where the present segment begins, while active.
+    /// The first txid of the current segment, while this NameNode is active.
     pub(crate) segment: Cell<TxId>,
-    /// Wakes tasks that wait for edits to be committed, also when the tree with those edits was dropped.
+    /// Wakes tasks that are waiting for edits to commit. Also notified when the tree containing
+    /// those edits is dropped.
     pub(crate) committed: Notify,
-    /// How many tasks wait for that.
+    /// The number of tasks waiting on `committed`.
     watchers: Cell<usize>,
-    /// How often the tree was dropped. Uncommitted edits are lost with it and other edits get their txids, so a txid is only
-    /// meaningful together with this count.
+    /// The number of times the tree has been dropped. Each drop loses the uncommitted edits and
+    /// their txids are reused, so a txid is only meaningful together with this count.
     losses: Cell<u64>,
 }
 
@@ -54,7 +59,8 @@ impl<E: Env> EditLog<E> {
         }
     }
 
-    /// The directory, if that is the journal. It is written on this thread.
+    /// Returns the shared directory, if the journal is stored in one. It is written from this
+    /// thread.
     pub(crate) fn directory(&self) -> Option<&Rc<SharedDirectory<E>>> {
         match &*self.members {
             [Member::Directory(directory)] => Some(directory),
@@ -62,12 +68,13 @@ impl<E: Env> EditLog<E> {
         }
     }
 
-    /// Makes one call to a member.
+    /// Makes a single call to a member.
     pub(crate) async fn ask(&self, jn: Jn, request: &Request) -> Result<Response, Fault> {
         self.members[jn].call(request).await
     }
 
-    /// Notes whether a member holds another namespace, and which. Returns what is known of all of them if that is a majority.
+    /// Records whether a member holds a different namespace, and which one. If a majority does,
+    /// returns the descriptions of all such members.
     pub(crate) fn note_foreign(&self, jn: Jn, what: Option<String>) -> Option<String> {
         let mut foreign = self.foreign.borrow_mut();
         match what {
@@ -78,33 +85,35 @@ impl<E: Env> EditLog<E> {
         (2 * all.len() > self.members.len()).then(|| all.join(", "))
     }
 
-    /// Stops writing, at once.
+    /// Stops writing immediately.
     pub(crate) fn resign(&self) {
         self.writer.resign();
         self.members.iter().for_each(Member::release);
     }
 
-    /// Notes which JournalNodes are silent while too few answer for a majority; `None` when a majority answers again.
+    /// Records which JournalNodes are unresponsive while there is no majority. Pass `None` once a
+    /// majority responds again.
     pub(crate) fn set_silent(&self, silent: Option<Vec<String>>) {
         *self.silent.borrow_mut() = silent;
     }
 
-    /// The fault for calls that need the journal while no majority answers.
+    /// Returns the fault for calls that need the journal while no majority is responding.
     pub(crate) fn unavailable(&self) -> Option<Fault> {
         let silent = self.silent.borrow();
         let silent = silent.as_ref()?;
         Some(no_majority(&silent.join(", ")))
     }
 
-    /// The fault for mutations while no majority of JournalNodes is connected. They are refused before they are applied: reads that
-    /// see an uncommitted edit wait until it is committed, and would now wait for ever.
+    /// Returns the fault for mutations while no majority of JournalNodes is connected. Mutations
+    /// are rejected before they are applied, because a read that sees an uncommitted edit waits for
+    /// it to commit and would now wait forever.
     pub(crate) fn majority_lost(&self) -> Option<Fault> {
         let away = || {
             let members = self.names.iter().zip(&self.members);
             members.filter(|(_, member)| !member.is_connected())
         };
         let spare = (self.members.len() - 1) / 2;
-        // Asked for each mutation, so the names are only collected when they are needed.
+        // This runs for every mutation, so only collect the names when they are needed.
         if away().count() <= spare {
             return None;
         }
@@ -112,48 +121,49 @@ impl<E: Env> EditLog<E> {
         Some(no_majority(&away.join(", ")))
     }
 
-    /// Notes how many committed edits are not applied here yet.
+    /// Records the number of committed edits that have not been applied yet.
     pub(crate) fn set_behind(&self, edits: u64, now: Tick) {
         let (_, since) = self.behind.get();
         let since = (edits > 0).then_some(since.unwrap_or(now));
         self.behind.set((edits, since));
     }
 
-    /// How many committed edits this standby knows of and has not applied.
+    /// Returns the number of committed edits that this standby knows about but has not applied.
     pub(crate) fn behind_txids(&self) -> u64 {
         self.behind.get().0
     }
 
-    /// For how many milliseconds there have been any.
+    /// Returns how long this standby has been lagging, in milliseconds.
     pub(crate) fn behind_ms(&self, now: Tick) -> u64 {
         let (_, since) = self.behind.get();
         since.map_or(0, |since| now.ms_since(since))
     }
 
-    /// A task waits for edits to be committed.
+    /// Registers a task that is waiting for edits to commit.
     pub(crate) fn watch(&self) -> Watch<'_> {
         self.watchers.set(self.watchers.get() + 1);
         Watch(&self.watchers)
     }
 
-    /// Whether a task waits for edits to be committed.
+    /// Returns whether any task is waiting for edits to commit.
     pub(crate) fn is_watched(&self) -> bool {
         self.watchers.get() > 0
     }
 
-    /// How often edits were dropped that may not be committed.
+    /// Returns the number of times that possibly uncommitted edits were dropped.
     pub(crate) fn losses(&self) -> u64 {
         self.losses.get()
     }
 
-    /// The tree was dropped, with edits that may not be committed.
+    /// Records that the tree was dropped along with edits that may not have been committed.
     pub(crate) fn note_loss(&self) {
         self.losses.set(self.losses.get() + 1);
         self.committed.notify();
     }
 }
 
-/// A task waits for edits to be committed: while this exists, the thread of the namespace is woken for that.
+/// A guard held by a task that is waiting for edits to commit. While it exists, commits wake the
+/// namespace thread.
 pub(crate) struct Watch<'a>(&'a Cell<usize>);
 
 impl Drop for Watch<'_> {

@@ -1,7 +1,8 @@
-//! Writes the journal: carries the writer's calls and batches to the JournalNodes and their answers back, and keeps its timers.
+//! Writes the journal by relaying the writer's calls and batches to the JournalNodes, passing their
+//! responses back, and running the writer's timers.
 //!
-//! Runs on a thread of its own where there is one. Then framing, encryption and acknowledgements of edits take no time from the
-//! namespace, which hears of the result only.
+//! This runs on a dedicated thread when one is available. Framing, encrypting, and acknowledging
+//! edits then take no time away from the namespace, which only sees the result.
 
 use super::member::{Batches, Member};
 use super::shared_dir::SharedDirectory;
@@ -19,17 +20,18 @@ use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
 
-/// Longest sleep, so that a missed wake-up delays the journal and never stops it.
+/// The maximum sleep time, so that a missed wakeup delays the journal but never stalls it.
 const SLEEP_MS: u64 = 1_000;
 
-/// Writes the journal of a NameNode. Made with the node; runs on whatever thread [`JournalKeeper::run`] is called.
+/// Writes a NameNode's journal. It is created with the node and runs on whichever thread calls
+/// [`JournalKeeper::run`].
 pub struct JournalKeeper {
     pub(crate) journal: SharedWriter,
     pub(crate) controller: SharedController,
     pub(crate) journalnodes: Vec<JournalnodePeer>,
 }
 
-/// A [`JournalKeeper`] at work: what its tasks share.
+/// State shared by the tasks of a running [`JournalKeeper`].
 struct Running<E: Env> {
     env: E,
     journal: SharedWriter,
@@ -37,7 +39,7 @@ struct Running<E: Env> {
     links: Vec<Link<E>>,
 }
 
-/// One member of the journal, and the append stream to it.
+/// A journal member and its append stream.
 struct Link<E: Env> {
     name: String,
     member: Member<E>,
@@ -45,14 +47,14 @@ struct Link<E: Env> {
 }
 
 impl JournalKeeper {
-    /// Writes to JournalNodes for as long as it is polled.
+    /// Writes to the JournalNodes for as long as the future is polled.
     pub async fn run<E: Env>(self, env: E) {
         let members = Member::journalnodes(self.journalnodes.iter().cloned());
         self.write_to(env, members).await;
     }
 
-    /// As [`JournalKeeper::run`], into the directory that is the journal. It belongs to the thread of the namespace, which reads
-    /// there.
+    /// Like [`JournalKeeper::run`], but writes to a shared directory. The directory belongs to the
+    /// namespace thread, which also reads from it.
     pub(crate) async fn run_in<E: Env>(self, env: E, directory: Rc<SharedDirectory<E>>) {
         self.write_to(env, vec![Member::Directory(directory)]).await;
     }
@@ -104,8 +106,8 @@ fn carry_out<E: Env>(keeper: &Rc<Running<E>>, output: Output) {
     match output {
         Output::Call { jn, id, request } => {
             if let Call::NewEpoch { epoch, .. } = &request.call {
-                // From the first claim message on, renewals of the lease carry the proposed epoch: a JournalNode refuses those with
-                // an epoch below its promise.
+                // Starting with the first claim message, lease renewals must carry the proposed
+                // epoch, because a JournalNode rejects renewals below its promised epoch.
                 let mut controller = keeper.controller.tell();
                 controller.handle_claiming(keeper.env.now(), *epoch);
             }
@@ -128,7 +130,8 @@ fn carry_out<E: Env>(keeper: &Rc<Running<E>>, output: Output) {
 }
 
 impl<E: Env> Link<E> {
-    /// Sends a batch. If its stream is gone, the batch is dropped: the writer counts it as not sent.
+    /// Sends a batch. If its stream no longer exists, the batch is dropped and the writer treats it
+    /// as unsent.
     fn push(&self, env: &E, stream: StreamId, head: TracedHead, records: Bytes) {
         if let Some((current, batches)) = &*self.stream.borrow()
             && *current == stream
@@ -145,7 +148,8 @@ impl<E: Env> Link<E> {
     }
 }
 
-/// Keeps a connection to member `jn`, for ever. It logs no failures: [`crate::links`] connects to the same JournalNodes, and does.
+/// Maintains a connection to member `jn` forever. Failures are not logged here, because
+/// [`crate::role::links`] connects to the same JournalNodes and logs them.
 async fn connect<E: Env>(keeper: Rc<Running<E>>, jn: Jn) {
     let Running { env, journal, .. } = &*keeper;
     let link = &keeper.links[jn];
@@ -162,7 +166,7 @@ async fn connect<E: Env>(keeper: Rc<Running<E>>, jn: Jn) {
     link.member.keep_connected(env, on_change).await;
 }
 
-/// Carries out one call of the writer and hands it the outcome.
+/// Makes a call for the writer and passes the outcome back to it.
 async fn call<E: Env>(keeper: Rc<Running<E>>, jn: Jn, id: RequestId, request: Request) {
     let outcome = keeper.links[jn].member.call(&request).await;
     let now = keeper.env.now();
@@ -170,7 +174,7 @@ async fn call<E: Env>(keeper: Rc<Running<E>>, jn: Jn, id: RequestId, request: Re
     journal.tell(|writer| writer.handle_reply(now, jn, id, outcome));
 }
 
-/// Opens the writer's append stream and feeds it until it ends.
+/// Opens the writer's append stream and sends batches on it until it ends.
 fn open_stream<E: Env>(keeper: &Rc<Running<E>>, jn: Jn, stream: StreamId, header: JournalStream) {
     let batches = Rc::new(Batches::default());
     let new = (stream, Rc::clone(&batches));

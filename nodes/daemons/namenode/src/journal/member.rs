@@ -1,4 +1,5 @@
-//! Who keeps the journal: a JournalNode, or a directory that all NameNodes see. Both are asked and written in the same way.
+//! A common interface for calling and writing to journal members. A member is either a JournalNode
+//! or a directory shared by all NameNodes.
 
 use super::shared_dir::SharedDirectory;
 use crate::config::{JournalnodePeer, NamenodeConfig};
@@ -17,14 +18,16 @@ use std::collections::VecDeque;
 use std::pin::pin;
 use std::rc::Rc;
 
-/// Most batches and commit marks that wait for one append stream: the writer's batches in flight, and a mark after each.
+/// The maximum number of batches and commit marks queued for one append stream. This covers the
+/// writer's in-flight batches and a mark after each.
 const WAITING_MAX: usize = 2 * BATCHES_MAX + 1;
 
-/// A place where the journal is kept. Each thread that talks to it has a value of its own.
+/// A location that stores the journal. Each thread that talks to it has its own instance.
 pub(crate) enum Member<E: Env> {
-    /// A JournalNode, one of several.
+    /// One of several JournalNodes.
     Journalnode(Journalnode<E>),
-    /// A directory that all NameNodes see, and the only member. This process reads and writes it.
+    /// A directory shared by all NameNodes, which is then the only member. This process reads and
+    /// writes it directly.
     Directory(Rc<SharedDirectory<E>>),
 }
 
@@ -37,7 +40,7 @@ pub(crate) struct Journalnode<E: Env> {
 type Connected<E> = (NetConn<E>, CallClient<QjournalProtocol>);
 
 impl<E: Env> Member<E> {
-    /// Those of the configuration.
+    /// Creates the members listed in the configuration.
     pub(crate) fn all(env: &E, config: &NamenodeConfig) -> Vec<Self> {
         match SharedDirectory::of(env, config) {
             Some(directory) => vec![Self::Directory(Rc::new(directory))],
@@ -45,7 +48,7 @@ impl<E: Env> Member<E> {
         }
     }
 
-    /// These JournalNodes, not connected yet.
+    /// Creates members for these JournalNodes without connecting to them.
     pub(crate) fn journalnodes(peers: impl IntoIterator<Item = JournalnodePeer>) -> Vec<Self> {
         let journalnode = |peer| {
             Self::Journalnode(Journalnode {
@@ -56,16 +59,17 @@ impl<E: Env> Member<E> {
         peers.into_iter().map(journalnode).collect()
     }
 
-    /// Whether it can be asked now.
+    /// Returns whether the member can currently be called.
     pub(crate) fn is_connected(&self) -> bool {
         match self {
             Self::Journalnode(node) => node.connected.borrow().is_some(),
-            // An error shows when it is used.
+            // Any error surfaces when the directory is used.
             Self::Directory(_) => true,
         }
     }
 
-    /// The newest version that it speaks, too, if it is another process and connected.
+    /// Returns the newest version that both sides support, if the member is a connected
+    /// JournalNode.
     pub(crate) fn version(&self) -> Option<FormatVersion> {
         match self {
             Self::Journalnode(node) => {
@@ -76,7 +80,8 @@ impl<E: Env> Member<E> {
         }
     }
 
-    /// Keeps a connection, for ever, and tells `on` of each change. A directory is connected from the start.
+    /// Maintains a connection forever and calls `on` with each state change. A directory is always
+    /// connected.
     pub(crate) async fn keep_connected(&self, env: &E, mut on: impl FnMut(Change<()>)) {
         let node = match self {
             Self::Journalnode(node) => node,
@@ -94,7 +99,8 @@ impl<E: Env> Member<E> {
         .await;
     }
 
-    /// Why this process cannot use it, if that is known without a call. JournalNodes are judged by their answers.
+    /// Returns the reason this process cannot use the member, if that is known without a call. A
+    /// JournalNode's health is inferred from its responses instead.
     pub(crate) fn trouble(&self) -> Option<String> {
         match self {
             Self::Journalnode(_) => None,
@@ -102,7 +108,8 @@ impl<E: Env> Member<E> {
         }
     }
 
-    /// This NameNode writes no more. A directory is left to the next writer; a JournalNode needs no word.
+    /// Releases the member after this NameNode stops writing. A directory is closed so that the
+    /// next writer can use it. A JournalNode does not need to be notified.
     pub(crate) fn release(&self) {
         if let Self::Directory(directory) = self {
             directory.close();
@@ -128,7 +135,8 @@ impl<E: Env> Member<E> {
         }
     }
 
-    /// Writes batches until `batches` or the connection ends, and tells `on_ack` of each acknowledgement. Returns why it ended.
+    /// Writes batches until `batches` or the connection is closed, calling `on_ack` for each ack.
+    /// Returns the reason it stopped.
     pub(crate) async fn write(
         &self,
         header: &JournalStream,
@@ -189,8 +197,8 @@ async fn read_acks<C: Conn>(acks: &mut AckReceiver<C>, mut on_ack: impl FnMut(&A
     }
 }
 
-/// Batches and commit marks that wait for one append stream. Of consecutive marks only the last is kept, since it includes the
-/// others.
+/// The batches and commit marks queued for one append stream. Consecutive marks are coalesced,
+/// since the last one subsumes the others.
 #[derive(Default)]
 pub(crate) struct Batches {
     waiting: RefCell<VecDeque<(TracedHead, Bytes)>>,
@@ -199,7 +207,7 @@ pub(crate) struct Batches {
 }
 
 impl Batches {
-    /// Adds a batch, or a commit mark.
+    /// Queues a batch or a commit mark.
     pub(crate) fn push<E: Env>(&self, env: &E, head: TracedHead, records: Bytes) {
         let mut waiting = self.waiting.borrow_mut();
         let is_mark = |aux: &TracedHead| aux.head.count == 0;
@@ -211,18 +219,18 @@ impl Batches {
         self.wake.notify();
     }
 
-    /// Ends the stream; what waits is dropped.
+    /// Ends the stream and discards anything still queued.
     pub(crate) fn close(&self) {
         self.closed.set(true);
         self.wake.notify();
     }
 
-    /// Whether [`Self::close`] was called.
+    /// Returns whether [`Self::close`] has been called.
     pub(crate) fn is_closed(&self) -> bool {
         self.closed.get()
     }
 
-    /// The next batch or mark; `None` once the stream is to end.
+    /// Returns the next batch or mark, or `None` once the stream is closed.
     async fn next(&self) -> Option<(TracedHead, Bytes)> {
         loop {
             let mark = self.wake.mark();

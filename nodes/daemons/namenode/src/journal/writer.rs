@@ -1,7 +1,9 @@
-//! The journal's writer, shared by the thread of the namespace and the one that talks to the JournalNodes.
+//! The journal writer, shared by the namespace thread and the thread that talks to the
+//! JournalNodes.
 //!
-//! The writer does no I/O and takes the time as an argument, so a mutex is all it takes to share it. The namespace hands in edits
-//! and goes on; framing, sending and acknowledgements are for the [`crate::JournalKeeper`].
+//! The writer does no I/O and takes the time as an argument, so a mutex is enough to share it. The
+//! namespace submits edits without waiting, and the [`crate::JournalKeeper`] handles framing,
+//! sending, and acks.
 
 use crate::calls::outbox::Outboxes;
 use crate::calls::responses::Answered;
@@ -14,58 +16,59 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use store_journal::{BATCH_BYTES_MAX, Batch, RECORD_HEAD_LEN};
 
-/// Most events that wait for the role loop. Each claim and each segment makes a few, and all are taken or dropped before the next
-/// claim.
+/// The maximum number of events queued for the role loop. Each claim and each segment produces a
+/// few, and all of them are consumed or dropped before the next claim.
 pub(crate) const EVENTS_MAX: usize = 64;
 
-/// Traced edits that are remembered for the JournalNodes. A batch that is sent later goes untraced.
+/// The number of traced edits to remember for the JournalNodes. A batch that is sent after its
+/// edits were evicted is not traced.
 const TRACES_MAX: usize = 256;
 
 struct State {
     writer: Writer,
-    /// Encoded edits that wait for a place among the batches in flight.
+    /// Encoded edits that are waiting for an in-flight batch slot.
     edits: VecDeque<(TxId, Bytes)>,
-    /// Last txid of each batch in flight.
+    /// The last txid of each batch in flight.
     in_flight: VecDeque<TxId>,
     batches_max: usize,
     /// The journal's running digest after the last framed edit.
     digest: LogDigest,
-    /// What the keeper must carry out, in this order.
+    /// Outputs for the keeper to execute, in order.
     outputs: VecDeque<Output>,
 }
 
-/// What the thread of the namespace looks at in each turn. It has locks of its own, so that this thread never waits while edits are
-/// framed. Whoever locks these and [`State`] locks that first.
+/// The state that the namespace thread accesses on every turn. It has separate locks, so that
+/// thread never waits while edits are being framed. Code that needs both must lock [`State`] first.
 #[derive(Default)]
 struct Front {
-    /// Encoded edits that were handed in, with the txid of the first.
+    /// Submitted groups of encoded edits, each with its first txid.
     edits: Mutex<Vec<(TxId, Vec<Bytes>)>>,
     inbox: Mutex<Inbox>,
     /// The last edit of each recent traced call, in order.
     traces: Mutex<VecDeque<(TxId, TraceContext)>>,
 }
 
-/// What the role loop must know.
+/// Pending notifications for the role loop.
 #[derive(Default)]
 struct Inbox {
-    /// In this order.
+    /// The writer's events, in order.
     events: VecDeque<Event>,
-    /// The newest committed edit, until the namespace took note of it.
+    /// The newest committed edit, until the namespace consumes it.
     committed: Option<TxId>,
-    /// Something waits at the namespace for commits, so they wake the role loop.
+    /// Whether the namespace is waiting for commits, in which case they wake the role loop.
     is_awaited: bool,
 }
 
-/// Who has to hear of a change.
+/// The notifications to send after a change.
 #[derive(Default)]
 struct News {
-    /// The role loop.
+    /// Whether to wake the role loop.
     server: bool,
-    /// Those who hold back answers until edits are committed.
+    /// A new commit point for the outboxes, which hold responses until their edits are committed.
     committed: Option<TxId>,
 }
 
-/// Clones share the writer.
+/// A handle to the journal writer. Clones share the writer.
 #[derive(Clone)]
 pub(crate) struct SharedWriter {
     state: Arc<Mutex<State>>,
@@ -74,7 +77,7 @@ pub(crate) struct SharedWriter {
     pub(crate) keeper: Notify,
     /// Wakes the role loop.
     server: Notify,
-    /// Where answers wait for commits on other threads than that of the namespace.
+    /// The outboxes where responses wait for commits on threads other than the namespace thread.
     pub(crate) outboxes: Outboxes<Answered>,
 }
 
@@ -100,13 +103,14 @@ impl SharedWriter {
         lock(&self.state)
     }
 
-    /// Changes the state, sorts what the writer wants by who carries it out, and wakes them.
+    /// Modifies the state, routes the writer's outputs to the threads that execute them, and wakes
+    /// those threads.
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.lock();
         let result = change(&mut state);
         let news = state.sort_outputs(&self.front);
         drop(state);
-        // Always: the writer's next timer may be another one.
+        // Always wake the keeper, because the writer's next timer may have changed.
         self.keeper.notify();
         if let Some(committed) = news.committed {
             self.outboxes.commit(committed);
@@ -117,27 +121,27 @@ impl SharedWriter {
         result
     }
 
-    /// Asks the writer something.
+    /// Runs a closure with read access to the writer.
     pub(crate) fn read<T>(&self, ask: impl FnOnce(&Writer) -> T) -> T {
         ask(&self.lock().writer)
     }
 
-    /// Tells the writer something.
+    /// Runs a closure that modifies the writer, then dispatches its outputs.
     pub(crate) fn tell<T>(&self, tell: impl FnOnce(&mut Writer) -> T) -> T {
         self.change(|state| tell(&mut state.writer))
     }
 
-    /// Begins a claim of the journal, in an epoch above `above`.
+    /// Starts claiming the journal with an epoch greater than `above`.
     pub(crate) fn start_claim(&self, now: Tick, above: Epoch) {
         self.change(|state| {
-            // Events of an earlier claim must not be taken for this one's.
+            // Events from an earlier claim must not be mistaken for events from this one.
             lock(&self.front.inbox).events.clear();
             state.writer.claim_above(above);
             state.writer.start_claim(now);
         });
     }
 
-    /// Stops writing. What was committed and not taken note of counts as not committed.
+    /// Stops writing. Commits that the namespace has not consumed yet are treated as uncommitted.
     pub(crate) fn resign(&self) {
         self.change(|state| {
             state.writer.resign();
@@ -156,18 +160,19 @@ impl SharedWriter {
         state.in_flight.clear();
     }
 
-    /// The journal's running digest after the last edit that was handed to the writer.
+    /// Returns the journal's running digest after the last edit passed to the writer.
     pub(crate) fn digest(&self) -> LogDigest {
         self.lock().digest
     }
 
-    /// Hands in edits; `first` is the txid of the first of them.
+    /// Submits edits, starting at txid `first`.
     pub(crate) fn append(&self, first: TxId, records: Vec<Bytes>) {
         lock(&self.front.edits).push((first, records));
         self.keeper.notify();
     }
 
-    /// Makes the JournalNodes' work on this edit part of a trace. Call it before handing the edit in.
+    /// Attaches the JournalNodes' work on this edit to a trace. Must be called before the edit is
+    /// submitted.
     pub(crate) fn trace(&self, txid: TxId, trace: TraceContext) {
         let mut traces = lock(&self.front.traces);
         if traces.len() == TRACES_MAX {
@@ -176,7 +181,7 @@ impl SharedWriter {
         traces.push_back((txid, trace));
     }
 
-    /// The traces that have an edit in this batch.
+    /// Returns the traces that have an edit in this batch.
     pub(crate) fn traces_of(&self, head: &BatchHead) -> Vec<TraceContext> {
         let traces = lock(&self.front.traces);
         let from_first = traces.range(traces.partition_point(|(txid, _)| *txid < head.first)..);
@@ -184,10 +189,10 @@ impl SharedWriter {
         in_batch.map(|(_, trace)| *trace).collect()
     }
 
-    /// Sends edits that wait, as far as the limit of batches in flight allows. Those that wait longer form larger batches (group
-    /// commit).
+    /// Sends waiting edits, up to the limit on batches in flight. Edits that have to wait longer
+    /// form larger batches (group commit).
     pub(crate) fn send_edits(&self, now: Tick) {
-        // Asked first, because a change wakes the caller again.
+        // Check before calling `change`, which would wake the caller again.
         let can_send = {
             let mut state = self.lock();
             state.take_in(&self.front);
@@ -201,7 +206,7 @@ impl SharedWriter {
         }
     }
 
-    /// Ends the present segment behind all edits handed in.
+    /// Rolls the current segment after all submitted edits.
     pub(crate) fn roll(&self, now: Tick) -> Result<(), AppendError> {
         self.change(|state| {
             state.take_in(&self.front);
@@ -210,7 +215,8 @@ impl SharedWriter {
         })
     }
 
-    /// The running digest after all edits handed in; `None` while some wait for the writer.
+    /// Returns the running digest after all submitted edits, or `None` while some are still waiting
+    /// for the writer.
     pub(crate) fn digest_of_all(&self, now: Tick) -> Option<LogDigest> {
         self.change(|state| {
             state.take_in(&self.front);
@@ -219,25 +225,25 @@ impl SharedWriter {
         })
     }
 
-    /// The newest committed edit, if there is a newer one than at the last call. Later ones wake the role loop only if
-    /// `is_awaited`.
+    /// Returns the newest committed edit if it has advanced since the last call. Later commits wake
+    /// the role loop only if `is_awaited` is set.
     pub(crate) fn take_committed(&self, is_awaited: bool) -> Option<TxId> {
         let mut inbox = lock(&self.front.inbox);
         inbox.is_awaited = is_awaited;
         inbox.committed.take()
     }
 
-    /// The next event for the role loop.
+    /// Takes the next event for the role loop.
     pub(crate) fn next_event(&self) -> Option<Event> {
         lock(&self.front.inbox).events.pop_front()
     }
 
-    /// How many events wait for the role loop.
+    /// Returns the number of events queued for the role loop.
     pub(crate) fn events_waiting(&self) -> usize {
         lock(&self.front.inbox).events.len()
     }
 
-    /// The next thing for the keeper to carry out.
+    /// Takes the next output for the keeper to execute.
     pub(crate) fn next_output(&self) -> Option<Output> {
         self.lock().outputs.pop_front()
     }
@@ -248,14 +254,15 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl State {
-    /// Takes the edits that were handed in.
+    /// Moves the submitted edits into the send queue.
     fn take_in(&mut self, front: &Front) {
         for (first, records) in lock(&front.edits).drain(..) {
             self.edits.extend((first.0..).map(TxId).zip(records));
         }
     }
 
-    /// Hands the next batch to the writer; `false` when there is none or it cannot take any.
+    /// Passes the next batch to the writer. Returns `false` if there are no edits or the writer
+    /// cannot accept any.
     fn send_batch(&mut self, now: Tick) -> bool {
         if self.edits.is_empty() || !self.writer.can_append() {
             return false;
@@ -286,14 +293,15 @@ impl State {
         );
         match appended {
             Ok(()) => self.in_flight.push_back(batch.last()),
-            // The role is lost: an event tells the role loop, which drops the tree with these edits.
+            // The role was lost. An event notifies the role loop, which drops the tree containing
+            // these edits.
             Err(AppendError::NotWriting) => return false,
             Err(error) => unreachable!("asked before whether it can take edits: {error}"),
         }
         true
     }
 
-    /// Takes everything out of the writer.
+    /// Drains the writer's outputs and routes each one to its consumer.
     fn sort_outputs(&mut self, front: &Front) -> News {
         let mut news = News::default();
         while let Some(output) = self.writer.poll_output() {

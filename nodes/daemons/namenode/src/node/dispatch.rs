@@ -19,14 +19,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long waiting calls are answered before other tasks run.
+/// How long to process waiting calls before yielding to other tasks.
 const TURN: Duration = Duration::from_millis(2);
 
 impl<E: Env> Node<E> {
-    /// A client's call arrived, at this shard.
+    /// Handles a client call that arrived on the given shard.
     pub(crate) fn client_call(&self, shard: u16, call: ClientCall, open: Box<OpenCall>) {
         let Some(caller) = self.calls.groups.caller(open.user()) else {
-            // They were known when the call arrived, but may have been forgotten while it waited.
+            // The user's groups were cached when the call arrived, but may have been evicted while
+            // it waited.
             let message = format!(
                 "the groups of {} are being looked up; try again",
                 open.user()
@@ -42,7 +43,8 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// `now` is the present time. It is handed on, because reading the clock takes a noticeable part of a short call.
+    /// Evaluates a client call. The current time is passed in as `now`, because reading the clock
+    /// is a noticeable part of the cost of a short call.
     fn answer_client(
         &self,
         now: Tick,
@@ -54,7 +56,7 @@ impl<E: Env> Node<E> {
         let mutation = call.request.is_mutation();
         let asks_for_state = matches!(call.request, client::Request::GetServiceState);
         let standby_read = call.from_standby && call.request.is_standby_read();
-        // While the role changes, calls wait for its end. Reads that a standby answers need not.
+        // Calls wait for a role change to finish, except for reads that a standby can serve.
         if !asks_for_state && self.is_changing_role() && !(standby_read && self.follows()) {
             match self.calls.awaiting_role.push(shard, call, open) {
                 Ok(()) => return,
@@ -83,8 +85,8 @@ impl<E: Env> Node<E> {
         let effective = namesystem
             .config()
             .effective_caller(caller, call.proxied.as_ref());
-        // While no majority of JournalNodes answers, reads go on but show only committed edits: a read that waited for newer ones
-        // would hang. Everything else fails.
+        // While no majority of JournalNodes is responding, reads continue but see only committed
+        // edits, because waiting for newer ones would hang. All other calls fail.
         if let Some(fault) = self.edit_log.unavailable() {
             let read = effective.and_then(|caller| {
                 let read = namesystem.read_committed(now, &caller, &call);
@@ -116,14 +118,14 @@ impl<E: Env> Node<E> {
         self.kick();
     }
 
-    /// Answers a call that the namesystem gave no ticket.
+    /// Responds to a call that was never given a ticket.
     fn answer_at_once(&self, shard: u16, open: Box<OpenCall>, outcome: Result<Reply, Fault>) {
         let answered = Answered::Client(open, outcome);
         self.calls.send(&self.env, shard, TxId(0), answered);
         self.kick();
     }
 
-    /// Whether this NameNode is taking over the active role or handing it over.
+    /// Returns whether this NameNode is taking over or handing over the active role.
     pub(crate) fn is_changing_role(&self) -> bool {
         let slot = self.namesystem.borrow();
         let standby = slot
@@ -132,14 +134,14 @@ impl<E: Env> Node<E> {
         self.role.is_handing_over() || standby && self.role.controller.read().is_candidate()
     }
 
-    /// Whether it is a standby or observer with its namespace loaded.
+    /// Returns whether this NameNode is a standby or observer and has loaded its namespace.
     fn follows(&self) -> bool {
         let slot = self.namesystem.borrow();
         let state = slot.as_ref().map(Namesystem::state);
         matches!(state, Some(HaState::Standby | HaState::Observer))
     }
 
-    /// A DataNode's call arrived.
+    /// Handles a call from a DataNode.
     pub(crate) fn datanode_call(
         &self,
         shard: u16,
@@ -148,13 +150,15 @@ impl<E: Env> Node<E> {
         request: datanode::Request,
         responder: Responder<DatanodeProtocol>,
     ) {
-        // The answer names the last commit, and commands wait for theirs.
+        // Catch up on commits first, because the response includes the last commit and commands
+        // wait for their edits to commit.
         self.note_commits();
         let mut slot = self.namesystem.borrow_mut();
         let Some(namesystem) = slot.as_mut() else {
             return responder.answer(Err(self.starting()));
         };
-        // The answer could carry commands, and after the lease lapsed another NameNode may have decided otherwise.
+        // The response could carry commands, and another NameNode may have made different decisions
+        // since the lease expired.
         if !self.may_edit(namesystem) {
             return responder.answer(Err(self.leaving()));
         }
@@ -165,7 +169,7 @@ impl<E: Env> Node<E> {
         self.kick();
     }
 
-    /// An operator's call arrived that the namesystem can answer.
+    /// Handles an admin call that the namesystem can answer.
     pub(crate) fn admin_call(
         &self,
         shard: u16,
@@ -201,7 +205,7 @@ impl<E: Env> Node<E> {
         )
     }
 
-    /// The fault for calls to a NameNode that was active and does not hold the lease now.
+    /// Returns the fault for calls to a formerly active NameNode that no longer holds the lease.
     fn standby_fault(&self) -> Fault {
         let hint = self.role.active_hint(self.env.now(), &self.config.name);
         Fault::new(
@@ -214,8 +218,9 @@ impl<E: Env> Node<E> {
         .with_hint(hint)
     }
 
-    /// With peers, no NameNode can be active without a majority of JournalNodes. Clients are then told which JournalNodes are
-    /// missing. A NameNode without peers goes on answering reads.
+    /// Returns a fault that lists the missing JournalNodes if the majority is lost and this
+    /// NameNode has peers, since no NameNode can be active in that case. A NameNode without peers
+    /// keeps serving reads.
     fn majority_lost_with_peers(&self) -> Option<Fault> {
         if self.config.peers.is_empty() {
             return None;
@@ -223,8 +228,9 @@ impl<E: Env> Node<E> {
         self.edit_log.majority_lost()
     }
 
-    /// Fails the client calls that wait for a majority that does not answer. Their edits are still in flight and may commit; a
-    /// retry of the same call then finds its outcome in the retry cache.
+    /// Fails the client calls that are waiting on an unresponsive majority. Their edits are still
+    /// in flight and may commit, in which case a retry of the call finds its outcome in the retry
+    /// cache.
     pub(crate) fn fail_waiting_calls(&self) {
         let Some(fault) = self.edit_log.unavailable() else {
             return;
@@ -232,9 +238,10 @@ impl<E: Env> Node<E> {
         self.calls.fail_clients(&fault);
     }
 
-    /// Answers the call with this ticket, but not before the edit `after` is committed.
+    /// Responds to the call with this ticket, but not before the edit `after` is committed.
     pub(crate) fn answer(&self, ticket: u64, answer: Answer, after: TxId) {
-        // A missing ticket was answered before its outcome was known, see `fail_waiting_calls`.
+        // If the ticket is missing, the call was answered before its outcome was known. See
+        // `fail_waiting_calls`.
         let Some((shard, waiting)) = self.calls.take_waiting(ticket) else {
             return;
         };
@@ -252,7 +259,7 @@ impl<E: Env> Node<E> {
         self.calls.send(&self.env, shard, after, answered);
     }
 
-    /// Adds the numbers that only the journal writer, the checkpointer and the controller know.
+    /// Adds the statistics that only the journal writer, checkpointer, and controller know.
     fn with_journal(&self, response: admin::Response) -> admin::Response {
         let admin::Response::NamenodeStats { mut stats } = response else {
             return response;
@@ -268,7 +275,7 @@ impl<E: Env> Node<E> {
         stats.behind_ms = self.edit_log.behind_ms(self.env.now());
         stats.checkpoints_cancelled = self.images.policy.borrow().cancelled();
         stats.lease_left_ms = match self.role.controller.read().lease_end() {
-            // Without automatic failover the active role has no end.
+            // Without automatic failover, the active role never expires.
             Some(Tick::NEVER) => None,
             Some(end) => Some(end.ms_since(self.env.now())),
             None => Some(0),
@@ -280,8 +287,8 @@ impl<E: Env> Node<E> {
         admin::Response::NamenodeStats { stats }
     }
 
-    /// Writes what an operator asks to the audit log. Requests of nodes are not shown: they ask the namespace first whether their
-    /// user may do it.
+    /// Writes an operator's request to the audit log. Requests from nodes are not logged, because a
+    /// node first checks with the namespace whether its user has permission.
     pub(crate) fn log_operator(&self, peer: &Principal, address: IpAddr, request: &admin::Request) {
         if let Some(audit) = &self.config.audit
             && peer.role == Role::Admin
@@ -293,7 +300,8 @@ impl<E: Env> Node<E> {
     }
 }
 
-/// Answers the waiting calls once the role change is over, whether this NameNode became active or not.
+/// Processes the waiting calls once the role change has finished, whether or not this NameNode
+/// became active.
 pub(crate) fn release_waiting_calls<E: Env>(node: &Rc<Node<E>>) {
     if node.calls.awaiting_role.is_empty() || node.is_changing_role() {
         return;

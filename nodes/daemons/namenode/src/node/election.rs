@@ -1,5 +1,5 @@
-//! Connects the failover controller with the serving shard: passes its orders to the role loop, and passes role changes that
-//! operators and peers ask for to the controller.
+//! Connects the failover controller to the serving shard. Controller commands go to the role loop,
+//! and role change requests from operators and peers go to the controller.
 
 use super::Node;
 use crate::election::active_role::{Order, Requester};
@@ -10,12 +10,13 @@ use hadal_proto::{Fault, FaultClass, admin, ha};
 use hadal_quic::Responder;
 use std::rc::Rc;
 
-/// For this long after a claim began no checkpoint is started (HDFS's `preventCheckpointsUntil`). Longer than a claim may take.
+/// How long checkpoints are blocked after a claim starts (HDFS's `preventCheckpointsUntil`). This
+/// is longer than a claim is allowed to take.
 const PREVENT_MS: u64 = 30_000;
-/// Interval between reports of this NameNode's health to the controller.
+/// The interval between health reports to the controller.
 const PROBE_INTERVAL_MS: u64 = 1_000;
 
-/// Takes the controller's orders; `true` when there were any.
+/// Processes the controller's pending commands. Returns `true` if there were any.
 pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
     let mut any = false;
     loop {
@@ -49,7 +50,8 @@ pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
     }
 }
 
-/// Tells the controller whether this NameNode may become active at the moment. Returns the reason if not.
+/// Tells the controller whether this NameNode may currently become active. If it may not, returns
+/// the reason.
 fn report_barred<E: Env>(node: &Rc<Node<E>>) -> Option<String> {
     let reason = node.barred();
     let mut controller = node.role.controller.tell();
@@ -57,7 +59,7 @@ fn report_barred<E: Env>(node: &Rc<Node<E>>) -> Option<String> {
     reason
 }
 
-/// Queues an order for the role loop.
+/// Queues a command for the role loop.
 fn push<E: Env>(node: &Rc<Node<E>>, order: Order) {
     let waiting = node.role.push_order(order);
     node.env
@@ -65,7 +67,8 @@ fn push<E: Env>(node: &Rc<Node<E>>, order: Order) {
     node.kick();
 }
 
-/// Starts a role change that an operator or a peer asks for. It is answered when it is over.
+/// Starts a role change requested by an operator or a peer. The response is sent when the change
+/// finishes.
 pub(crate) fn command<E: Env>(node: &Rc<Node<E>>, command: Command, requester: Requester) {
     let id = node.role.begin_command(requester);
     report_barred(node);
@@ -76,7 +79,7 @@ pub(crate) fn command<E: Env>(node: &Rc<Node<E>>, command: Command, requester: R
     node.kick();
 }
 
-/// Answers the command with this id.
+/// Sends the response for the command with this ID.
 fn finish<E: Env>(node: &Rc<Node<E>>, id: CommandId, outcome: Result<(), CommandError>) {
     let Some(requester) = node.role.end_command(id) else {
         return;
@@ -97,7 +100,8 @@ fn class(error: &CommandError) -> FaultClass {
     }
 }
 
-/// Reports this NameNode's health to the controller, for ever. If the reports stop, the controller takes the shard for hung.
+/// Reports this NameNode's health to the controller forever. If the reports stop, the controller
+/// assumes that the shard is hung.
 pub(crate) async fn probe<E: Env>(node: Rc<Node<E>>) {
     loop {
         let now = node.env.now();
@@ -114,7 +118,7 @@ pub(crate) async fn probe<E: Env>(node: Rc<Node<E>>) {
     }
 }
 
-/// Serves a call of another NameNode.
+/// Handles a call from another NameNode.
 pub(crate) fn peer_call<E: Env>(
     node: &Rc<Node<E>>,
     request: ha::Request,

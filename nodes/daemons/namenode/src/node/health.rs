@@ -1,4 +1,4 @@
-//! How this NameNode is, for its controller and its peers.
+//! Reports this NameNode's health to its controller and peers.
 
 use super::Node;
 use crate::journal::member::Member;
@@ -8,7 +8,7 @@ use hadal_proto::ha::Health;
 use hadal_types::HaState;
 
 impl<E: Env> Node<E> {
-    /// The health of this NameNode, for its controller and its peers.
+    /// Returns this NameNode's health, as reported to its controller and peers.
     pub(crate) fn health(&self) -> Health {
         self.note_commits();
         let is_reachable = self
@@ -26,7 +26,8 @@ impl<E: Env> Node<E> {
                 ..Health::default()
             };
         };
-        // The lease is renewed all the same, but no client gets in, or no edit out.
+        // A stuck shard does not stop lease renewal, but it keeps clients from connecting or edits
+        // from being sent.
         let stuck = self.env.stuck_shard();
         let stuck = stuck.map(|shard| format!("its shard {shard} is stuck"));
         let cut_off = self.edit_log.majority_lost().filter(|_| !is_reachable);
@@ -37,8 +38,8 @@ impl<E: Env> Node<E> {
         let not_ready = if namesystem.in_safe_mode() {
             in_safe_mode(namesystem)
         } else if !namesystem.blocks().ready_to_become_active() {
-            // Without their reports an active NameNode would take blocks for missing. A hand-over waits for them; an election does
-            // not, since nobody serves then.
+            // Without these reports, an active NameNode would consider blocks missing. A handover
+            // waits for them. An election does not, because no NameNode is serving at that point.
             "storages of live DataNodes have not reported to it yet".into()
         } else {
             String::new()
@@ -56,14 +57,16 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// Why this NameNode must not become active now: it is in safe mode, and `ha.not_become_active_in_safe_mode` is set.
+    /// Returns the reason this NameNode must not become active, if it is in safe mode and
+    /// `ha.not_become_active_in_safe_mode` is set.
     pub(crate) fn barred(&self) -> Option<String> {
         let barred = self.config.ha.not_become_active_in_safe_mode && !self.config.peers.is_empty();
         let slot = self.namesystem.borrow();
         let namesystem = slot
             .as_ref()
-            // Metadata older than what DataNodes know keep it in safe mode until the operator decides, and only an active NameNode
-            // can carry that decision out.
+            // Stale metadata (older than what the DataNodes have seen) keeps a NameNode in safe
+            // mode until the operator makes a decision, and only an active NameNode can execute
+            // that decision.
             .filter(|namesystem| {
                 barred && namesystem.in_safe_mode() && !namesystem.is_set_back()
             })?;

@@ -23,12 +23,12 @@ use hadal_types::{HaState, LogLimit, TxId};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// What all tasks on a NameNode's first shard share. Of this, other threads see only what has locks: the controller, the journal's
-/// writer, and the way out for answers.
+/// State shared by all tasks on a NameNode's first shard. Other threads only see the parts that are
+/// protected by locks: the controller, the journal writer, and the response outboxes.
 pub(crate) struct Node<E: Env> {
     pub(crate) env: E,
     pub(crate) config: NamenodeConfig,
-    /// `None` while it is loaded.
+    /// `None` while the namespace is being loaded.
     pub(crate) namesystem: RefCell<Option<Namesystem>>,
     /// Wakes the role loop.
     pub(crate) wake: Notify,
@@ -37,7 +37,7 @@ pub(crate) struct Node<E: Env> {
     pub(crate) images: Rc<Images<E>>,
     pub(crate) calls: Calls,
     pub(crate) upgrade: Upgrade,
-    /// Limits the lines about events that clients can cause in a loop.
+    /// Rate-limits log messages for events that clients can trigger repeatedly.
     pub(crate) event_limit: LogLimit,
 }
 
@@ -64,13 +64,13 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// Wakes the role loop to take a turn. It runs after all tasks that are ready now, so that the edits of their calls go into
-    /// one batch (group commit).
+    /// Wakes the role loop to take a turn. The loop runs after all currently ready tasks, so the
+    /// edits from their calls go into a single batch (group commit).
     pub(crate) fn kick(&self) {
         self.wake.notify();
     }
 
-    /// The fault for calls that come before the namespace is loaded.
+    /// Returns the fault for calls that arrive before the namespace is loaded.
     pub(crate) fn starting(&self) -> Fault {
         Fault::new(
             FaultClass::Retry,
@@ -78,27 +78,30 @@ impl<E: Env> Node<E> {
         )
     }
 
-    /// Whether an active NameNode may answer now: it holds the lease in the epoch it serves in. Between this check and the
-    /// evaluation of the request there must be no `await`: see [`Controller::may_serve`].
+    /// Returns whether an active NameNode may serve right now, meaning that it holds the lease for
+    /// its epoch. There must be no `await` between this check and evaluating the request. See
+    /// [`Controller::may_serve`].
     pub(crate) fn may_serve(&self, namesystem: &Namesystem) -> bool {
         self.role.may_serve(self.env.now(), namesystem.epoch())
     }
 
-    /// Whether the namesystem may be asked to do something that can make edits or commands for DataNodes. An active NameNode must
-    /// not without its lease, nor during a hand-over, which waits for the last edit. A standby makes none anyway.
+    /// Returns whether the namesystem may do anything that could produce edits or DataNode
+    /// commands. An active NameNode may not if it lacks the lease or is in a handover, which waits
+    /// for the last edit. A standby never produces either.
     pub(crate) fn may_edit(&self, namesystem: &Namesystem) -> bool {
         namesystem.state() != HaState::Active || self.may_serve(namesystem)
     }
 
-    /// Drops the namespace, because it may hold edits that are not committed.
+    /// Drops the namespace because it may contain uncommitted edits.
     pub(crate) fn drop_tree(&self) {
         let dropped = self.namesystem.borrow_mut().take();
-        // Freeing millions of inodes takes long, so another core does it.
+        // Freeing millions of inodes is slow, so do it on another core.
         drop(self.env.compute(move || drop(dropped)));
         self.edit_log.note_loss();
     }
 
-    /// `dfsadmin -refreshNodes`: reads the include and exclude lists again. On an error the old lists stay.
+    /// Reloads the include and exclude lists (`dfsadmin -refreshNodes`). On error, the old lists
+    /// remain in effect.
     pub(crate) fn refresh_nodes(&self) -> Result<admin::Response, Fault> {
         let mut slot = self.namesystem.borrow_mut();
         let namesystem = slot.as_mut().ok_or_else(|| self.starting())?;
@@ -110,7 +113,7 @@ impl<E: Env> Node<E> {
         Ok(admin::Response::Done)
     }
 
-    /// `dfsadmin -refreshUserToGroupsMappings`.
+    /// Reloads the user-to-group mappings (`dfsadmin -refreshUserToGroupsMappings`).
     pub(crate) fn refresh_groups(&self) -> Result<admin::Response, Fault> {
         if let Some(refresh) = &self.config.refreshes.groups {
             refresh().map_err(|why| Fault::new(FaultClass::InvalidArgument, why))?;
@@ -119,7 +122,7 @@ impl<E: Env> Node<E> {
         Ok(admin::Response::Done)
     }
 
-    /// The identity and state of this NameNode, for another one that joins.
+    /// Returns this NameNode's identity and state for a NameNode that is joining.
     pub(crate) fn describe(&self) -> Result<image::Response, Fault> {
         self.note_commits();
         let slot = self.namesystem.borrow();
@@ -133,15 +136,15 @@ impl<E: Env> Node<E> {
         })
     }
 
-    /// While the returned value exists, each commit wakes the role loop.
+    /// Returns a guard that makes every commit wake the role loop until the guard is dropped.
     pub(crate) fn watch_commits(&self) -> Watch<'_> {
         let watch = self.edit_log.watch();
         self.kick();
         watch
     }
 
-    /// Takes note of what was committed since the last time; `true` if there was anything. Commits wake this thread only if
-    /// something here waits for them.
+    /// Processes the commits since the last call, and returns `true` if there were any. Commits
+    /// only wake this thread if something on it is waiting for them.
     pub(crate) fn note_commits(&self) -> bool {
         let slot = self.namesystem.borrow();
         let waits = slot.as_ref().is_some_and(Namesystem::waits_for_commits);
@@ -154,7 +157,7 @@ impl<E: Env> Node<E> {
         committed.is_some()
     }
 
-    /// A majority of JournalNodes has all edits up to this one on disk.
+    /// Records that a majority of JournalNodes have all edits up to `txid` on disk.
     fn handle_committed(&self, txid: TxId) {
         if let Some(namesystem) = self.namesystem.borrow_mut().as_mut()
             && txid > namesystem.committed()

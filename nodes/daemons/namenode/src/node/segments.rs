@@ -1,16 +1,17 @@
-//! What the active NameNode does about the journal's segments: it ends long ones and purges old ones.
+//! Rolls long journal segments and purges old ones on the active NameNode.
 
 use super::Node;
 use hadal_env::Env;
 use hadal_types::{HaState, TxId};
 
-/// Without a checkpoint, a segment ends after this many times the edits between two checkpoints (HDFS's
-/// `dfs.namenode.edit.log.autoroll.multiplier.threshold`).
+/// Without a checkpoint, a segment is rolled once its edit count reaches this multiple of the
+/// checkpoint threshold (HDFS's `dfs.namenode.edit.log.autoroll.multiplier.threshold`).
 const ROLL_CHECKPOINTS: u64 = 2;
 
 impl<E: Env> Node<E> {
-    /// Ends the segment when an image was published or the segment is long. Purges edits that the oldest kept image includes,
-    /// except for the newest of them, which a NameNode that was down may still need.
+    /// Rolls the segment if an image was published or the segment is too long. Purges the edits
+    /// covered by the oldest retained image, except for the most recent ones, which a NameNode that
+    /// was down may still need.
     pub(crate) fn roll_and_purge_segments(&self) {
         let mut slot = self.namesystem.borrow_mut();
         let Some(namesystem) = slot.as_mut() else {
@@ -34,7 +35,8 @@ impl<E: Env> Node<E> {
         let below = oldest_image.map_or(0, |image| image.next().0.saturating_sub(extra));
         if below > 1 {
             tracing::info!("purging edits below {below} from the journal");
-            // Refused only when the role is lost; then the next active NameNode purges.
+            // This only fails if the role was lost, in which case the next active NameNode does the
+            // purge.
             let _ = self
                 .edit_log
                 .writer

@@ -10,7 +10,8 @@ use hadal_types::{LogLimit, Tick};
 use std::rc::Rc;
 
 impl<E: Env> Node<E> {
-    /// Carries out the outputs of the namesystem, the controller and the journal writer until there are none left.
+    /// Executes the outputs of the namesystem, the controller, and the journal writer until none
+    /// are left.
     pub(crate) fn turn(self: &Rc<Self>) {
         loop {
             let mut quiet = !self.hand_out();
@@ -25,7 +26,7 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// Carries out the outputs of the namesystem. Returns whether there were any.
+    /// Executes the namesystem's outputs. Returns whether there were any.
     pub(crate) fn hand_out(self: &Rc<Self>) -> bool {
         let mut any = false;
         loop {
@@ -71,7 +72,7 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// Starts the traversals of the namespace that calls wait for, on other cores.
+    /// Starts the namespace walks that calls are waiting for. The walks run on other cores.
     fn begin_walks(self: &Rc<Self>) {
         loop {
             let walk = self
@@ -92,8 +93,9 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// A view of everything applied, with the journal's running digest at its last txid. `None` while edits wait for the writer,
-    /// since the digest does not cover them yet.
+    /// Returns a view of all applied edits and the journal's running digest at its last txid.
+    /// Returns `None` while edits are waiting for the writer, since the digest does not cover them
+    /// yet.
     pub(crate) fn view_with_digest(self: &Rc<Self>) -> Option<(View, LogDigest)> {
         self.turn();
         let digest = self.edit_log.writer.digest_of_all(self.env.now())?;
@@ -102,7 +104,7 @@ impl<E: Env> Node<E> {
     }
 }
 
-/// `limit` is for events that clients can cause in a loop.
+/// Logs an event. `limit` applies to events that clients can trigger repeatedly.
 fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
     match event {
         NamesystemEvent::DatanodeError { name, message } => {
@@ -126,7 +128,8 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
                 tracing::info!("{event:?}{left_out}");
             }
         }
-        // At a start there are millions of these: a log line for each would take longer than the reports.
+        // There are millions of these at startup, and logging each one would take longer than
+        // processing the reports.
         NamesystemEvent::Block(BlockEvent::Completed { .. }) => tracing::trace!("{event:?}"),
         NamesystemEvent::Block(BlockEvent::Corrupt { name, block }) => {
             tracing::warn!("the replica of {block} on DataNode {name} is corrupt");

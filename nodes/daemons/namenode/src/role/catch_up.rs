@@ -1,4 +1,5 @@
-//! Reads the journal up to its recovered end and applies it. Each pass drives one [`Reader`] over all JournalNodes.
+//! Reads and applies the journal up to its recovered end. Each pass drives one [`Reader`] across
+//! all JournalNodes.
 
 use crate::error::RunError;
 use crate::node::Node;
@@ -14,16 +15,19 @@ use hadal_qjournal::reader::{Output, ReadError, Reader, Until};
 use hadal_types::TxId;
 use std::rc::Rc;
 
-/// So many passes in a row without a new edit make a gap. JournalNodes that hold the missing edits may come back meanwhile.
+/// The number of consecutive passes without a new edit after which the journal is considered to
+/// have a gap. This gives JournalNodes that hold the missing edits time to come back.
 const PASSES_MAX: u32 = 40;
-/// Pause between two passes.
+/// The delay between passes.
 const PASS_WAIT_MS: u64 = 250;
-/// Time limit for one answer, after which the next JournalNode is asked: one that hangs must not delay a promotion.
+/// How long to wait for a response before trying the next JournalNode. A hung JournalNode must not
+/// delay a promotion.
 const ANSWER_MS: u64 = 1_000;
-/// Each pass without a new edit doubles the limit, at most this many times: the answer may be large and the way slow.
+/// The maximum number of times the timeout doubles. It doubles after each pass without a new edit,
+/// because the response may be large and the network slow.
 const ANSWER_DOUBLINGS: u32 = 3;
 
-/// Applies everything from the last applied edit to `end`.
+/// Applies all edits after the last applied one, up to `end`.
 pub(crate) async fn catch_up<E: Env>(
     node: &Rc<Node<E>>,
     digest: &mut LogDigest,
@@ -66,7 +70,7 @@ pub(crate) async fn catch_up<E: Env>(
     }
 }
 
-/// One pass. The edits it found stay applied, however it ends.
+/// Runs one pass. Any edits it finds stay applied, even if the pass fails.
 async fn pass<E: Env>(
     node: &Rc<Node<E>>,
     digest: &mut LogDigest,
@@ -98,7 +102,7 @@ async fn pass<E: Env>(
     }
 }
 
-/// The txid of the last edit applied here.
+/// Returns the txid of the last edit applied on this NameNode.
 pub(crate) fn applied<E: Env>(node: &Rc<Node<E>>) -> TxId {
     node.namesystem
         .borrow()
@@ -114,7 +118,7 @@ async fn ask<E: Env>(
 ) -> (usize, Result<Response, Fault>) {
     let answer = node.edit_log.ask(jn, &request);
     if node.edit_log.directory().is_some() {
-        // There is nobody else to ask.
+        // There is no other source to fall back on, so wait without a timeout.
         return (jn, answer.await);
     }
     let deadline = node.env.now().after_ms(limit_ms);
@@ -144,12 +148,13 @@ pub(crate) fn apply<E: Env>(
         }
     }
     *digest = edits.digest_end;
-    // An image saved now records this digest.
+    // Any image saved from this point on records this digest.
     node.edit_log.writer.start_log(*digest);
     Ok(())
 }
 
-/// Applies one edit. If it begins a rolling upgrade, returns the namespace to which a rollback returns.
+/// Applies one edit. If the edit starts a rolling upgrade, returns the view of the namespace that a
+/// rollback would restore.
 fn apply_record<E: Env>(
     node: &Rc<Node<E>>,
     txid: TxId,

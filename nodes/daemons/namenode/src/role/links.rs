@@ -1,5 +1,6 @@
-//! Keeps the connections to JournalNodes over which this NameNode reads edits, and checks whose journal they hold. Writing is for
-//! the [`crate::JournalKeeper`], which has connections of its own.
+//! Maintains the JournalNode connections that this NameNode reads edits over, and checks which
+//! namespace each journal belongs to. Writes go through the [`crate::JournalKeeper`], which has its
+//! own connections.
 
 use crate::config::JournalnodePeer;
 use crate::connection::Change;
@@ -11,7 +12,7 @@ use hadal_qjournal::writer::Jn;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-/// The entry that represents a shared directory in the list of JournalNodes.
+/// Returns the entry that represents a shared directory in the list of JournalNodes.
 pub(crate) fn shared_edits() -> JournalnodePeer {
     JournalnodePeer {
         name: shared_dir::NAME.into(),
@@ -19,13 +20,13 @@ pub(crate) fn shared_edits() -> JournalnodePeer {
     }
 }
 
-/// Keeps a connection to JournalNode `jn`, for ever. A shared directory needs none.
+/// Maintains a connection to JournalNode `jn` forever. A shared directory does not need one.
 pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, jn: Jn) {
     if node.edit_log.directory().is_some() {
         return check_namespace(node, jn).await;
     }
     let peer = &node.config.journalnodes[jn];
-    // Only the first of several failures in a row is logged, and the first that is because of a certificate.
+    // In a run of consecutive failures, log only the first failure and the first certificate error.
     let mut logged = None;
     let member = &node.edit_log.members[jn];
     let on_change = |change| match change {
@@ -51,9 +52,10 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, jn: Jn) {
     member.keep_connected(&node.env, on_change).await;
 }
 
-/// Ends the process when a majority of JournalNodes holds another namespace than this directory, or a later history of it. The directory
-/// is of another cluster, one of the two was formatted again, or this NameNode was away when a rolling upgrade was taken back. A minority
-/// is only logged: the journal works without it.
+/// Stops the process if a majority of JournalNodes hold a different namespace than this directory,
+/// or a later history of it. That happens if the directory belongs to another cluster, if either
+/// side was reformatted, or if this NameNode was down when a rolling upgrade was rolled back. A
+/// mismatch on a minority is only logged, since the journal works without those nodes.
 async fn check_namespace<E: Env>(node: Rc<Node<E>>, jn: Jn) {
     let own = &node.config.namesystem.info;
     let request = Request {
@@ -63,7 +65,8 @@ async fn check_namespace<E: Env>(node: Rc<Node<E>>, jn: Jn) {
     let Ok(Response::State { state }) = node.edit_log.ask(jn, &request).await else {
         return;
     };
-    // A learner gets its identity from the other JournalNodes, so what it holds now does not matter.
+    // A learner gets its identity from the other JournalNodes, so its current identity does not
+    // matter.
     let other = state.info.filter(|info| {
         let differs = info.namespace_id != own.namespace_id || info.replaces(own);
         differs && state.standing != Standing::Learner

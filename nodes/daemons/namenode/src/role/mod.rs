@@ -1,5 +1,5 @@
-//! The role loop of a NameNode: load, follow as a standby, claim the journal, catch up, serve, and start over when the role is
-//! lost.
+//! The NameNode's role loop: load the namespace, tail the journal as a standby, claim the journal,
+//! catch up, serve, and start over when the role is lost.
 
 pub(crate) mod catch_up;
 pub(crate) mod links;
@@ -21,22 +21,23 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// How long after a hand-over clients are pointed to the successor. By then the JournalNodes say who is active.
+/// How long clients are redirected to the successor after a handover. By then, the JournalNodes
+/// report which NameNode is active.
 const HINT_MS: u64 = 2_000;
 
-/// The namespace in memory after the active role ended.
+/// The state of the in-memory namespace after leaving the active role.
 enum Tree {
-    /// Everything applied is committed: the NameNode goes on as a standby from here.
+    /// All applied edits are committed, so the NameNode continues as a standby from this state.
     Clean,
-    /// Applied edits may not be committed, and the next active NameNode may write others under the same txids. The tree is
-    /// dropped and loaded again.
+    /// Some applied edits may not be committed, and the next active NameNode may write different
+    /// edits with the same txids. The tree must be dropped and reloaded.
     Dirty,
 }
 
-/// Follows, serves and starts over, for ever. Returns only on an error.
+/// Cycles between following and serving forever. Returns only on error.
 pub(crate) async fn run_roles<E: Env>(node: &Rc<Node<E>>) -> Result<(), RunError> {
     loop {
-        // While it loads it does not stand for election.
+        // Do not run for election while loading.
         let ready = |ready| {
             let mut controller = node.role.controller.tell();
             controller.handle_ready(node.env.now(), ready);
@@ -50,15 +51,17 @@ pub(crate) async fn run_roles<E: Env>(node: &Rc<Node<E>>) -> Result<(), RunError
     }
 }
 
-/// Loads the newest image, or an empty namespace. Returns the journal's running digest at the image's txid.
+/// Loads the newest image, or an empty namespace. Returns the journal's running digest at the
+/// image's txid.
 pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<LogDigest, RunError> {
     let (mut namesystem, digest) = checkpoint::load(node).await?;
     let now = node.env.now();
     namesystem.begin(now);
     if node.config.ha.not_become_active_in_safe_mode {
-        // Safe mode normally begins to count blocks once the standby has caught up with the journal. After a restart of all
-        // NameNodes nobody knows what is committed until one is active, and with this setting none becomes active in safe mode.
-        // So the blocks of the image are counted at once.
+        // Safe mode normally starts counting blocks once the standby has caught up with the
+        // journal. After all NameNodes restart, the commit point is unknown until one of them
+        // becomes active, but with this setting none can become active in safe mode. To avoid that
+        // deadlock, count the image's blocks right away.
         namesystem.count_blocks(now);
     }
     if node.calls.are_relayed.get() {
@@ -76,8 +79,8 @@ pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<LogDigest, RunErr
     Ok(digest)
 }
 
-/// Follows the journal until this NameNode wins the lease, then claims the journal, catches up and serves until it leaves the
-/// active role.
+/// Follows the journal until this NameNode wins the lease. Then claims the journal, catches up, and
+/// serves until it leaves the active role.
 async fn follow_then_serve<E: Env>(
     node: &Rc<Node<E>>,
     digest: &mut LogDigest,
@@ -93,8 +96,8 @@ async fn follow_then_serve<E: Env>(
         let ordered = pin!(stop_order(node));
         match drive(node, select(catching_up, ordered)).await {
             Either::Left((Ok(()), _)) => None,
-            // The other NameNode may have what the journal lacks, so this one stays a standby. Without another NameNode the
-            // process ends with the error.
+            // Stay a standby, since another NameNode may have what the journal is missing. If there
+            // is no other NameNode, the process exits with the error.
             Either::Left((
                 Err(mismatch @ (RunError::Gap { .. } | RunError::JournalBehind { .. })),
                 _,
@@ -123,7 +126,7 @@ async fn follow_then_serve<E: Env>(
     Ok(tree)
 }
 
-/// Applies committed edits until the controller orders a claim.
+/// Applies committed edits until the controller requests a claim.
 async fn follow_until_claim<E: Env>(
     node: &Rc<Node<E>>,
     digest: &mut LogDigest,
@@ -142,7 +145,8 @@ async fn follow_until_claim<E: Env>(
                 node.edit_log.set_behind(0, node.env.now());
                 return Ok(());
             }
-            // It did not serve, so there is nothing to finish. The controller still waits for the confirmation.
+            // This NameNode was not serving, so there is nothing to finish, but the controller
+            // still expects a confirmation.
             Order::StepDown(_) | Order::HandOver { .. } => {
                 let mut controller = node.role.controller.tell();
                 controller.handle_resigned(node.env.now());
@@ -158,10 +162,11 @@ async fn follow_until_claim<E: Env>(
     }
 }
 
-/// Claims the journal: a new epoch at a majority of JournalNodes, and recovery of the log's end. Returns the epoch and that
-/// end; `None` when the claim failed or was stopped by an order, as when the lease was lost.
+/// Claims the journal by establishing a new epoch on a majority of JournalNodes and recovering the
+/// end of the log. Returns the epoch and that end. Returns `None` if the claim failed or was
+/// stopped by a command, for example because the lease was lost.
 pub(crate) async fn claim<E: Env>(node: &Rc<Node<E>>) -> Option<(Epoch, CommitMark)> {
-    // DataNodes ignore commands of an epoch below the highest they know.
+    // DataNodes ignore commands from epochs below the highest they have seen.
     let known = node
         .namesystem
         .borrow()
@@ -213,7 +218,7 @@ fn give_up_claim<E: Env>(node: &Rc<Node<E>>) {
     controller.handle_resigned(node.env.now());
 }
 
-/// Becomes active; `false` when the lease lapsed before that.
+/// Becomes active. Returns `false` if the lease has already expired.
 fn start_serving<E: Env>(node: &Rc<Node<E>>, epoch: Epoch, end: CommitMark) -> bool {
     let now = node.env.now();
     if !node.role.controller.tell().handle_serving(now, epoch) {
@@ -235,7 +240,7 @@ fn start_serving<E: Env>(node: &Rc<Node<E>>, epoch: Epoch, end: CommitMark) -> b
     true
 }
 
-/// Logs how long each phase of the failover took, and keeps it for the web page.
+/// Logs how long each phase of the failover took, and records it for the web UI.
 fn note_promotion<E: Env>(node: &Rc<Node<E>>, epoch: Epoch, lease_won: Tick, claimed: Tick) {
     let renewed = node.role.controller.read().other_renewed();
     let promotion = Promotion {
@@ -257,17 +262,19 @@ fn note_promotion<E: Env>(node: &Rc<Node<E>>, epoch: Epoch, lease_won: Tick, cla
     node.role.note_promotion(promotion);
 }
 
-/// Why this NameNode leaves the active role.
+/// The reason this NameNode is leaving the active role.
 enum LeaveReason {
-    /// The journal or the lease is lost.
+    /// The journal or the lease was lost.
     Lost(String),
-    /// The role is handed over to another NameNode.
+    /// The role is being handed over to another NameNode.
     HandOver { to: String, reason: String },
-    /// DataNodes know a higher epoch and ignore this one: the journal must be claimed again, above theirs.
+    /// DataNodes have seen a higher epoch and ignore this one, so the journal must be claimed again
+    /// with an epoch above theirs.
     EpochTooLow,
 }
 
-/// Serves until a newer writer exists, the journal cannot go on, the lease is lost or the role is handed over.
+/// Serves until a newer writer appears, the journal fails, the lease is lost, or the role is handed
+/// over.
 async fn serve_until_left<E: Env>(node: &Rc<Node<E>>) -> Tree {
     node.kick();
     let end = serve_until_ordered(node).await;
@@ -319,13 +326,13 @@ async fn serve_until_ordered<E: Env>(node: &Rc<Node<E>>) -> LeaveReason {
         match next {
             Order::StepDown(reason) => return LeaveReason::Lost(reason.to_string()),
             Order::HandOver { to, reason } => return LeaveReason::HandOver { to, reason },
-            // It is active already, and it becomes a standby only by one of the orders above.
+            // This NameNode is already active, and only the commands above can make it a standby.
             Order::Claim | Order::Follow(_) => {}
         }
     }
 }
 
-/// Resolves when DataNodes obey higher epochs only, and everything applied is committed.
+/// Resolves when DataNodes only accept higher epochs and all applied edits are committed.
 async fn epoch_too_low<E: Env>(node: &Rc<Node<E>>) {
     loop {
         let mark = node.edit_log.committed.mark();
@@ -339,12 +346,13 @@ async fn epoch_too_low<E: Env>(node: &Rc<Node<E>>) {
     }
 }
 
-/// Resolves with the reason when the journal takes no more edits from this writer.
+/// Resolves with the reason when the journal stops accepting edits from this writer.
 async fn journal_lost<E: Env>(node: &Rc<Node<E>>) -> String {
     next_event(node, |event| handle_event(node, event)).await
 }
 
-/// Handles an event of the journal writer while active. Returns the reason when it ends the active role.
+/// Handles a journal writer event while active. If the event ends the active role, returns the
+/// reason.
 fn handle_event<E: Env>(node: &Rc<Node<E>>, event: Event) -> Option<String> {
     match event {
         Event::Fenced { by } => Some(format!("a newer writer holds epoch {by}")),
@@ -385,8 +393,8 @@ fn handle_event<E: Env>(node: &Rc<Node<E>>, event: Event) -> Option<String> {
     }
 }
 
-/// Waits until everything accepted is committed and finalises the last segment, so that the next writer has nothing to
-/// recover.
+/// Waits until all accepted edits are committed, then finalizes the last segment so that the next
+/// writer has nothing to recover.
 pub(crate) async fn finish<E: Env>(node: &Rc<Node<E>>) -> Result<(), String> {
     {
         let committed = pin!(all_committed(node));
@@ -405,7 +413,7 @@ pub(crate) async fn finish<E: Env>(node: &Rc<Node<E>>) -> Result<(), String> {
     .await
 }
 
-/// Resolves once everything accepted is committed.
+/// Resolves once all accepted edits are committed.
 async fn all_committed<E: Env>(node: &Rc<Node<E>>) {
     let _watch = node.watch_commits();
     loop {
@@ -422,7 +430,8 @@ async fn all_committed<E: Env>(node: &Rc<Node<E>>) {
     }
 }
 
-/// Becomes a standby. The writer stops first: nothing may be written after the namespace left the role.
+/// Becomes a standby. The writer is stopped first, because nothing may be written after the
+/// namespace has left the active role.
 fn leave<E: Env>(node: &Rc<Node<E>>) -> Tree {
     node.edit_log.set_silent(None);
     node.note_commits();
@@ -448,18 +457,19 @@ fn leave<E: Env>(node: &Rc<Node<E>>) -> Tree {
     }
 }
 
-/// Fails the calls whose answers other shards hold back, as the namesystem did with those that it held back itself.
+/// Fails the calls whose responses are held on other shards. The namesystem has already failed the
+/// ones that it held itself.
 fn fail_held<E: Env>(node: &Rc<Node<E>>) {
     let slot = node.namesystem.borrow();
     let Some(namesystem) = slot.as_ref() else {
         return;
     };
-    // What this thread heard of may still be on its way to the others.
+    // The other threads may not have seen the latest commit that this thread knows about.
     node.edit_log.writer.outboxes.commit(namesystem.committed());
     node.calls.fail_held(&namesystem.outcome_unknown());
 }
 
-/// Waits for an order of the controller.
+/// Waits for a command from the controller.
 async fn next_order<E: Env>(node: &Rc<Node<E>>) -> Order {
     loop {
         let mark = node.wake.mark();
@@ -471,7 +481,7 @@ async fn next_order<E: Env>(node: &Rc<Node<E>>) -> Order {
     }
 }
 
-/// Waits for an order that ends a claim or a hand-over, and says why.
+/// Waits for a command that aborts a claim or a handover, and returns the reason.
 async fn stop_order<E: Env>(node: &Rc<Node<E>>) -> String {
     loop {
         match next_order(node).await {
@@ -482,7 +492,7 @@ async fn stop_order<E: Env>(node: &Rc<Node<E>>) -> String {
     }
 }
 
-/// Waits for an event for which `choose` returns a value. Events before it are dropped.
+/// Waits for an event for which `choose` returns a value, discarding any earlier events.
 async fn next_event<E: Env, T>(
     node: &Rc<Node<E>>,
     mut choose: impl FnMut(Event) -> Option<T>,
@@ -498,8 +508,8 @@ async fn next_event<E: Env, T>(
     }
 }
 
-/// Runs `future` to its end. Meanwhile carries out the outputs of the namesystem ([`Node::turn`]) and its timers; without this
-/// nothing leaves the NameNode.
+/// Runs `future` to completion while executing the namesystem's outputs ([`Node::turn`]) and
+/// timers. Without this, the NameNode would never send anything.
 pub(crate) async fn drive<E: Env, T>(node: &Rc<Node<E>>, future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     loop {
@@ -529,12 +539,14 @@ fn next_timer<E: Env>(node: &Rc<Node<E>>) -> Tick {
         .borrow()
         .as_ref()
         .and_then(|namesystem| edit_timeout(node, namesystem));
-    // At most a minute, so that a jump of the clock or a missed wake-up cannot stop the NameNode for ever.
+    // Sleep for at most a minute, so that a clock jump or missed wakeup cannot stall the NameNode
+    // forever.
     let latest = node.env.now().after_ms(60_000);
     namesystem.unwrap_or(latest).min(latest)
 }
 
-/// When the namesystem's next timer is due. Its timers make edits, so there is none while edits may not be made.
+/// Returns the deadline of the namesystem's next timer. Its timers produce edits, so this returns
+/// `None` while edits are not allowed.
 fn edit_timeout<E: Env>(node: &Node<E>, namesystem: &Namesystem) -> Option<Tick> {
     let due = namesystem.poll_timeout();
     due.filter(|_| node.may_edit(namesystem))

@@ -1,5 +1,6 @@
-//! A standby follows the journal: makes the calls of a [`Tail`] and applies the committed edits it returns. Edits that are not
-//! committed are never applied, because a recovery may replace them.
+//! Tails the journal on a standby by making the calls that a [`Tail`] requests and applying the
+//! committed edits it returns. Uncommitted edits are never applied, because a recovery may replace
+//! them.
 
 use super::catch_up::{applied, apply};
 use crate::error::RunError;
@@ -13,12 +14,13 @@ use std::future::{Future, pending};
 use std::pin::Pin;
 use std::rc::Rc;
 
-/// How long a standby that has everything lets new edits gather before it asks for them. Each answer costs a JournalNode and this
-/// NameNode more than the edits in it, and there may be a commit every millisecond.
+/// How long a standby that is caught up lets new edits accumulate before requesting them. The
+/// overhead of each response, on both the JournalNode and this NameNode, exceeds the cost of its
+/// edits, and there may be a commit every millisecond.
 const GATHER_MS: u64 = 10;
 
-/// Applies committed edits for ever. `digest` is the journal's running digest at the last applied edit. Returns only on an error
-/// that trying again cannot help.
+/// Applies committed edits forever. `digest` is the journal's running digest at the last applied
+/// edit. Returns only on an error that retrying cannot fix.
 pub(crate) async fn follow<E: Env>(node: &Rc<Node<E>>, digest: &mut LogDigest) -> RunError {
     let names = node.config.journalnodes.iter();
     let config = TailConfig::new(
@@ -80,7 +82,8 @@ pub(crate) async fn follow<E: Env>(node: &Rc<Node<E>>, digest: &mut LogDigest) -
     }
 }
 
-/// Whether nobody waits for the next edits: an observer answers clients, and a standby does while the active one is silent.
+/// Returns whether fetching the next edits can be delayed because no client is waiting for them.
+/// Observers serve clients, and so does a standby while the active NameNode is unresponsive.
 fn may_wait<E: Env>(node: &Node<E>) -> bool {
     let slot = node.namesystem.borrow();
     slot.as_ref()

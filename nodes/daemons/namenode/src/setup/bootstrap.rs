@@ -1,4 +1,5 @@
-//! `namenode -bootstrapStandby`: sets a NameNode up for a namespace that another one serves.
+//! Implements `namenode -bootstrapStandby`, which sets up a NameNode for a namespace that another
+//! NameNode is serving.
 
 use crate::config::{JournalnodePeer, NamenodeConfig, NamenodePeer};
 use crate::error::{BootstrapError, RunError};
@@ -13,31 +14,33 @@ use hadal_quic::CallClient;
 use hadal_types::{NamespaceInfo, Role, Tick, TxId};
 use std::collections::BTreeMap;
 
-/// Time limit for the answer of one NameNode or JournalNode.
+/// The timeout for a response from a NameNode or JournalNode.
 const ANSWER_WAIT_MS: u64 = 15_000;
 
-/// Interval between questions to a NameNode that is still starting.
+/// The interval between requests to a NameNode that is still starting.
 const RETRY_MS: u64 = 100;
 
-/// What was set up.
+/// The result of a successful bootstrap.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Bootstrapped {
-    /// Identity of the namespace.
+    /// The identity of the namespace.
     pub info: NamespaceInfo,
-    /// The NameNode it was copied from.
+    /// The NameNode that the namespace was copied from.
     pub from: String,
-    /// Txid of the image fetched; 0 when that NameNode has none yet and the journal holds all edits.
+    /// The txid of the fetched image, or 0 if that NameNode has no image yet and the journal holds
+    /// all edits.
     pub image: TxId,
 }
 
-/// Copies the identity and the newest image of another NameNode into the directory, and the image to which a rolling upgrade can go back.
-/// The journal is only read. `force` replaces a namespace that the directory holds.
+/// Copies another NameNode's identity and newest image into the directory, along with the rollback
+/// image of any rolling upgrade. The journal is not modified. If `force` is set, any namespace
+/// already in the directory is replaced.
 ///
-/// The identity is removed first and written last. After a crash in between the directory holds no namespace, and the command
-/// can be repeated.
+/// The identity is removed first and written last. A crash in between therefore leaves the
+/// directory without a namespace, and the command can be run again.
 ///
 /// # Errors
-/// [`BootstrapError`].
+/// Returns a [`BootstrapError`] if any step fails.
 pub async fn bootstrap_standby<E: Env>(
     env: E,
     config: &NamenodeConfig,
@@ -59,7 +62,8 @@ pub async fn bootstrap_standby<E: Env>(
     disk.create_dir_all(&images).await.map_err(RunError::from)?;
     let namespace_id = description.info.namespace_id;
     if let Some(upgrade) = description.rollback_image {
-        // First: the newest image may have the same txid, and then they have one name until this one gets its own.
+        // Fetch the rollback image first. If the newest image has the same txid, the two share a
+        // file name until the rollback image is renamed.
         fetch_rollback_image(&env, &images, peer, namespace_id, upgrade).await?;
     }
     let fetched = fetch_image(&env, &images, peer, namespace_id).await?;
@@ -81,7 +85,8 @@ pub async fn bootstrap_standby<E: Env>(
     })
 }
 
-/// The first other NameNode that answers. All are asked at the same time, so that one that is down causes no delay.
+/// Returns the first other NameNode that responds. All of them are queried concurrently, so one
+/// that is down causes no delay.
 async fn find_peer<'a, E: Env>(
     env: &E,
     config: &'a NamenodeConfig,
@@ -111,7 +116,8 @@ async fn find_peer<'a, E: Env>(
     })
 }
 
-/// Asks until `deadline` while the other NameNode is starting or cannot be reached yet: a script may start both at once.
+/// Retries until `deadline` while the other NameNode is starting or unreachable, because a script
+/// may start both at once.
 async fn describe_when_started<E: Env>(
     env: &E,
     peer: &NamenodePeer,
@@ -134,7 +140,8 @@ async fn describe_when_started<E: Env>(
     }
 }
 
-/// Checks that the journal holds all edits after the image. Without them the new NameNode could not start.
+/// Checks that the journal holds all edits after the image. The new NameNode cannot start without
+/// them.
 async fn check_edits<E: Env>(
     env: &E,
     config: &NamenodeConfig,

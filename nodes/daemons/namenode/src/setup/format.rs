@@ -1,4 +1,5 @@
-//! `namenode -format`: creates a new namespace in this directory and on every JournalNode.
+//! Implements `namenode -format`, which creates a new namespace in this directory and on every
+//! JournalNode.
 
 use crate::config::{JournalnodePeer, NamenodeConfig};
 use crate::error::{FormatError, RunError};
@@ -8,25 +9,26 @@ use hadal_proto::qjournal::{Call, QjournalProtocol, Request, Response};
 use hadal_quic::CallClient;
 use hadal_types::{BlockPoolId, ClusterId, NamespaceInfo, Role};
 
-/// Options of `-format`.
+/// Options for `-format`.
 #[derive(Clone, Debug, Default)]
 pub struct FormatOptions {
-    /// Id of the cluster; a random one when empty.
+    /// The cluster ID. If empty, a random one is generated.
     pub cluster_id: String,
-    /// Delete a namespace that exists already.
+    /// Whether to delete an existing namespace.
     pub force: bool,
 }
 
-/// Time limit for each JournalNode.
+/// The timeout for each JournalNode.
 pub(crate) const JOURNALNODE_WAIT_MS: u64 = 15_000;
-/// Pause between two attempts.
+/// The delay between attempts.
 const RETRY_MS: u64 = 100;
 
-/// Creates a new namespace: first the JournalNodes, last the local identity. So after a crash in between the directory holds no
-/// namespace, and the command can be repeated.
+/// Creates a new namespace. The JournalNodes are formatted first and the local identity is written
+/// last. A crash in between therefore leaves the directory without a namespace, and the command can
+/// be run again.
 ///
 /// # Errors
-/// [`FormatError`].
+/// Returns a [`FormatError`] if any step fails.
 pub async fn format<E: Env>(
     env: E,
     config: &NamenodeConfig,
@@ -55,14 +57,15 @@ pub async fn format<E: Env>(
     if disk.exists(&images).await.map_err(RunError::from)? {
         disk.remove_dir_all(&images).await.map_err(RunError::from)?;
     }
-    // A new cluster starts with everything that this software can do.
+    // A new cluster starts at the newest format version that this software supports.
     let version = env.net().formats().newest;
     identity::write(&disk, &config.dir, &info, version).await?;
     Ok(info)
 }
 
-/// Formats the journal, on JournalNodes or in a shared directory, for this namespace. Without `force` a journal of the same
-/// namespace is left as it is, and one of another namespace is an error.
+/// Formats the journal for this namespace, either on the JournalNodes or in a shared directory.
+/// Without `force`, a journal for the same namespace is left unchanged, and a journal for another
+/// namespace is an error.
 pub(crate) async fn format_journal<E: Env>(
     env: &E,
     config: &NamenodeConfig,
@@ -81,7 +84,7 @@ pub(crate) async fn format_journal<E: Env>(
     Ok(())
 }
 
-/// Formats a journal in a shared directory, if there is one.
+/// Formats the journal in the shared directory, if one is configured.
 pub(crate) async fn format_shared<E: Env>(
     env: &E,
     config: &NamenodeConfig,
@@ -99,7 +102,7 @@ pub(crate) async fn format_shared<E: Env>(
         })
 }
 
-/// Formats one JournalNode. The error is the reason.
+/// Formats one JournalNode. On failure, returns the reason.
 pub(crate) async fn format_journalnode<E: Env>(
     env: &E,
     journalnode: &JournalnodePeer,
@@ -121,7 +124,7 @@ pub(crate) async fn format_journalnode<E: Env>(
     }
 }
 
-/// Makes one call to a JournalNode, and tries again while it cannot be reached. The error is the reason.
+/// Calls a JournalNode, retrying while it is unreachable. On failure, returns the reason.
 pub(crate) async fn ask<E: Env>(
     env: &E,
     journalnode: &JournalnodePeer,
@@ -141,7 +144,7 @@ pub(crate) async fn ask<E: Env>(
     }
 }
 
-/// The error is the reason and whether to try again.
+/// Makes one attempt. On failure, returns the reason and whether to retry.
 async fn try_ask<E: Env>(
     env: &E,
     peer: &JournalnodePeer,

@@ -1,5 +1,6 @@
-//! A rollback begins a new history of the namespace ([`NamespaceInfo`]). A majority of the JournalNodes is enough for that: those that are
-//! away begin anew when a NameNode of that history finds them.
+//! A rollback starts a new history of the namespace ([`NamespaceInfo`]). This only requires a
+//! majority of the JournalNodes. Any that are down start over when a NameNode from the new history
+//! reaches them.
 
 use super::format::{JOURNALNODE_WAIT_MS, ask, format_journalnode, format_shared};
 use crate::config::NamenodeConfig;
@@ -11,11 +12,12 @@ use hadal_env::{Env, within};
 use hadal_proto::qjournal::{Call, Request, Response};
 use hadal_types::{NamespaceInfo, TxId};
 
-/// How long the other JournalNodes are waited for once a majority is formatted.
+/// How long to wait for the remaining JournalNodes once a majority has been formatted.
 const STRAGGLER_WAIT_MS: u64 = 2_000;
 
-/// The identity for a new history of the namespace: later than all that the journal knows of. Another NameNode may have begun to take the
-/// upgrade back, too, with another clock. If it has done so, there may be new files, and this one must not give them up.
+/// Returns the identity for a new namespace history that is later than any the journal knows about.
+/// Another NameNode, with a different clock, may also have started a rollback. If it completed the
+/// rollback, there may be new files, which this NameNode must not discard.
 pub(crate) async fn next<E: Env>(
     env: &E,
     config: &NamenodeConfig,
@@ -69,7 +71,8 @@ pub(crate) async fn format<E: Env>(
     formatted.map(drop)
 }
 
-/// What a majority of these calls, one to each JournalNode, returned, and what others returned within `more_ms` after that.
+/// Runs one call per JournalNode. Returns the results from a majority, plus any others that arrive
+/// within `more_ms` after that.
 async fn majority<E: Env, T>(
     env: &E,
     mut calls: FuturesUnordered<impl Future<Output = Result<T, String>>>,
@@ -79,7 +82,7 @@ async fn majority<E: Env, T>(
     let (mut answers, mut reasons) = (Vec::new(), Vec::new());
     loop {
         let is_enough = count == 0 || 2 * answers.len() > count;
-        // Each call has a time limit of its own, so this one matters only if there is a majority.
+        // Each call has its own timeout, so this one only matters once there is a majority.
         let limit_ms = if is_enough {
             more_ms
         } else {

@@ -1,5 +1,6 @@
-//! `namenode -initializeSharedEdits`: formats the journal and begins it after this NameNode's newest image. A cluster moves this
-//! way to new JournalNodes, or between JournalNodes and a shared directory.
+//! Implements `namenode -initializeSharedEdits`, which formats the journal and starts it after this
+//! NameNode's newest image. This is how a cluster moves to new JournalNodes, or switches between
+//! JournalNodes and a shared directory.
 
 use super::format::format_journal;
 use crate::config::NamenodeConfig;
@@ -13,28 +14,30 @@ use hadal_namesystem::Namesystem;
 use hadal_proto::qjournal::CommitMark;
 use hadal_types::{Epoch, NamespaceInfo, TxId};
 
-/// Time limit for writing the first segment.
+/// The timeout for writing the first segment.
 const BEGIN_MS: u64 = 60_000;
 
-/// How far above the image's epoch the new journal is claimed. DataNodes ignore epochs below the highest they know, and the old
-/// journal may have been claimed this many times since the image was made.
+/// How far above the image's epoch to claim the new journal. DataNodes ignore epochs below the
+/// highest they have seen, and the old journal may have been claimed up to this many times since
+/// the image was saved.
 const CLAIMS_SINCE: u64 = 1 << 20;
 
-/// What was set up.
+/// The result of initializing the journal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Initialized {
-    /// Of which namespace.
+    /// The namespace that the journal belongs to.
     pub info: NamespaceInfo,
-    /// Txid of the image; the journal begins with the next one.
+    /// The txid of the image. The journal starts at the next txid.
     pub behind: TxId,
 }
 
-/// Formats the journal for the namespace of this directory and begins it after the newest image. Edits that only the old journal
-/// holds are lost: save the namespace first, then stop all NameNodes. The other NameNodes join with `-bootstrapStandby`.
-/// With `force`, a journal that exists is given up, and a missing image means an empty namespace.
+/// Formats the journal for this directory's namespace and starts it after the newest image. Edits
+/// that exist only in the old journal are lost, so save the namespace first and then stop all
+/// NameNodes. The other NameNodes rejoin with `-bootstrapStandby`. With `force`, an existing
+/// journal is discarded, and a missing image is treated as an empty namespace.
 ///
 /// # Errors
-/// [`InitializeError`].
+/// Returns an [`InitializeError`] if any step fails.
 pub async fn initialize_shared_edits<E: Env>(
     env: E,
     config: NamenodeConfig,
@@ -49,8 +52,8 @@ pub async fn initialize_shared_edits<E: Env>(
     Ok(Initialized { info, behind })
 }
 
-/// Begins a formatted journal after the newest image, with this edit, and returns the image's txid. `force`: see
-/// [`initialize_shared_edits`]. `claims_since`: see [`CLAIMS_SINCE`].
+/// Starts a formatted journal after the newest image, writes `first_edit`, and returns the image's
+/// txid. See [`initialize_shared_edits`] for `force` and [`CLAIMS_SINCE`] for `claims_since`.
 pub(crate) async fn begin_journal<E: Env>(
     env: E,
     mut config: NamenodeConfig,
@@ -60,7 +63,7 @@ pub(crate) async fn begin_journal<E: Env>(
     first_edit: fn(&mut Namesystem, u64) -> TxId,
 ) -> Result<TxId, InitializeError> {
     let starts = identity::count_start(env.disk(), &config.dir, env.wall_ms()).await?;
-    // Without peers no lease is needed: all NameNodes are stopped.
+    // All NameNodes are stopped, so clear the peers to run without a lease.
     config.peers.clear();
     let (node, keepers) = assemble(env.clone(), config, identity, starts);
     keepers.start(&node, None, None)?;
@@ -109,7 +112,8 @@ pub(crate) async fn begin_journal<E: Env>(
             namesystem.become_active(now, env.wall_ms(), epoch, behind.next());
             first_edit(namesystem, env.wall_ms());
         }
-        // `first_edit` made one edit. An empty segment would not tell the next NameNode where the journal begins.
+        // Wait for the edit from `first_edit` to be written. An empty segment would not tell the
+        // next NameNode where the journal starts.
         let finished = drive(&node, finish(&node));
         match until(&env, now.after_ms(BEGIN_MS), finished).await {
             Some(Ok(())) => {}

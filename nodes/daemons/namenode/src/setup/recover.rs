@@ -1,7 +1,9 @@
-//! `namenode -recover`: reads a namespace up to the first damaged or missing edit and begins a new journal there.
+//! Implements `namenode -recover`, which reads a namespace up to the first corrupt or missing edit
+//! and starts a new journal there.
 //!
-//! Everything after that edit is given up, even where it can be read, because it was applied to a namespace that included the
-//! lost edit. So the result is always a state that the namespace once had. (HDFS can also skip edits one by one.)
+//! All later edits are discarded, even readable ones, because they were applied to a namespace that
+//! included the lost edit. The result is therefore always a state that the namespace once had.
+//! (HDFS can also skip individual edits.)
 
 use super::initialize::initialize_shared_edits;
 use crate::checkpoint::{self, Saved};
@@ -15,44 +17,46 @@ use crate::start::assemble;
 use hadal_env::Env;
 use hadal_types::{NamespaceInfo, TxId};
 
-/// What would be lost.
+/// The edits that a recovery would discard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
-    /// The last edit before the damage; the recovered namespace ends with it.
+    /// The last edit before the corruption, where the recovered namespace ends.
     pub applied: TxId,
-    /// The edits that would be dropped, first and last.
+    /// The first and last edit that would be discarded.
     pub dropped: (TxId, TxId),
-    /// What is wrong with the first of them.
+    /// The problem with the first discarded edit.
     pub reason: String,
 }
 
-/// How a recovery ended.
+/// The outcome of a recovery.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Recovered {
-    /// Everything up to this txid can be read: nothing was changed.
+    /// The whole journal is readable, so nothing was changed.
     Undamaged {
-        /// Of which namespace.
+        /// The namespace that was checked.
         info: NamespaceInfo,
-        /// Last edit of the journal.
+        /// The last edit in the journal.
         end: TxId,
     },
-    /// The operator declined: nothing was changed.
+    /// The operator declined, so nothing was changed.
     Declined(Damage),
-    /// The namespace up to `damage.applied` is saved as an image, and a new journal begins after it.
+    /// The namespace up to `damage.applied` was saved as an image, and a new journal starts after
+    /// it.
     Begun {
-        /// Of which namespace.
+        /// The namespace that was recovered.
         info: NamespaceInfo,
-        /// What was lost.
+        /// The edits that were discarded.
         damage: Damage,
     },
 }
 
-/// Reads the newest image that verifies and the journal after it. If the journal is damaged, `confirm` is asked. If it agrees,
-/// what was read is saved as an image, and an empty journal begins after it. All other NameNodes must be stopped; afterwards
-/// they join with `-bootstrapStandby -force`.
+/// Reads the newest valid image and the journal after it. If the journal is corrupt, calls
+/// `confirm`. If that returns true, saves the readable part as an image and starts an empty journal
+/// after it. All other NameNodes must be stopped, and must rejoin afterward with
+/// `-bootstrapStandby -force`.
 ///
 /// # Errors
-/// [`RecoverError`].
+/// Returns a [`RecoverError`] if any step fails.
 pub async fn recover<E: Env>(
     env: E,
     config: NamenodeConfig,
@@ -71,8 +75,8 @@ enum Read {
     Done(Recovered),
 }
 
-/// All steps before the new journal. In a function of its own because it must release the directory's lock, which
-/// [`initialize_shared_edits`] takes again.
+/// Performs all steps before starting the new journal. This is a separate function so that it
+/// releases the directory lock, which [`initialize_shared_edits`] then reacquires.
 async fn read<E: Env>(
     env: &E,
     config: &NamenodeConfig,
@@ -81,7 +85,7 @@ async fn read<E: Env>(
     let (_lock, identity) = identity::open(env, &config.dir).await?;
     require_finished(env.disk(), &config.dir).await?;
     let starts = identity::count_start(env.disk(), &config.dir, env.wall_ms()).await?;
-    // Without peers no lease is needed: all NameNodes are stopped.
+    // All NameNodes are stopped, so clear the peers to run without a lease.
     let mut alone = config.clone();
     alone.peers.clear();
     let (node, keepers) = assemble(env.clone(), alone, identity.clone(), starts);

@@ -1,5 +1,7 @@
-//! `namenode -rollingUpgrade rollback`: takes the rolling upgrade that is open back. The namespace is again as it was when that began, and a
-//! new journal follows. DataNodes bring back what they set aside, once they hear of it.
+//! Implements `namenode -rollingUpgrade rollback`, which rolls back the rolling upgrade in
+//! progress. The namespace returns to its state at the start of the upgrade, and a new journal
+//! starts from there. DataNodes restore the replicas in their trash once they learn of the
+//! rollback.
 
 use super::history;
 use super::initialize::{Initialized, begin_journal};
@@ -18,21 +20,23 @@ use hadal_types::{NamespaceInfo, TxId};
 use std::path::{Path, PathBuf};
 use store_fsimage::{ImageError, image_name, list, list_rollback, rollback_image_name};
 
-/// Time limit for the answers of the other NameNodes.
+/// The timeout for responses from the other NameNodes.
 const ANSWER_MS: u64 = 2_000;
 
-/// How far above the image's epoch the new journal is claimed. An operator may have begun new journals since, and each of these went on far
-/// above the one before.
+/// How far above the image's epoch to claim the new journal. An operator may have started new
+/// journals since the image was saved, and each one jumped far above the previous epoch.
 const CLAIMS_SINCE: u64 = 1 << 32;
 
-/// Returns to the namespace of the rollback image. All edits since are given up, and all newer images here. All NameNodes must be stopped,
-/// and a majority of the JournalNodes up. If it fails or is interrupted, it can be repeated.
+/// Restores the namespace from the rollback image, discarding all later edits and all newer local
+/// images. All NameNodes must be stopped, and a majority of the JournalNodes must be up. If the
+/// rollback fails or is interrupted, it can be run again.
 ///
-/// It begins a new history of the namespace ([`NamespaceInfo`]). By that, whoever was away finds out: JournalNodes begin anew by
-/// themselves, and other NameNodes do not serve before `-bootstrapStandby -force`.
+/// The rollback starts a new history of the namespace ([`NamespaceInfo`]), which is how nodes that
+/// were down find out about it. JournalNodes start over automatically, and other NameNodes do not
+/// serve until they have run `-bootstrapStandby -force`.
 ///
 /// # Errors
-/// [`RollbackError`].
+/// Returns a [`RollbackError`] if any step fails.
 pub async fn roll_back<E: Env>(
     env: E,
     config: NamenodeConfig,
@@ -43,10 +47,11 @@ pub async fn roll_back<E: Env>(
     let images = images_dir(&config.dir);
     let unfinished = unfinished(&config.dir);
     let is_repeated = disk.exists(&unfinished).await.map_err(RunError::from)?;
-    // Nothing is given up before the image is known to be whole.
+    // Verify that the image is intact before discarding anything.
     let (path, txid) = find(&env, &images, &info, is_repeated).await?;
     let info = history::next(&env, &config, &info).await?;
-    // Before the journal goes: a NameNode that started without it could take the namespace for empty, and delete the image.
+    // Create the marker before removing the journal. A NameNode that started without a journal
+    // could assume that the namespace is empty and delete the image.
     let begun = async {
         disk.open(&unfinished, OpenOptions::create()).await?;
         disk.sync_dir(&images).await?;
@@ -75,14 +80,16 @@ pub async fn roll_back<E: Env>(
     Ok(Initialized { info, behind })
 }
 
-/// Another NameNode that runs would lose its journal. Later it would send this one images of the state that is given up.
+/// Fails if another NameNode is running. That NameNode would lose its journal, and would later send
+/// this one images of the discarded state.
 async fn require_others_stopped<E: Env>(
     env: &E,
     config: &NamenodeConfig,
 ) -> Result<(), RollbackError> {
     let asked = config.peers.iter().map(|peer| async move {
         let answer = within(env, ANSWER_MS, describe(env, peer)).await;
-        // Any answer will do: one that is starting answers with a fault.
+        // Any response means that the peer is running. A peer that is still starting responds with
+        // a fault.
         let is_down = matches!(answer, None | Some(Err(CallError::Net(_))));
         (!is_down).then(|| peer.name.clone())
     });
@@ -93,7 +100,8 @@ async fn require_others_stopped<E: Env>(
     }
 }
 
-/// The image to return to, and its txid. `is_repeated`: an earlier attempt was interrupted.
+/// Returns the path and txid of the image to roll back to. `is_repeated` means that an earlier
+/// attempt was interrupted.
 async fn find<E: Env>(
     env: &E,
     images: &Path,
@@ -105,8 +113,8 @@ async fn find<E: Env>(
     let newest = list(disk, images).await.map_err(RunError::from)?;
     let name = match (rollback.iter().max(), newest.first()) {
         (Some(txid), _) => rollback_image_name(*txid),
-        // The earlier attempt has renamed it already. After a rollback that was completed the newest image may be the same, but then there
-        // are edits behind it that nobody wants to lose.
+        // The earlier attempt already renamed the image. After a completed rollback, the newest
+        // image may be this same one, but it is then followed by edits that must not be lost.
         (None, Some(image)) if is_repeated => image_name(image.txid),
         (None, _) => return Err(no_image(images)),
     };
@@ -128,8 +136,8 @@ fn no_image(images: &Path) -> RollbackError {
     }
 }
 
-/// Removes all newer images, and gives this one an ordinary name. The other way round, a crash in between could leave a newer image as the
-/// newest, and none that is known to be for the rollback.
+/// Removes all newer images, then gives this image a regular name. In the opposite order, a crash
+/// in between could leave a newer image in place with no image marked for rollback.
 async fn make_newest<D: Disk>(
     disk: &D,
     images: &Path,

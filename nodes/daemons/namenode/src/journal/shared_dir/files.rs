@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use store_journal::JournalError;
 use store_record::{Contents, peek};
 
-/// The name of the directory where a JournalNode's id is expected.
+/// The name used for the directory wherever a JournalNode ID is expected.
 pub(crate) const NAME: &str = "shared-edits";
 
-/// Reads the promises without the lock: another NameNode may be writing them.
+/// Reads the promises without taking the lock, since another NameNode may be writing them.
 pub(super) async fn record<D: Disk>(disk: &D, dir: &Path) -> Result<Option<AcceptorRecord>, Fault> {
     let contents = peek(disk, &promises_path(dir)).await;
     let contents = contents.map_err(|error| disk_fault(&error))?;
@@ -30,7 +30,7 @@ pub(super) fn mark_path(dir: &Path) -> PathBuf {
     dir.join("committed")
 }
 
-/// The last commit mark written.
+/// Reads the most recently written commit mark.
 pub(super) async fn mark<D: Disk>(disk: &D, dir: &Path) -> Result<CommitMark, Fault> {
     let contents = peek(disk, &mark_path(dir)).await;
     Ok(match contents.map_err(|error| disk_fault(&error))? {
@@ -43,7 +43,7 @@ pub(super) async fn mark<D: Disk>(disk: &D, dir: &Path) -> Result<CommitMark, Fa
     })
 }
 
-/// Errors of the file system are retriable: a network file system can come back.
+/// File system errors are retryable, because a network file system can come back.
 pub(super) fn disk_fault(error: &dyn std::fmt::Display) -> Fault {
     Fault::new(FaultClass::Retry, error.to_string())
 }

@@ -1,16 +1,18 @@
-//! The journal in a shared directory, in place of JournalNodes. All NameNodes see the directory, which is laid out like a
-//! JournalNode's. The active NameNode acts as a quorum of one on it; the others only read.
+//! Stores the journal in a shared directory instead of on JournalNodes. The directory is visible to
+//! all NameNodes and has the same layout as a JournalNode's. The active NameNode acts as a quorum
+//! of one, and the others only read.
 //!
-//! The fencing method that `haadmin -failover` runs before a promotion is what keeps a deposed writer out. Two more checks help but
-//! are not enough. The writer compares the epoch in the directory with its own before every batch, and steps down if another
-//! NameNode claimed it. And a lock keeps two NameNodes on one host apart.
+//! A deposed writer is kept out by the fencing method that `haadmin -failover` runs before a
+//! promotion. Two additional checks help, but are not sufficient on their own. First, the writer
+//! compares the directory's epoch with its own before every batch, and steps down if another
+//! NameNode has claimed it. Second, a lock excludes other NameNodes on the same host.
 //!
-//! | name | holds |
+//! | Name | Contents |
 //! |---|---|
-//! | `in_use.BOOT.lock` | one for each start of a host whose NameNode wrote here; locked while it writes |
-//! | `promises` | a [`store_record::Record`] with the [`hadal_qjournal::acceptor::AcceptorRecord`]: identity and epoch |
-//! | `committed` | a [`store_record::Record`] with the encoded [`CommitMark`] up to which others may read |
-//! | `edits/` | the segments, see [`store_journal`] |
+//! | `in_use.BOOT.lock` | one per boot of each host whose NameNode has written here; locked while that NameNode is the writer |
+//! | `promises` | a [`store_record::Record`] containing the [`hadal_qjournal::acceptor::AcceptorRecord`] (identity and epoch) |
+//! | `committed` | a [`store_record::Record`] containing the encoded [`CommitMark`] up to which others may read |
+//! | `edits/` | the segments (see [`store_journal`]) |
 
 mod files;
 #[cfg(test)]
@@ -37,28 +39,28 @@ use std::rc::Rc;
 use store_journal::Follower;
 use writing::Writing;
 
-/// How often a standby looks for new edits.
+/// How often a standby polls for new edits.
 const LOOK_MS: u64 = 20;
 
 /// A NameNode's view of the directory.
 pub(crate) struct SharedDirectory<E: Env> {
     env: E,
     dir: PathBuf,
-    /// The lock of this host.
+    /// The path of this host's lock file.
     lock: PathBuf,
     principal: Principal,
     namespace_id: u64,
-    /// Set while this NameNode is the writer or claims to be.
+    /// Set while this NameNode is the writer or is claiming the journal.
     writing: RefCell<Option<Rc<Writing<E>>>>,
-    /// Held while something is written, so that writes do not overlap.
+    /// Held during each write, so that writes do not overlap.
     turn: Mutex<()>,
     follower: RefCell<Option<Follower<E::Disk>>>,
-    /// Why the last read failed, if it did.
+    /// The error from the last read, if it failed.
     trouble: RefCell<Option<String>>,
 }
 
 impl<E: Env> SharedDirectory<E> {
-    /// `None` when the journal is a quorum of JournalNodes.
+    /// Creates the view, or returns `None` if the journal is stored on JournalNodes.
     pub(crate) fn of(env: &E, config: &NamenodeConfig) -> Option<Self> {
         let dir = config.shared_edits_dir.clone()?;
         let namespace_id = config.namesystem.info.namespace_id;
@@ -83,7 +85,7 @@ impl<E: Env> SharedDirectory<E> {
         }
     }
 
-    /// Why a standby cannot read the directory at the moment.
+    /// Returns the reason a standby currently cannot read the directory, if any.
     pub(crate) fn trouble(&self) -> Option<String> {
         self.trouble.borrow().clone()
     }
@@ -93,7 +95,7 @@ impl<E: Env> SharedDirectory<E> {
         self.writing.borrow_mut().take();
     }
 
-    /// Carries out one call of the writer or the tail.
+    /// Executes a call from the writer or the tail.
     pub(crate) async fn call(&self, request: &Request) -> Result<Response, Fault> {
         match request.call {
             Call::GetState => {
@@ -120,7 +122,7 @@ impl<E: Env> SharedDirectory<E> {
         }
     }
 
-    /// Writes one batch, or only a commit mark. Returns the acknowledgements.
+    /// Writes a batch or a bare commit mark, and returns the acks.
     pub(crate) async fn append(
         &self,
         sequence: u64,
@@ -146,7 +148,7 @@ impl<E: Env> SharedDirectory<E> {
         })
     }
 
-    /// Identity and epochs, for a claim.
+    /// Returns the identity and epochs needed for a claim.
     async fn state(&self) -> Result<JournalState, Fault> {
         let record = record(self.env.disk(), &self.dir)
             .await?
@@ -168,7 +170,8 @@ impl<E: Env> SharedDirectory<E> {
         })
     }
 
-    /// Committed edits after txid `after`. Waits for them up to `wait_ms`, and then returns none.
+    /// Returns the committed edits after txid `after`. If there are none, waits up to `wait_ms` and
+    /// then returns an empty result.
     async fn await_committed(&self, after: TxId, wait_ms: u32) -> Result<Edits, Fault> {
         let wait_ms = u64::from(wait_ms.min(AWAIT_CAP_MS));
         let until = self.env.now().after_ms(wait_ms);
@@ -221,10 +224,11 @@ impl<E: Env> SharedDirectory<E> {
     }
 }
 
-/// Formats the directory as the empty journal of a namespace.
+/// Formats the directory as an empty journal for a namespace.
 ///
 /// # Errors
-/// The directory holds another journal and `force` is off, is in use, or cannot be used.
+/// Fails if the directory is in use or unusable, or if it holds another journal and `force` is not
+/// set.
 pub(crate) async fn format<E: Env>(
     env: &E,
     dir: &Path,
@@ -251,7 +255,7 @@ pub(crate) async fn format<E: Env>(
     writing.forget_mark().await
 }
 
-/// The first and last txid of each segment in the directory.
+/// Returns the first and last txid of each segment in the directory.
 pub(crate) async fn runs<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<(TxId, TxId)>, Fault> {
     let committed = mark(disk, dir).await?.txid;
     let listed = store_journal::list(disk, &edits_dir(dir)).await;
@@ -260,7 +264,8 @@ pub(crate) async fn runs<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<(TxId, TxI
     Ok(listed.into_iter().map(run).collect())
 }
 
-/// Whose journal it is, and its last committed edit; `None` while unformatted.
+/// Returns the journal's namespace and last committed edit, or `None` if the directory is not
+/// formatted.
 pub(crate) async fn held<D: Disk>(
     disk: &D,
     dir: &Path,

@@ -1,4 +1,5 @@
-//! NameNodes on one directory of a simulated disk. Unless a test says otherwise they run on the same host.
+//! Tests NameNodes that share a directory on a simulated disk. They run on the same host unless a
+//! test says otherwise.
 
 use super::*;
 use bytes::Bytes;
@@ -51,7 +52,7 @@ impl Scene {
     }
 }
 
-/// The journal writer of a NameNode on the directory.
+/// A NameNode's journal writer, attached to the shared directory.
 struct Namenode {
     env: SimEnv,
     shared: SharedDirectory<SimEnv>,
@@ -65,7 +66,7 @@ impl Namenode {
         Self::on(BOOT, env, name)
     }
 
-    /// One on another host.
+    /// Creates a NameNode on the host identified by `boot_id`.
     fn on(boot_id: &str, env: &SimEnv, name: &str) -> Self {
         let shared = SharedDirectory::new(env.clone(), DIR.into(), boot_id, name, 7);
         let mut writer = Writer::new(
@@ -109,7 +110,7 @@ impl Namenode {
         }
     }
 
-    /// Claims the journal. Returns where it ends, or why the claim failed.
+    /// Claims the journal. Returns the end of the log, or the reason the claim failed.
     async fn claim(&mut self) -> Result<CommitMark, String> {
         self.events.clear();
         self.writer.start_claim(self.env.now());
@@ -125,7 +126,7 @@ impl Namenode {
         self.pump().await;
     }
 
-    /// Appends `count` edits. Returns the last txid known to be committed afterwards.
+    /// Appends `count` edits and returns the last txid known to be committed afterward.
     async fn write(&mut self, count: u64) -> Option<TxId> {
         let before = self.writer.appended()?;
         let first = before.txid.next();
@@ -139,7 +140,7 @@ impl Namenode {
         };
         self.writer.append(self.env.now(), edits).ok()?;
         self.pump().await;
-        // In a pause the writer publishes the commit mark.
+        // The writer publishes the commit mark when it is idle.
         let later = self.env.now().after_ms(20);
         self.env.sleep_until(later).await;
         self.writer.handle_timeout(later);
@@ -147,7 +148,7 @@ impl Namenode {
         self.writer.committed().map(|mark| mark.txid)
     }
 
-    /// What a standby reads after txid `after`: the last txid and the edits.
+    /// Returns the last txid and the edits that a standby reads after txid `after`.
     async fn sees(&self, after: u64) -> (u64, Vec<Bytes>) {
         let edits = self
             .shared
@@ -163,7 +164,7 @@ impl Namenode {
     }
 }
 
-/// A standby reads committed edits from a segment that is still written, and across its end.
+/// A standby reads committed edits from an in-progress segment and across a segment boundary.
 #[test]
 fn a_standby_reads_what_is_committed_while_it_is_written() {
     Scene::new().run(|env| async move {
@@ -180,10 +181,10 @@ fn a_standby_reads_what_is_committed_while_it_is_written() {
         assert_eq!(standby.sees(5).await.0, 5, "no more");
         active.writer.roll(env.now()).expect("writes");
         assert_eq!(active.write(2).await, Some(TxId(7)));
-        // The first segment was renamed when it was finalised.
+        // The first segment was renamed when it was finalized.
         assert_eq!(standby.sees(3).await.0, 5);
         assert_eq!(standby.sees(5).await.0, 7);
-        // Purged edits are an error, never taken for "nothing new".
+        // Reading purged edits is an error and is never mistaken for "nothing new".
         active.writer.roll(env.now()).expect("writes");
         active.write(1).await;
         active.writer.purge(TxId(6)).expect("writes");
@@ -197,8 +198,9 @@ fn a_standby_reads_what_is_committed_while_it_is_written() {
     });
 }
 
-/// A NameNode takes over although the one on another host still holds its lock, as that of a dead host does on a file server. If
-/// that writer only slept, it commits nothing more and learns why.
+/// A NameNode takes over even though a NameNode on another host still holds its lock, as happens on
+/// a file server when a host dies. If the old writer was only paused, it commits nothing further
+/// and learns that it was fenced.
 #[test]
 fn a_deposed_writer_of_a_shared_directory_commits_nothing() {
     Scene::new().run(|env| async move {
@@ -217,14 +219,14 @@ fn a_deposed_writer_of_a_shared_directory_commits_nothing() {
         assert_eq!(second.write(1).await, Some(TxId(5)));
         let (_, ops) = Namenode::new(&env, "nn3").sees(4).await;
         assert_eq!(ops, [Bytes::from("edit 5")]);
-        // Not by claiming its old epoch again, either: the next one is higher.
+        // The deposed writer cannot reclaim its old epoch either. Its next claim gets a higher one.
         assert_eq!(first.claim().await.expect("a new claim").txid, TxId(5));
         assert_eq!(first.writer.epoch(), Epoch(3));
         assert_eq!(second.write(1).await, None);
     });
 }
 
-/// A second writer on the same host is refused before anything is written.
+/// A second writer on the same host is rejected before anything is written.
 #[test]
 fn a_second_writer_on_the_same_host_is_refused_by_the_lock() {
     Scene::new().run(|env| async move {
@@ -238,7 +240,7 @@ fn a_second_writer_on_the_same_host_is_refused_by_the_lock() {
         first.writer.resign();
         first.shared.close();
         assert_eq!(second.claim().await.expect("free now").txid, TxId(1));
-        // Formatting is refused while it is in use, and afterwards without force.
+        // Formatting is rejected while the directory is in use, and afterward unless it is forced.
         let format = format(&env, Path::new(DIR), BOOT, &info(), "nn1", true).await;
         assert!(format.expect_err("in use").message.contains("locked"));
         second.shared.close();
@@ -254,13 +256,14 @@ fn a_second_writer_on_the_same_host_is_refused_by_the_lock() {
     });
 }
 
-/// After a power failure the next writer finds everything that was acknowledged.
+/// After a power failure, the next writer finds every acknowledged edit.
 #[test]
 fn acknowledged_edits_outlive_a_power_failure() {
     outlive_a_power_failure(&Scene::new(), 20, 5);
 }
 
-/// The same on a file system that cannot reserve space, such as NFS before version 4.2. The edits are so many that the segment grows.
+/// The same holds on a file system that cannot reserve space, such as NFS before version 4.2. The
+/// test writes enough edits to make the segment grow.
 #[test]
 fn edits_are_kept_where_space_cannot_be_reserved() {
     let scene = Scene::new();
@@ -272,7 +275,7 @@ fn edits_are_kept_where_space_cannot_be_reserved() {
     outlive_a_power_failure(&scene, 20, 3_000);
 }
 
-/// Writes so many batches, each of `count` edits.
+/// Writes `batches` batches of `count` edits each, and checks that they survive a power failure.
 fn outlive_a_power_failure(scene: &Scene, batches: u64, count: u64) {
     scene.run(move |env| async move {
         let mut active = Namenode::new(&env, "nn1");
@@ -296,7 +299,8 @@ fn outlive_a_power_failure(scene: &Scene, batches: u64, count: u64) {
     });
 }
 
-/// There is only one copy. Damage at or below the commit mark is an error that names the txid; a torn record above it is cut off.
+/// There is only one copy of the log. Corruption at or below the commit mark is an error that
+/// includes the txid. A torn record above the mark is truncated.
 #[test]
 fn rot_below_the_commit_mark_ends_the_claim_and_a_torn_tail_does_not() {
     let damage = |at: u64| {
@@ -326,7 +330,7 @@ fn rot_below_the_commit_mark_ends_the_claim_and_a_torn_tail_does_not() {
         });
         scene
     };
-    // Behind the last record, where the next one's bytes would stand.
+    // Corrupt the space past the last record, where the next one would go.
     let scene = written();
     scene.run(damage(4096 + 3 * (24 + 6) + 8));
     scene.run(|env| async move {
@@ -335,7 +339,7 @@ fn rot_below_the_commit_mark_ends_the_claim_and_a_torn_tail_does_not() {
         next.begin().await;
         assert_eq!(next.write(1).await, Some(TxId(4)));
     });
-    // Inside the second record.
+    // Corrupt the second record.
     let scene = written();
     scene.run(damage(4096 + (24 + 6) + 26));
     scene.run(|env| async move {
@@ -345,7 +349,7 @@ fn rot_below_the_commit_mark_ends_the_claim_and_a_torn_tail_does_not() {
     });
 }
 
-/// After a failed write every later call and batch fails, too.
+/// After a failed write, every later call and batch also fails.
 #[test]
 fn after_a_failed_write_all_later_calls_fail() {
     let scene = Scene::new();

@@ -1,4 +1,5 @@
-//! The writer's side of the shared directory: a JournalNode's [`Acceptor`] inside the active NameNode.
+//! The writer's side of the shared directory, which runs a JournalNode's [`Acceptor`] inside the
+//! active NameNode.
 
 use super::files::{NAME, disk_fault, fault, mark, mark_path, record};
 use bytes::Bytes;
@@ -16,13 +17,15 @@ use std::path::{Path, PathBuf};
 use store_journal::{End, Journal};
 use store_record::Record;
 
-/// Size in bytes to which a new segment is allocated.
+/// The initial allocated size of a new segment, in bytes.
 const SEGMENT_BYTES: u64 = 1 << 20;
-/// How often the commit mark is published to readers while edits are written. In a pause it is published at once.
+/// How often the commit mark is published to readers while edits are being written. When the writer
+/// is idle, the mark is published immediately.
 const PUBLISH_MS: u64 = 50;
-/// How long to wait for the lock. A fencing command may return before the kernel has released the locks of the process it killed.
+/// How long to wait for the lock. A fencing command may return before the kernel has released the
+/// locks of the process it killed.
 const LOCK_WAIT_MS: u64 = 3_000;
-/// Pause between two attempts to take the lock.
+/// The delay between attempts to take the lock.
 const LOCK_RETRY_MS: u64 = 50;
 
 /// The directory, open for writing.
@@ -32,20 +35,21 @@ pub(super) struct Writing<E: Env> {
     acceptor: RefCell<Acceptor>,
     directory: Directory<E::Disk>,
     committed: RefCell<Option<Record<E::Disk>>>,
-    /// Why nothing is written any more, after a failed write.
+    /// Set after a failed write, with the reason that no further writes are allowed.
     failed: RefCell<Option<String>>,
     /// The txid of the last published commit mark, and when it was published.
     published: Cell<(TxId, Tick)>,
     _lock: Option<<E::Disk as Disk>::Lock>,
 }
 
-/// Takes the lock of this host. Fails when another process still holds it after the waiting time.
+/// Takes this host's lock. Fails if another process still holds it after the timeout.
 ///
-/// Each host has a lock of its own, so that nobody waits for the lock of a dead one: a file server may keep that until a lease ends
-/// (NFSv4), or for ever (NFSv3). Against NameNodes on other hosts there are fencing and the epoch. On this host the kernel releases
-/// the lock when its holder ends, so a lock that stays belongs to a NameNode that lives.
+/// Each host has its own lock so that no NameNode waits on a dead host's lock, which a file server
+/// may keep until a lease expires (NFSv4) or forever (NFSv3). Fencing and the epoch protect against
+/// NameNodes on other hosts. On this host, the kernel releases the lock when its holder exits, so a
+/// lock that persists belongs to a running NameNode.
 ///
-/// `None` where files cannot be locked, as on NFSv3 without its lock service.
+/// Returns `None` if file locking is unavailable, as on NFSv3 without its lock service.
 async fn lock<E: Env>(
     env: &E,
     dir: &Path,
@@ -73,7 +77,7 @@ async fn lock<E: Env>(
     }
 }
 
-/// Outputs of the acceptor for the caller.
+/// The acceptor outputs to return to the caller.
 #[derive(Default)]
 struct Drained {
     replies: Vec<(Ticket, Result<Response, Fault>)>,
@@ -81,8 +85,8 @@ struct Drained {
 }
 
 impl<E: Env> Writing<E> {
-    /// Locks and opens the directory, and creates it if it is missing. The caller must know that no NameNode on another host writes
-    /// there.
+    /// Locks and opens the directory, creating it if necessary. The caller must ensure that no
+    /// NameNode on another host is writing to it.
     pub(super) async fn open(env: &E, dir: &Path, lock_path: &Path) -> Result<Self, Fault> {
         let disk = env.disk();
         let failed = |error: hadal_env::DiskError| disk_fault(&error);
@@ -103,7 +107,8 @@ impl<E: Env> Writing<E> {
             .await
             .map_err(|error| disk_fault(&error))?;
         if contents == store_record::Contents::Unreadable {
-            // Nothing is lost: the mark only tells readers how far to read, and the next one is written soon.
+            // No data is lost. The mark only tells readers how far to read, and a new one will be
+            // written soon.
             committed = Record::recreate(disk, &path)
                 .await
                 .map_err(|error| disk_fault(&error))?;
@@ -120,13 +125,13 @@ impl<E: Env> Writing<E> {
             published: Cell::new((known.txid, env.now())),
             _lock: lock,
         };
-        // Stores the count of this start.
+        // Persist the incremented startup count.
         writing.drain().await?;
         Ok(writing)
     }
 
-    /// Checks that no other NameNode has claimed the directory. Called before each write, so that this writer does not write over
-    /// the other's edits.
+    /// Checks that no other NameNode has claimed the directory. This is called before each write,
+    /// so that this writer does not overwrite another writer's edits.
     pub(super) async fn check_epoch(&self) -> Result<(), Fault> {
         let own = self.acceptor.borrow().state();
         let there = record(self.env.disk(), &self.dir)
@@ -144,7 +149,7 @@ impl<E: Env> Writing<E> {
         Err(Fault::new(FaultClass::Fenced, message).with_value(there.promised.0))
     }
 
-    /// Carries out a call of the journal writer.
+    /// Executes a call from the journal writer.
     pub(super) async fn call(&self, from: &Principal, request: Request) -> Result<Response, Fault> {
         let now = self.env.now();
         let ticket = self.acceptor.borrow_mut().handle_call(now, from, request);
@@ -174,7 +179,7 @@ impl<E: Env> Writing<E> {
         Ok(drained.acks)
     }
 
-    /// Clears the commit mark, after the journal was formatted.
+    /// Clears the commit mark after the journal has been formatted.
     pub(super) async fn forget_mark(&self) -> Result<(), Fault> {
         let path = mark_path(&self.dir);
         let fresh = Record::recreate(self.env.disk(), &path).await;
@@ -182,7 +187,7 @@ impl<E: Env> Writing<E> {
         Ok(())
     }
 
-    /// Carries out the acceptor's outputs until there are none left.
+    /// Executes the acceptor's outputs until none are left.
     async fn drain(&self) -> Result<Drained, Fault> {
         let mut drained = Drained::default();
         loop {
@@ -217,8 +222,9 @@ impl<E: Env> Writing<E> {
                     let read = self.read(from, upto, max_bytes, committed).await;
                     drained.replies.push((ticket, read));
                 }
-                // After a failed write or sync nobody knows what is durable, so this writer must not go on. The acceptor says so
-                // once and gives no outputs afterwards. The reason is kept for all later calls.
+                // After a failed write or sync, the durable state is unknown, so this writer must
+                // stop. The acceptor reports this once and produces no further outputs, so keep the
+                // reason for all later calls.
                 Output::Stop { reason } => *self.failed.borrow_mut() = Some(reason),
                 Output::Fetch { .. } | Output::Ask { .. } | Output::Exchange { .. } => {
                     unreachable!("a quorum of one has no peers")
@@ -243,7 +249,7 @@ impl<E: Env> Writing<E> {
         Ok(Response::Edits { edits })
     }
 
-    /// Publishes the commit mark, up to which the other NameNodes may read.
+    /// Publishes the commit mark, which tells the other NameNodes how far they may read.
     async fn publish(&self, at_once: bool) -> Result<(), Fault> {
         let mark = self.acceptor.borrow().state().committed;
         let ((txid, at), now) = (self.published.get(), self.env.now());
@@ -261,9 +267,10 @@ impl<E: Env> Writing<E> {
     }
 }
 
-/// Decides about records at the end of the log that cannot be read. There is only one copy, so no other node can help. Above the
-/// commit mark they are dropped: such a write was cut off by a crash. At or below it committed edits are lost, and the claim fails
-/// until an operator has restored the file.
+/// Handles unreadable records at the end of the log. There is only one copy, so no other node can
+/// repair them. Records above the commit mark are dropped, since they come from a write that was
+/// interrupted by a crash. Unreadable records at or below the mark mean that committed edits were
+/// lost, and the claim fails until an operator restores the file.
 async fn decide_tails<D: Disk>(journal: &Journal<D>, found: &mut Loaded) -> Result<(), Fault> {
     for segment in &mut found.segments {
         let first = segment.state.first;
