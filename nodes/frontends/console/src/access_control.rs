@@ -1,4 +1,4 @@
-//! Access control for the pages, and the security headers that browsers get.
+//! Access control and browser security headers for the web UI.
 
 use crate::options::Member;
 use axum::extract::{Request, State};
@@ -16,13 +16,13 @@ use hadal_webhdfs::{Hosts, Peer};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The access rules of one server.
+/// The access rules for one server.
 #[derive(Debug)]
 pub(crate) struct AccessControl {
     pub(crate) access: Access,
     hosts: Hosts,
-    /// The web addresses of the NameNodes. The page of one NameNode may query the others, so that it still works when
-    /// its own server is down.
+    /// The NameNodes' HTTP addresses. One NameNode's web UI may query the others, so that it keeps
+    /// working when its own server is down.
     pages: Vec<SocketAddr>,
     policy: HeaderValue,
     refusal_limit: LogLimit,
@@ -45,7 +45,8 @@ impl AccessControl {
         })
     }
 
-    /// Whether this origin belongs to a NameNode of this cluster, for a browser on `client`.
+    /// Returns whether `origin` belongs to one of this cluster's NameNodes, for a browser running
+    /// on `client`.
     async fn knows(&self, origin: &str, client: Origin) -> bool {
         let Some(site) = origin.strip_prefix("http://") else {
             return false;
@@ -53,8 +54,9 @@ impl AccessControl {
         if let Ok(address) = site.parse() {
             return self.pages.contains(&address);
         }
-        // Users type host names, so the origin may contain one. A web site can let its name point here, but then it gets
-        // no more than any client on its user's host. Only what runs on this host itself is worth more.
+        // Users type host names, so the origin may contain one. A website could point its own name
+        // at this host, but it would gain no more access than any other client on its visitor's
+        // host. Only clients on this host have more privileges, so check those more strictly.
         if client.is_here && !self.hosts.owns(site) {
             return false;
         }
@@ -65,13 +67,13 @@ impl AccessControl {
     }
 }
 
-/// Where a request comes from.
+/// Returns where a request came from.
 pub(crate) fn origin_of(request: &axum::http::Extensions) -> Origin {
     let peer = request.get::<Peer>();
     peer.map_or_else(Origin::unknown, |Peer(client)| *client)
 }
 
-/// Refuses requests that may not see the pages.
+/// Rejects requests that are not allowed to access the web UI.
 pub(crate) async fn guard(
     State(access_control): State<Arc<AccessControl>>,
     request: Request,

@@ -1,4 +1,4 @@
-//! The JSON answers from which the page is built.
+//! The JSON responses that the web UI is built from.
 
 use crate::history::{Work, quantile};
 use crate::process::FIRST_THREAD;
@@ -10,10 +10,10 @@ use hadal_proto::client::OpenFile;
 use hadal_types::{HaState, InodeId};
 use serde_json::{Value, json};
 
-/// The most threads in one answer.
+/// The maximum number of threads in one response.
 const THREADS_MAX: usize = 40;
 
-/// Everything except the long lists.
+/// Builds the overview, which covers everything except the long lists.
 pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> Value {
     let own = snapshot.own.as_ref().ok();
     let stats = own.map(|own| &own.stats);
@@ -140,7 +140,7 @@ fn journalnode(snapshot: &Snapshot, seen: &Seen<JournalStats>) -> Value {
     })
 }
 
-/// One page of the list of DataNodes.
+/// Builds one page of the DataNode list.
 pub(crate) fn datanodes(nodes: &[DatanodeStatus], query: &Query) -> Value {
     let (found, count) = query.select(nodes);
     let rows: Vec<Value> = found.into_iter().map(datanode).collect();
@@ -179,7 +179,7 @@ fn datanode(node: &DatanodeStatus) -> Value {
     })
 }
 
-/// One page of the list of open files.
+/// Builds one page of the open file list.
 pub(crate) fn open_files(files: &[OpenFile], next: Option<InodeId>) -> Value {
     let rows = files.iter().map(|file| {
         let state = match file.holder {
@@ -195,11 +195,11 @@ pub(crate) fn open_files(files: &[OpenFile], next: Option<InodeId>) -> Value {
     })
 }
 
-/// What the threads of the NameNode `own` did in the last interval, the busiest first.
+/// Lists the activity of NameNode `own`'s threads during the last interval, busiest first.
 pub(crate) fn threads(own: &str, work: &Work) -> Value {
     let rows = work.loads.iter().take(THREADS_MAX).map(|(thread, load)| {
         let name = thread.strip_prefix(own).unwrap_or(thread).trim_start();
-        // The names are those that `hadal-launcher` gives to the shards of the network.
+        // These are the thread names that `hadal-launcher` gives to the network shards.
         let shard = match name {
             FIRST_THREAD => Some(0),
             name => name
@@ -217,7 +217,7 @@ pub(crate) fn threads(own: &str, work: &Work) -> Value {
     rows.collect()
 }
 
-/// Counts and latencies of clients' calls since the NameNode started, the most frequent call first.
+/// Lists client call counts and latencies since the NameNode started, most frequent call first.
 pub(crate) fn calls(calls: &[CallTimes]) -> Value {
     let mut calls: Vec<&CallTimes> = calls.iter().collect();
     calls.sort_by_key(|call| std::cmp::Reverse(call.count()));

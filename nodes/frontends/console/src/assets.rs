@@ -1,4 +1,4 @@
-//! The static files of the web page, compiled into the binary.
+//! The web UI's static files, compiled into the binary.
 
 use axum::extract::Path;
 use axum::http::StatusCode;
@@ -14,7 +14,7 @@ macro_rules! assets {
     };
 }
 
-/// The name, the content type and the content of each file.
+/// The name, content type, and content of each file.
 const ASSETS: &[(&str, &str, &str)] = assets! {
     "activity.js": SCRIPT,
     "charts.js": SCRIPT,
@@ -36,7 +36,7 @@ const ASSETS: &[(&str, &str, &str)] = assets! {
     "user.js": SCRIPT,
 };
 
-/// `/` of a NameNode.
+/// Serves `/` on a NameNode.
 pub(crate) async fn namenode() -> Response {
     (
         [(CONTENT_TYPE, HTML)],
@@ -45,7 +45,7 @@ pub(crate) async fn namenode() -> Response {
         .into_response()
 }
 
-/// `/` of a DataNode.
+/// Serves `/` on a DataNode.
 pub(crate) async fn datanode() -> Response {
     (
         [(CONTENT_TYPE, HTML)],
@@ -54,7 +54,7 @@ pub(crate) async fn datanode() -> Response {
         .into_response()
 }
 
-/// `/` of a JournalNode.
+/// Serves `/` on a JournalNode.
 pub(crate) async fn journalnode() -> Response {
     (
         [(CONTENT_TYPE, HTML)],
@@ -63,7 +63,7 @@ pub(crate) async fn journalnode() -> Response {
         .into_response()
 }
 
-/// `/assets/{name}`.
+/// Serves `/assets/{name}`.
 pub(crate) async fn asset(Path(name): Path<String>) -> Response {
     match ASSETS.iter().find(|(known, ..)| *known == name) {
         Some((_, kind, content)) => ([(CONTENT_TYPE, *kind)], *content).into_response(),
@@ -97,8 +97,8 @@ mod tests {
         }
     }
 
-    /// File names can be chosen by anybody. The scripts must insert them as text only, never as HTML, so that nothing
-    /// in them can run.
+    /// Any user can choose file names. Scripts must insert them as text, never as HTML, so that
+    /// they cannot inject code.
     #[test]
     fn no_script_makes_html_from_text() {
         for (name, _, content) in ASSETS {

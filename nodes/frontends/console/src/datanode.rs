@@ -1,4 +1,4 @@
-//! The console of a DataNode.
+//! The DataNode console.
 
 use crate::json::Json;
 use crate::metrics::{self, DatanodeMetrics};
@@ -19,11 +19,11 @@ async fn ask(node: &Node) -> Result<DatanodeInfo, ClientError> {
     node.dfs.datanode_info(*address, Some(name)).await
 }
 
-/// The routes of a DataNode's console. `own` is the DataNode that it runs beside. Must be called inside the tokio
-/// runtime that serves the routes.
+/// Builds the routes for a DataNode's console. `own` is the DataNode that the console runs
+/// alongside. Must be called from the tokio runtime that serves the routes.
 ///
 /// # Errors
-/// [`ClientError::Setup`] when no socket can be opened.
+/// Returns [`ClientError::Setup`] if a socket cannot be opened.
 pub fn datanode(
     options: Options,
     own: Member,
@@ -105,7 +105,8 @@ async fn beans(State(node): State<Arc<Node>>, Query(wanted): Query<jmx::Wanted>)
     wanted.answer(jmx::datanode::beans(&node.member, info.as_ref()))
 }
 
-/// A DataNode that has not registered with a NameNode yet counts as healthy: a restart would not help.
+/// Reports the DataNode's health. A DataNode that has not registered with a NameNode yet counts as
+/// healthy, because restarting it would not help.
 async fn is_healthy(State(node): State<Arc<Node>>) -> Response {
     match ask(&node).await {
         Ok(_) => "ok\n".into_response(),

@@ -1,4 +1,4 @@
-//! Health checks for load balancers and watchdogs: a status code, and one line of text.
+//! Health checks for load balancers and watchdogs. Each returns a status code and one line of text.
 
 use crate::snapshot::{Absent, Own};
 use axum::http::StatusCode;
@@ -6,7 +6,8 @@ use axum::response::{IntoResponse, Response};
 use hadal_client::ClientError;
 use hadal_types::HaState;
 
-/// 200 on the active NameNode and 405 on others, as in HDFS. Load balancers use it to find the active one.
+/// Returns 200 on the active NameNode and 405 on the others, as HDFS does. Load balancers use this
+/// to find the active NameNode.
 pub(crate) fn is_active(state: Result<HaState, ClientError>) -> Response {
     match state {
         Ok(HaState::Active) => "I am Active!\n".into_response(),
@@ -23,8 +24,8 @@ pub(crate) fn is_active(state: Result<HaState, ClientError>) -> Response {
     }
 }
 
-/// A NameNode that is loading its namespace counts as healthy: a restart would only make it start again from the
-/// beginning.
+/// Reports the NameNode's health. A NameNode that is loading its namespace counts as healthy,
+/// because a restart would only make it start over.
 pub(crate) fn of_namenode(own: &Result<Own, Absent>) -> Response {
     match own {
         Ok(own) if own.trouble.is_empty() => "ok\n".into_response(),

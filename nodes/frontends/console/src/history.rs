@@ -1,4 +1,4 @@
-//! Recent history: which NameNode was active when, and how busy this one was.
+//! Recent history of which NameNode was active and how busy this one was.
 
 use crate::process::Threads;
 use hadal_proto::admin::{CALL_TIME_BUCKETS, CallTimes, NamenodeStats, Promotion, ShardRequests};
@@ -8,34 +8,34 @@ use std::collections::VecDeque;
 
 /// The interval between samples.
 pub(crate) const SAMPLE_MS: u64 = 5_000;
-/// The samples of one hour.
+/// The number of samples to keep, which covers one hour.
 const SAMPLES_MAX: usize = 720;
-/// The number of changes of the active role that are kept.
+/// The number of active NameNode changes to keep.
 const CHANGES_MAX: usize = 100;
 
-/// Whether the call with this name changes the namespace. All others count as reads.
+/// Returns whether the named call modifies the namespace. All other calls count as reads.
 fn is_write(name: &str) -> bool {
     let mut calls = Request::KINDS.iter();
     calls.any(|(call, kind)| *call == name && matches!(kind, Kind::Mutation { .. }))
 }
 
-/// The active NameNode changed.
+/// A change of the active NameNode.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Change {
-    /// Milliseconds since 1970.
+    /// The time of the change, in milliseconds since the Unix epoch.
     pub(crate) at_ms: u64,
-    /// The new active NameNode; empty: none.
+    /// The new active NameNode, or empty if there is none.
     pub(crate) active: String,
-    /// The one before.
+    /// The previous active NameNode.
     pub(crate) before: String,
-    /// The longest time for which there may have been no active NameNode. `None`: nobody saw that there was none.
+    /// An upper bound on how long there was no active NameNode, or `None` if no gap was observed.
     pub(crate) gap_ms: Option<u64>,
-    /// How it became active, once it has told.
+    /// The phases of the failover, once the new active NameNode has reported them.
     pub(crate) phases: Option<Phases>,
 }
 
-/// The phases of a failover, in milliseconds: see [`Promotion`].
+/// The duration of each failover phase, in milliseconds. See [`Promotion`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Phases {
@@ -56,35 +56,35 @@ impl From<&Promotion> for Phases {
     }
 }
 
-/// The load of a NameNode over a few seconds.
+/// A NameNode's load over a few seconds.
 #[derive(Clone, PartialEq, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Sample {
-    /// The end of the interval, in milliseconds since 1970.
+    /// The end of the interval, in milliseconds since the Unix epoch.
     pub(crate) at_ms: u64,
     /// Calls per second.
     pub(crate) reads: f64,
     pub(crate) writes: f64,
     /// Edits per second.
     pub(crate) edits: f64,
-    /// The median latency of calls, in microseconds; `None` when there were none.
+    /// The median call latency in microseconds, or `None` if there were no calls.
     pub(crate) median_us: Option<f64>,
-    /// The latency that 99 of 100 calls did not exceed.
+    /// The 99th percentile of call latency.
     pub(crate) slow_us: Option<f64>,
-    /// The share of time for which the busiest thread ran.
+    /// The fraction of time that the busiest thread was running.
     pub(crate) load: f64,
 }
 
-/// What the threads of this NameNode did in the last interval.
+/// The activity of this NameNode's threads during the last interval.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Work {
-    /// The share of time for which each thread ran, the busiest first.
+    /// The fraction of time that each thread was running, busiest first.
     pub(crate) loads: Vec<(String, f64)>,
-    /// Requests per second that each shard accepted.
+    /// The requests per second accepted by each shard.
     pub(crate) requests: Vec<(u16, f64)>,
 }
 
-/// Counts at some moment, from which the next sample is computed.
+/// A snapshot of the counters, used to compute the next sample.
 #[derive(Clone, Default, Debug)]
 struct Counts {
     at_ms: u64,
@@ -119,19 +119,19 @@ impl Counts {
     }
 }
 
-/// Everything that is remembered.
+/// The recorded load samples and active NameNode changes.
 #[derive(Default, Debug)]
 pub(crate) struct History {
     samples: VecDeque<Sample>,
     last: Option<Counts>,
     work: Work,
     changes: VecDeque<Change>,
-    /// The last known active NameNode, and the last time when it was known to be active.
+    /// The last known active NameNode and the last time it was seen to be active.
     active: Option<(String, u64)>,
 }
 
 impl History {
-    /// Records which NameNode is active now; empty: none.
+    /// Records which NameNode is currently active. An empty name means none.
     pub(crate) fn note_active(&mut self, now_ms: u64, active: &str) {
         match &mut self.active {
             Some((known, until)) if known == active => *until = now_ms,
@@ -157,7 +157,8 @@ impl History {
         self.changes.push_back(change);
     }
 
-    /// Records how the NameNode `name`, which is active, became so. What is known already changes nothing.
+    /// Records how the active NameNode `name` was promoted. A promotion that is already recorded is
+    /// ignored.
     pub(crate) fn note_promotion(&mut self, now_ms: u64, name: &str, promotion: &Promotion) {
         let phases = Phases::from(promotion);
         let known = self
@@ -167,7 +168,7 @@ impl History {
         if known.map(|known| known.epoch).max() >= Some(phases.epoch) {
             return;
         }
-        // Another one may have become active since it was asked.
+        // Another NameNode may have become active since this one was queried.
         let Some(last) = self.changes.back_mut().filter(|last| last.active == name) else {
             return;
         };
@@ -175,7 +176,7 @@ impl History {
             last.phases = Some(phases);
             return;
         }
-        // It lost the role and took it again, and nobody else was active meanwhile.
+        // The NameNode lost the role and regained it, with no other NameNode active in between.
         self.push(Change {
             at_ms: now_ms,
             active: name.to_owned(),
@@ -185,7 +186,7 @@ impl History {
         });
     }
 
-    /// Takes a sample, if the last one is old enough.
+    /// Takes a sample if the previous one is old enough.
     pub(crate) fn note_calls(
         &mut self,
         now_ms: u64,
@@ -212,12 +213,12 @@ impl History {
         self.changes.iter().cloned().collect()
     }
 
-    /// What the threads did in the last interval.
+    /// Returns the threads' activity during the last interval.
     pub(crate) fn work(&self) -> Work {
         self.work.clone()
     }
 
-    /// The samples taken after this time.
+    /// Returns the samples taken after `after_ms`.
     pub(crate) fn samples(&self, after_ms: u64) -> Vec<Sample> {
         let samples = self.samples.iter();
         samples
@@ -247,7 +248,7 @@ fn work(last: &Counts, now: &Counts) -> Work {
     }
 }
 
-/// The sample without the load of threads.
+/// Computes the sample between two snapshots, leaving out the thread load.
 fn between(last: &Counts, now: &Counts) -> Sample {
     let seconds = seconds(last, now);
     let more = |now: u64, last: u64| now.saturating_sub(last);
@@ -266,7 +267,7 @@ fn between(last: &Counts, now: &Counts) -> Sample {
     }
 }
 
-/// The latency that this share of the calls did not exceed, in microseconds, as exactly as the histogram allows.
+/// Estimates the latency quantile `share` in microseconds, as precisely as the histogram allows.
 pub(crate) fn quantile(buckets: &[u64], share: f64) -> Option<f64> {
     let count: u64 = buckets.iter().sum();
     let rank = share * count as f64;
@@ -316,7 +317,7 @@ mod tests {
         history.note_promotion(1, "nn1", &promotion(1));
         history.note_promotion(2, "nn1", &promotion(1));
         history.note_active(1_000, "nn2");
-        // An answer that was late.
+        // A late response.
         history.note_promotion(1_001, "nn1", &promotion(1));
         history.note_promotion(1_002, "nn2", &promotion(2));
         history.note_promotion(5_000, "nn2", &promotion(3));

@@ -1,6 +1,7 @@
-//! `/jmx`: Hadoop's JMX beans, for dashboards and exporters made for HDFS.
+//! Serves Hadoop's JMX beans at `/jmx`, for dashboards and exporters built for HDFS.
 //!
-//! Each bean has the attributes that Hadal has a value for, and those that common exporters require.
+//! Each bean includes the attributes that Hadal has a value for, plus any that common exporters
+//! require.
 
 pub(crate) mod datanode;
 pub(crate) mod journalnode;
@@ -17,14 +18,15 @@ use serde_json::{Map, Value, json};
 #[derive(Deserialize, Default)]
 #[serde(default)]
 pub(crate) struct Wanted {
-    /// The name of a bean; `*` matches any text.
+    /// A bean name pattern, in which `*` matches any text.
     qry: Option<String>,
-    /// One attribute, as `BEAN::ATTRIBUTE`.
+    /// A single attribute, in the form `BEAN::ATTRIBUTE`.
     get: Option<String>,
 }
 
 impl Wanted {
-    /// The answer of HDFS: all beans when none is named, and an empty list when no bean matches.
+    /// Responds the way HDFS does, with all beans if none is specified and an empty list if none
+    /// match.
     pub(crate) fn answer(&self, beans: Vec<Value>) -> Response {
         let found = match (&self.get, &self.qry) {
             (Some(get), _) => match get.split_once("::") {
@@ -58,7 +60,7 @@ fn only(beans: &[Value], wanted: &str, attribute: &str) -> Result<Vec<Value>, St
     Ok(vec![json!({"name": wanted, attribute: value})])
 }
 
-/// Whether a name matches a pattern, in which `*` stands for any text.
+/// Returns whether a name matches a pattern, in which `*` matches any text.
 fn matches(pattern: &str, name: &str) -> bool {
     let Some((begin, rest)) = pattern.split_once('*') else {
         return pattern == name;
@@ -79,7 +81,7 @@ fn matches(pattern: &str, name: &str) -> bool {
     true
 }
 
-/// One bean.
+/// Builds a bean from its name, class, and attributes.
 fn bean(name: &str, class: &str, attributes: Value) -> Value {
     let mut bean = Map::new();
     bean.insert("name".into(), name.into());
@@ -90,8 +92,8 @@ fn bean(name: &str, class: &str, attributes: Value) -> Value {
     Value::Object(bean)
 }
 
-/// The values that every Java process has. Hadal has no heap and no garbage collection, so all memory counts as one
-/// pool.
+/// Builds the beans that every Java process has. Hadal has no managed heap or garbage collector, so
+/// all memory is reported as one pool.
 fn process(service: &str, host: &str) -> Vec<Value> {
     let usage = Usage::now();
     let megabytes = usage.resident_bytes as f64 / f64::from(1 << 20);

@@ -1,4 +1,4 @@
-//! The console of a JournalNode.
+//! The JournalNode console.
 
 use crate::json::Json;
 use crate::metrics::{self, JournalnodeMetrics};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 struct Console {
     node: Node,
-    /// The name of the journal in HDFS's beans.
+    /// The journal's name in the HDFS JMX beans.
     nameservice: String,
 }
 
@@ -27,11 +27,12 @@ impl Console {
     }
 }
 
-/// The routes of a JournalNode's console. `own` is the JournalNode that it runs beside, `nameservice` the cluster's name
-/// in URIs. Must be called inside the tokio runtime that serves the routes.
+/// Builds the routes for a JournalNode's console. `own` is the JournalNode that the console runs
+/// alongside, and `nameservice` is the cluster's name in URIs. Must be called from the tokio
+/// runtime that serves the routes.
 ///
 /// # Errors
-/// [`ClientError::Setup`] when no socket can be opened.
+/// Returns [`ClientError::Setup`] if a socket cannot be opened.
 pub fn journalnode(
     options: Options,
     own: Member,
@@ -91,7 +92,8 @@ async fn beans(State(console): State<Arc<Console>>, Query(wanted): Query<jmx::Wa
     wanted.answer(jmx::journalnode::beans(own, nameservice, state.as_ref()))
 }
 
-/// A JournalNode that may not vote yet counts as healthy: a restart would not help.
+/// Reports the JournalNode's health. A JournalNode that cannot vote yet counts as healthy, because
+/// restarting it would not help.
 async fn is_healthy(State(console): State<Arc<Console>>) -> Response {
     match console.ask().await {
         Ok(_) => "ok\n".into_response(),

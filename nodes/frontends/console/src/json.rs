@@ -1,10 +1,10 @@
-//! Answers in JSON.
+//! JSON responses.
 
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
-/// An answer with this body.
+/// A response whose body is serialized as JSON.
 pub(crate) struct Json<T>(pub(crate) T);
 
 impl<T: Serialize> IntoResponse for Json<T> {

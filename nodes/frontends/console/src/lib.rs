@@ -1,17 +1,17 @@
-//! What operators see of the nodes: a web page, metrics, Hadoop's JMX beans and health checks.
+//! The operator's view of the nodes: a web UI, metrics, Hadoop's JMX beans, and health checks.
 //!
-//! The routes run on the HTTP server beside a node, which also serves WebHDFS. They query the node through its
-//! administrative interface, as operators do, so they cannot block it. [`namenode()`], [`datanode()`] and
-//! [`journalnode()`] return the routes:
+//! The routes run on the HTTP server alongside a node, which also serves WebHDFS. They query the
+//! node through its admin interface, just as operators do, so they cannot block it. [`namenode()`],
+//! [`datanode()`], and [`journalnode()`] return the routes:
 //!
-//! | Path | What |
+//! | Path | Description |
 //! |---|---|
-//! | `/` | the page |
+//! | `/` | the web UI |
 //! | `/metrics` | OpenMetrics, for Prometheus |
-//! | `/jmx` | numbers under the names that HDFS gives them |
-//! | `/isActive` | 200 on the active NameNode, 405 on others |
-//! | `/healthz` | 200 while the node is well, 503 when it is not |
-//! | `/api/…` | what the page is made of; it may change with every version |
+//! | `/jmx` | metrics under their HDFS names |
+//! | `/isActive` | 200 on the active NameNode, 405 on the others |
+//! | `/healthz` | 200 if the node is healthy, 503 if it is not |
+//! | `/api/…` | the data for the web UI, which may change in any version |
 #![forbid(unsafe_code)]
 
 mod access_control;

@@ -1,4 +1,4 @@
-//! `/api/log`: the last lines of the node's own log.
+//! Serves the most recent lines of the node's own log at `/api/log`.
 
 use crate::json::Json;
 use axum::extract::Query;
@@ -7,16 +7,16 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tracing::Level;
 
-/// The lines in an answer, unless more are asked for.
+/// The default number of lines in a response.
 const ROWS: usize = 100;
 
-/// The query of the page.
+/// The query parameters sent by the web UI.
 #[derive(Deserialize, Default, Debug)]
 #[serde(default)]
 pub(crate) struct Wanted {
-    /// Less serious lines are left out.
+    /// The minimum severity to include.
     level: Least,
-    /// Parts of lines, separated by spaces. All must match.
+    /// Space-separated substrings, all of which must appear in a line.
     search: String,
     rows: Option<usize>,
 }
@@ -42,13 +42,13 @@ impl Least {
     }
 }
 
-/// The newest line comes first.
+/// Returns the matching lines, newest first.
 pub(crate) async fn answer(Query(wanted): Query<Wanted>) -> Json<Value> {
     let search = wanted.search.to_lowercase();
     let words: Vec<&str> = search.split_whitespace().collect();
     let least = wanted.level.level();
     let lines = recent_log(wanted.rows.unwrap_or(ROWS), |line| {
-        // The levels are in the order of how much they let through.
+        // More verbose levels compare as greater.
         line.level <= least && {
             let text = line.text.to_lowercase();
             words.iter().all(|word| text.contains(word))

@@ -1,4 +1,4 @@
-//! `/metrics`: OpenMetrics for Prometheus.
+//! Serves OpenMetrics for Prometheus at `/metrics`.
 
 use crate::process::{Threads, Usage};
 use crate::snapshot::{Snapshot, count_dead, count_in};
@@ -19,7 +19,7 @@ use std::fmt::Error;
 
 const TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// The metrics of the node, of its transport, and of its process.
+/// Builds the response with the node, transport, and process metrics.
 pub(crate) fn answer(node: impl Collector, transport: TransportMetrics) -> Response {
     let mut own = Registry::with_prefix("hadal");
     own.register_collector(Box::new(node));
@@ -34,10 +34,10 @@ pub(crate) fn answer(node: impl Collector, transport: TransportMetrics) -> Respo
     ([(CONTENT_TYPE, TYPE)], text).into_response()
 }
 
-/// Encodes metrics.
+/// A helper for encoding metrics.
 struct Out<'a>(DescriptorEncoder<'a>);
 
-/// The value of a metric's single label, and the number.
+/// The value of a metric's only label, and the metric's value.
 type Row<'r> = (&'r str, f64);
 
 impl Out<'_> {
@@ -112,7 +112,7 @@ impl Out<'_> {
         Ok(())
     }
 
-    /// The processor time of threads. Those of the same name count together.
+    /// Encodes per-thread CPU time. Threads with the same name are summed.
     fn threads(&mut self, threads: &Threads) -> Result<(), Error> {
         let mut ran: BTreeMap<String, f64> = BTreeMap::new();
         for (name, seconds) in threads.since(&Threads::default()) {
@@ -131,7 +131,7 @@ impl Out<'_> {
     }
 }
 
-/// The metrics of a NameNode.
+/// NameNode metrics.
 #[derive(Debug)]
 pub(crate) struct NamenodeMetrics(pub(crate) Snapshot);
 
@@ -266,7 +266,7 @@ fn numbers(out: &mut Out<'_>, snapshot: &Snapshot, stats: &NamenodeStats) -> Res
         "state",
         rows,
     )?;
-    // A refused clone has the name of its original, and a series must not come twice.
+    // A rejected clone has the same name as the original, and a series must not appear twice.
     let mut alive = BTreeMap::<&str, bool>::new();
     for node in nodes.iter() {
         *alive.entry(node.name.as_str()).or_default() |= node.state.is_alive();
@@ -376,7 +376,7 @@ fn calls(out: &mut Out<'_>, calls: &[CallTimes]) -> Result<(), Error> {
     Ok(())
 }
 
-/// The metrics of a DataNode.
+/// DataNode metrics.
 #[derive(Debug)]
 pub(crate) struct DatanodeMetrics(pub(crate) Option<DatanodeInfo>);
 
@@ -462,7 +462,7 @@ impl Collector for DatanodeMetrics {
     }
 }
 
-/// The metrics of a JournalNode.
+/// JournalNode metrics.
 #[derive(Debug)]
 pub(crate) struct JournalnodeMetrics(pub(crate) Option<JournalState>);
 
@@ -500,9 +500,9 @@ impl Collector for JournalnodeMetrics {
 
 #[derive(Debug)]
 pub(crate) struct TransportMetrics {
-    /// When the node's certificate expires, in seconds since 1970.
+    /// The expiration time of the node's certificate, in seconds since the Unix epoch.
     pub(crate) expires_s: i64,
-    /// By peer.
+    /// Path statistics for each peer.
     pub(crate) paths: Vec<(String, PathStats)>,
 }
 

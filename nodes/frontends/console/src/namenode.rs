@@ -1,4 +1,4 @@
-//! The console of a NameNode.
+//! The NameNode console.
 
 use crate::access_control::{AccessControl, guard, origin_of};
 use crate::history::Sample;
@@ -31,11 +31,11 @@ struct Console<S> {
 
 type Shared<S> = State<Arc<Console<S>>>;
 
-/// The routes of a NameNode's console. `own` is the NameNode that it runs beside. Must be called inside the tokio
-/// runtime that serves the routes.
+/// Builds the routes for a NameNode's console. `own` is the NameNode that the console runs
+/// alongside. Must be called from the tokio runtime that serves the routes.
 ///
 /// # Errors
-/// [`ClientError::Setup`] when no socket can be opened.
+/// Returns [`ClientError::Setup`] if a socket cannot be opened.
 pub fn namenode(options: Options, own: Member, cluster: Cluster) -> Result<Router, ClientError> {
     let (access, hosts) = (options.access.clone(), options.hosts.clone());
     let access_control = AccessControl::new(access, hosts, &cluster.namenodes);
@@ -82,7 +82,7 @@ async fn datanodes<S: Source>(
     Json(api::datanodes(&snapshot.report.nodes, &wanted))
 }
 
-/// Where a list continues.
+/// The cursor at which a list resumes.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct After {
@@ -110,16 +110,16 @@ async fn settings<S: Source>(State(console): Shared<S>) -> Json<Vec<Setting>> {
     Json(console.configuration.clone())
 }
 
-/// Which part of a list of files is wanted.
+/// Selects part of a file list.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct Part {
     after: u64,
-    /// Only files in this directory; empty: all.
+    /// Restricts the list to this directory. Empty means all files.
     path: String,
 }
 
-/// Sends a query as the user that the request names, with the same rules as WebHDFS.
+/// Sends a query as the user named in the request, applying the same rules as WebHDFS.
 async fn ask<S: Source>(
     console: &Console<S>,
     request: Request,
@@ -153,7 +153,7 @@ struct User {
     name: String,
 }
 
-/// The user of a browser that names none (HDFS: `hadoop.http.staticuser.user`).
+/// Returns the user for browsers that do not specify one (HDFS: `hadoop.http.staticuser.user`).
 fn nobody() -> String {
     "dr.who".into()
 }
@@ -197,7 +197,8 @@ async fn beans<S: Source>(
     State(console): Shared<S>,
     Query(wanted): Query<jmx::Wanted>,
 ) -> Response {
-    // HDFS's beans are live, and scripts read them right after a change.
+    // Refresh first, because HDFS's beans are live and scripts read them right after making a
+    // change.
     console.source.refresh().await;
     let snapshot = console.source.snapshot().await;
     wanted.answer(jmx::namenode::beans(&snapshot))

@@ -1,4 +1,4 @@
-//! What the consoles of DataNodes and JournalNodes have in common.
+//! Code shared by the DataNode and JournalNode consoles.
 
 use crate::access_control::{AccessControl, guard};
 use crate::options::{Member, Options};
@@ -8,16 +8,16 @@ use axum::{Router, middleware};
 use hadal_client::{ClientError, ClientOptions, Dfs, Identity, connect};
 use std::sync::Arc;
 
-/// Time limit for asking the node for its state.
+/// The timeout for querying the node's state.
 const WINDOW_MS: u64 = 1_000;
 
-/// The node that a console runs beside.
+/// The node that a console runs alongside.
 pub(crate) struct Node {
-    /// Calls the node.
+    /// The client used to call the node.
     pub(crate) dfs: Dfs,
     pub(crate) identity: Identity,
     pub(crate) member: Member,
-    /// The NameNodes, whose pages this one links to.
+    /// The NameNodes whose web UIs this console links to.
     pub(crate) namenodes: Vec<Member>,
 }
 
@@ -38,7 +38,7 @@ impl Node {
     }
 }
 
-/// Adds what every page needs to the routes of a node, and refuses who may not see them.
+/// Adds the routes that every web UI needs, and applies access control to all routes.
 pub(crate) fn complete<C: Send + Sync + 'static>(
     routes: Router<Arc<C>>,
     options: Options,

@@ -1,4 +1,4 @@
-//! The settings of a node's console.
+//! Settings for a node's console.
 
 use hadal_client::{ClientOptions, Identity};
 use hadal_hadoop::access::Access;
@@ -6,53 +6,53 @@ use hadal_webhdfs::Hosts;
 use serde_json::Value;
 use std::net::SocketAddr;
 
-/// Settings that all nodes have in common.
+/// Console settings that are common to all node types.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How the cluster is reached from this host.
+    /// Options for connecting to the cluster from this host.
     pub client: ClientOptions,
     /// The node's own certificate.
     pub identity: Identity,
-    /// Who may see the pages. The same rules as for WebHDFS.
+    /// Controls who may access the web UI, using the same rules as WebHDFS.
     pub access: Access,
-    /// By which names browsers may call this host.
+    /// The host names that browsers may use to reach this host.
     pub hosts: Hosts,
-    /// The configuration in force, to be shown. Everybody with access sees all of it.
+    /// The effective configuration to display. Anyone with access can see all of it.
     pub configuration: Vec<Setting>,
-    /// WebHDFS is on the same port, so the page can show files.
+    /// Whether WebHDFS is served on the same port, which lets the web UI browse files.
     pub has_webhdfs: bool,
 }
 
-/// One key of the configuration.
+/// A single configuration setting.
 #[derive(Clone, PartialEq, Eq, Debug, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Setting {
-    /// `section.key`.
+    /// The key, in the form `section.key`.
     pub key: String,
     /// The value as text.
     pub value: String,
-    /// It was not set explicitly.
+    /// Whether the value is a default rather than explicitly set.
     pub is_default: bool,
 }
 
-/// A node of the cluster.
+/// A node in the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
-    /// Node id, the name in its certificate.
+    /// The node ID, which is also the name in the node's certificate.
     pub name: String,
-    /// Its QUIC address.
+    /// The node's QUIC address.
     pub address: SocketAddr,
-    /// The address of its own web page, if it has one.
+    /// The address of the node's web UI, if it has one.
     pub http: Option<SocketAddr>,
 }
 
 impl Member {
-    /// The URL of its own web page.
+    /// Returns the URL of the node's web UI.
     pub(crate) fn page(&self) -> Option<String> {
         Some(format!("http://{}", self.http?))
     }
 
-    /// The URLs of the pages of these nodes, by name.
+    /// Returns the web UI URLs of these nodes, keyed by name.
     pub(crate) fn pages(members: &[Self]) -> Value {
         let pages = members.iter();
         let pages = pages.map(|member| (member.name.clone(), member.page().into()));
@@ -60,7 +60,7 @@ impl Member {
     }
 }
 
-/// The nodes that a NameNode's console watches, besides the DataNodes.
+/// The nodes that a NameNode's console monitors in addition to the DataNodes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Cluster {
     /// All NameNodes, including this one.

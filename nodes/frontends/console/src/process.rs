@@ -1,27 +1,27 @@
-//! What the operating system knows about this process: `/proc/self`, proc(5).
+//! Reads this process's statistics from `/proc/self`. See proc(5).
 
 use std::collections::BTreeMap;
 use std::fs::{read_dir, read_to_string};
 
-/// The unit of CPU time in `/proc`: Linux always reports hundredths of a second.
+/// The resolution of CPU times in `/proc`. Linux always reports hundredths of a second.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What the process's first thread is called here. The system calls it like the program.
+/// The display name for the process's first thread, which the OS names after the program.
 pub(crate) const FIRST_THREAD: &str = "first shard";
 
-/// A thread's name (the system keeps 15 bytes of it), and how long it has run since it started, in nanoseconds.
+/// A thread's name (truncated to 15 bytes by the OS) and its total CPU time in nanoseconds.
 #[derive(Clone, Default, Debug)]
 struct Thread {
     name: String,
     ran: u64,
 }
 
-/// All threads by their id.
+/// All threads, keyed by thread ID.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Threads(BTreeMap<String, Thread>);
 
 impl Threads {
-    /// Empty when the system does not provide the figures.
+    /// Reads the current thread statistics. The result is empty if the OS does not provide them.
     pub(crate) fn now() -> Self {
         let tasks = read_dir("/proc/self/task").into_iter().flatten().flatten();
         let first = std::process::id().to_string();
@@ -40,7 +40,7 @@ impl Threads {
         Self(threads.collect())
     }
 
-    /// The CPU seconds that each thread used since `before`, the busiest first.
+    /// Returns the CPU seconds that each thread has used since `before`, busiest first.
     pub(crate) fn since(&self, before: &Self) -> Vec<(String, f64)> {
         let ran = self.0.iter().map(|(id, now)| {
             let then = before.0.get(id).map_or(0, |then| then.ran);
@@ -53,16 +53,16 @@ impl Threads {
     }
 }
 
-/// The resource usage of the process. Values that the system does not provide are 0.
+/// The process's resource usage. Values that the OS does not provide are 0.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Usage {
     pub(crate) cpu_seconds: f64,
     pub(crate) resident_bytes: u64,
     pub(crate) open_files: u64,
-    /// `None`: unlimited.
+    /// The open file limit, or `None` if unlimited.
     pub(crate) open_files_max: Option<u64>,
     pub(crate) threads: u64,
-    /// Seconds since 1970.
+    /// The process start time, in seconds since the Unix epoch.
     pub(crate) started: f64,
     /// Bytes read from and written to disks.
     pub(crate) disk_read_bytes: u64,
@@ -74,7 +74,8 @@ impl Usage {
         let read = |file: &str| read_to_string(file).unwrap_or_default();
         let (stat, status) = (read("/proc/self/stat"), read("/proc/self/status"));
         let io = read("/proc/self/io");
-        // The name of the program is in brackets and may contain anything. Field 3 follows it.
+        // The program name is in parentheses and may contain any character. Field 3 comes right
+        // after it.
         let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
         let ticks = |field: usize| {
             let value = fields.split_whitespace().nth(field - 3);
@@ -94,7 +95,7 @@ impl Usage {
     }
 }
 
-/// The number after a name at the start of a line.
+/// Returns the number that follows `name` at the start of a line.
 fn value(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()

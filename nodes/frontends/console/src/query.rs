@@ -1,17 +1,17 @@
-//! Selects the DataNodes that the page shows: it filters, sorts and divides them into pages.
+//! Filters, sorts, and paginates the DataNodes shown in the web UI.
 
 use hadal_proto::admin::{DatanodeState, DatanodeStatus};
 use serde::Deserialize;
 use std::cmp::Ordering;
 
-/// The most DataNodes in one answer.
+/// The maximum number of DataNodes in one response.
 const ROWS_MAX: usize = 200;
 
-/// The query of the page.
+/// The query parameters sent by the web UI.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Query {
-    /// Parts of names, addresses, racks or states, separated by spaces. All must match.
+    /// Space-separated substrings, each of which must appear in the name, address, rack, or state.
     search: String,
     sort: Column,
     descending: bool,
@@ -32,7 +32,7 @@ enum Column {
     Streams,
 }
 
-/// The share of a DataNode's space for replicas that is in use.
+/// Returns the fraction of a DataNode's replica space that is in use.
 fn used_share(node: &DatanodeStatus) -> f64 {
     let space = node.space();
     match space.used + space.remaining {
@@ -41,7 +41,7 @@ fn used_share(node: &DatanodeStatus) -> f64 {
     }
 }
 
-/// How urgently a DataNode needs attention. Higher values come first.
+/// Ranks how urgently a DataNode needs attention. Higher values sort first.
 fn urgency(node: &DatanodeStatus) -> u8 {
     match node.state {
         DatanodeState::Dead => 6,
@@ -54,7 +54,7 @@ fn urgency(node: &DatanodeStatus) -> u8 {
 }
 
 impl Query {
-    /// One page of matching DataNodes, and how many match in all.
+    /// Returns one page of matching DataNodes and the total number of matches.
     pub(crate) fn select<'n>(
         &self,
         nodes: &'n [DatanodeStatus],
@@ -99,7 +99,7 @@ impl Query {
     }
 }
 
-/// Compares numbers in names by value: `dn2` comes before `dn10`.
+/// Compares names by the value of their numeric suffix, so that `dn2` sorts before `dn10`.
 fn natural(a: &str, b: &str) -> Ordering {
     let split = |name: &str| {
         let digits = name.bytes().rev().take_while(u8::is_ascii_digit).count();

@@ -1,4 +1,4 @@
-//! A snapshot of the cluster, from which the page, the metrics and the beans of a NameNode are built.
+//! The cluster snapshot from which a NameNode's web UI, metrics, and JMX beans are built.
 
 use crate::history::Change;
 use crate::options::Member;
@@ -8,30 +8,30 @@ use hadal_types::HaState;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What a NameNode reports about itself.
+/// The state that a NameNode reports about itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Own {
     pub(crate) status: NodeStatus,
     pub(crate) stats: NamenodeStats,
-    /// What safe mode is waiting for; empty when it is off.
+    /// What safe mode is waiting for, or empty if safe mode is off.
     pub(crate) safe_mode: String,
-    /// What is wrong; empty when nothing is.
+    /// The reason the NameNode is unhealthy, or empty if it is healthy.
     pub(crate) trouble: String,
 }
 
-/// The DataNodes, as the NameNode sees them.
+/// The NameNode's view of the DataNodes.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Report {
     pub(crate) stats: FsStats,
     pub(crate) nodes: Vec<DatanodeStatus>,
 }
 
-/// Why there is nothing from the NameNode itself.
+/// The reason the NameNode's own state is unavailable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Absent {
-    /// It is loading its namespace.
+    /// The NameNode is loading its namespace.
     Starting(String),
-    /// It does not answer.
+    /// The NameNode is not responding.
     Silent(String),
 }
 
@@ -43,21 +43,21 @@ impl Absent {
     }
 }
 
-/// Another node with its last answer, or the reason why it did not answer.
+/// Another node and its last response, or the reason it did not respond.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen<T> {
     pub(crate) member: Member,
     pub(crate) answer: Result<T, String>,
 }
 
-/// The last answers of all nodes, put together.
+/// The combined latest responses from all nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     /// This NameNode.
     pub(crate) member: Member,
     pub(crate) own: Result<Own, Absent>,
     pub(crate) report: Arc<Report>,
-    /// The active NameNode, as far as this one knows; empty when there is none.
+    /// The active NameNode as far as this one knows, or empty if there is none.
     pub(crate) active: String,
     /// The other NameNodes.
     pub(crate) peers: Vec<Seen<HaState>>,
@@ -72,13 +72,13 @@ impl Snapshot {
     }
 }
 
-/// The number of DataNodes in one of these states.
+/// Counts the DataNodes that are in any of these states.
 pub(crate) fn count_in(nodes: &[DatanodeStatus], states: &[DatanodeState]) -> u64 {
     let nodes = nodes.iter();
     nodes.filter(|node| states.contains(&node.state)).count() as u64
 }
 
-/// The number of DataNodes that are dead.
+/// Counts the dead DataNodes.
 pub(crate) fn count_dead(nodes: &[DatanodeStatus]) -> u64 {
     count_in(
         nodes,
@@ -86,7 +86,7 @@ pub(crate) fn count_dead(nodes: &[DatanodeStatus]) -> u64 {
     )
 }
 
-/// Milliseconds since 1970.
+/// Returns the current time in milliseconds since the Unix epoch.
 pub(crate) fn wall_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| {

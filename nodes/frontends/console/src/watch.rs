@@ -1,4 +1,4 @@
-//! Watches the nodes of the cluster by asking them for their state.
+//! Monitors the cluster's nodes by polling them for their state.
 
 use crate::history::{History, Sample, Work};
 use crate::metrics::TransportMetrics;
@@ -14,36 +14,37 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex as AsyncMutex;
 
-/// The interval between two queries to a node.
+/// The interval between queries to a node.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// While no NameNode is active, so that the length of the interruption is measured well.
+/// The poll interval while no NameNode is active. It is shorter so that the outage is measured
+/// accurately.
 const QUICK_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A node that needs longer than this counts as unreachable.
+/// A node that takes longer than this to respond is considered unreachable.
 const WINDOW_MS: u64 = 1_000;
-/// The report about DataNodes is long in a large cluster. It is fetched only while somebody looks, and at most this
-/// often.
+/// How long the DataNode report is cached. The report is big in a large cluster, so it is fetched
+/// only on demand and at most this often.
 const REPORT_KNOWN_FOR: Duration = Duration::from_secs(2);
-/// The user for queries that everybody may make.
+/// The user for queries that need no privileges.
 const NOBODY: &str = "dr.who";
 
-/// Where the data of a NameNode's console comes from. Tests have their own source.
+/// The data source for a NameNode's console. Tests provide their own implementation.
 pub(crate) trait Source: Send + Sync + 'static {
-    /// Asks the NameNode itself now, instead of waiting for the next poll.
+    /// Queries the NameNode immediately instead of waiting for the next poll.
     fn refresh(&self) -> impl Future<Output = ()> + Send {
         async {}
     }
 
-    /// A recent snapshot of everything.
+    /// Returns a recent snapshot of the cluster.
     fn snapshot(&self) -> impl Future<Output = Snapshot> + Send;
-    /// The node's certificate and its paths to other nodes.
+    /// Returns metrics for the node's certificate and its paths to other nodes.
     fn transport(&self) -> TransportMetrics;
-    /// Whether the NameNode is active at this moment.
+    /// Queries the NameNode's current HA state.
     fn state(&self) -> impl Future<Output = Result<HaState, ClientError>> + Send;
-    /// The samples taken after this time, in milliseconds since 1970.
+    /// Returns the samples taken after `after_ms` (milliseconds since the Unix epoch).
     fn samples(&self, after_ms: u64) -> Vec<Sample>;
-    /// What the threads of this NameNode did in the last seconds.
+    /// Returns the activity of this NameNode's threads over the last few seconds.
     fn work(&self) -> Work;
-    /// Sends a query as a user, who may lack the permission.
+    /// Sends a query as the given user, who may not have permission to make it.
     fn ask(
         &self,
         user: ProxiedUser,
@@ -51,7 +52,7 @@ pub(crate) trait Source: Send + Sync + 'static {
     ) -> impl Future<Output = Result<client::Response, ClientError>> + Send;
 }
 
-/// A node and its last answer.
+/// A node and its last response.
 struct Watched<T> {
     member: Member,
     answer: Mutex<Result<T, String>>,
@@ -75,16 +76,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What is known about the NameNode beside this server.
+/// The last known state of the NameNode that this server runs alongside.
 struct Known {
     own: Result<Own, Absent>,
     active: String,
 }
 
-/// A client that calls for a user.
+/// A client that acts on behalf of a user.
 type UserClient = (ProxiedUser, Dfs);
 
-/// Watches a cluster from beside one of its NameNodes.
+/// Monitors a cluster while running alongside one of its NameNodes.
 pub(crate) struct Watch {
     options: ClientOptions,
     identity: Identity,
@@ -95,12 +96,13 @@ pub(crate) struct Watch {
     journalnodes: Vec<Watched<JournalStats>>,
     history: Mutex<History>,
     report: AsyncMutex<Option<(Instant, Arc<Report>)>>,
-    /// The client of the last query, as the page sends many queries for the same user.
+    /// The client from the last query. It is cached because the web UI sends many queries for the
+    /// same user.
     user_client: Mutex<Option<UserClient>>,
 }
 
 impl Watch {
-    /// Starts to watch. It ends when the returned value is dropped.
+    /// Starts monitoring. Monitoring stops when the returned value is dropped.
     pub(crate) fn start(
         options: &Options,
         member: Member,
@@ -139,7 +141,7 @@ impl Watch {
             user_client: Mutex::default(),
         });
         tokio::spawn(follow_own(Arc::downgrade(&watch)));
-        // Each peer has its own task, as a dead one takes the whole time limit.
+        // Poll each peer in its own task, since a query to a dead peer blocks for the full timeout.
         for at in 0..watch.peers.len() {
             let watch = Arc::downgrade(&watch);
             tokio::spawn(follow(watch, async move |watch: &Self| {
@@ -153,7 +155,7 @@ impl Watch {
                 );
                 *lock(&peer.answer) = match answer {
                     Ok(Response::Status { status }) => Ok(status.state),
-                    // It is up, but still loading its namespace.
+                    // The peer is up but still loading its namespace.
                     Err(ClientError::Fault(fault)) if fault.class == FaultClass::Retry => {
                         Ok(HaState::Initializing)
                     }
@@ -194,7 +196,7 @@ impl Watch {
         self.admin(Role::Namenode, &self.member, request).await
     }
 
-    /// Asks the active NameNode how it became active.
+    /// Fetches the details of the active NameNode's last promotion.
     async fn ask_for_promotion(&self, member: &Member) {
         let request = Request::NamenodeStats;
         let answer = self.admin(Role::Namenode, member, &request).await;
@@ -245,7 +247,7 @@ impl Watch {
         })
     }
 
-    /// Records which NameNode is active. Returns whether there is one.
+    /// Records which NameNode is active. Returns whether any NameNode is.
     async fn update(&self) -> bool {
         let own = self.ask_own().await;
         let active = match &own {
@@ -273,7 +275,7 @@ impl Watch {
     }
 
     async fn report(&self) -> Arc<Report> {
-        // Requests that come meanwhile wait for the same answer.
+        // Hold the lock during the fetch, so that concurrent requests share the same response.
         let mut known = self.report.lock().await;
         if let Some((at, report)) = &*known
             && at.elapsed() < REPORT_KNOWN_FOR
@@ -352,7 +354,7 @@ impl Source for Arc<Watch> {
     }
 }
 
-/// The error message for an answer that is not one of those expected.
+/// Returns the error message for a failed call or an unexpected response.
 fn unexpected(answer: Result<Response, ClientError>) -> String {
     match answer {
         Ok(response) => format!("it answered {}", response.name()),

@@ -2,19 +2,19 @@
 
 use std::collections::VecDeque;
 
-/// What was sent down the pipeline, in order.
+/// An item sent down the pipeline. Items are tracked in the order they were sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Sent {
-    /// The data of the packet with this sequence number.
+    /// The data from the packet with this sequence number.
     Packet(i64),
-    /// A frame with this sequence number that requests a flush. Its acknowledgement means that on all nodes everything
-    /// before it survives the end of their processes.
+    /// A flush request frame with this sequence number. Its ack means that, on every node, all
+    /// earlier data will survive a process crash.
     Flush(u64),
 }
 
-/// Hadal's DataNodes acknowledge data that is still in their memory, and a writer that needs more requests a flush. In
-/// HDFS every acknowledged packet has been flushed, and an hflush is a packet like any other. So a packet is
-/// acknowledged to the client only when a later flush has completed.
+/// Holds back each packet's ack until a later flush has completed. Hadal's DataNodes acknowledge
+/// data that is still in memory, and a writer that needs more durability requests a flush. In HDFS,
+/// every acknowledged packet has been flushed, and an hflush is just another packet.
 #[derive(Default)]
 pub(crate) struct AckBook {
     waiting: VecDeque<Sent>,
@@ -26,12 +26,12 @@ impl AckBook {
         self.waiting.push_back(sent);
     }
 
-    /// The pipeline has acknowledged everything up to this frame.
+    /// Records that the pipeline has acknowledged all frames up to this one.
     pub(crate) fn handle_ack(&mut self, frame: u64) {
         self.acknowledged = self.acknowledged.max(Some(frame));
     }
 
-    /// Removes and returns the packets that can be acknowledged now.
+    /// Removes and returns the packets that can now be acknowledged.
     pub(crate) fn poll_due(&mut self) -> Vec<i64> {
         let flushed =
             |sent: &Sent| matches!(sent, Sent::Flush(frame) if Some(*frame) <= self.acknowledged);
@@ -46,7 +46,7 @@ impl AckBook {
         .collect()
     }
 
-    /// The first packet that was not acknowledged yet.
+    /// Returns the oldest unacknowledged packet.
     pub(crate) fn oldest(&self) -> Option<i64> {
         self.waiting.iter().find_map(|sent| match sent {
             Sent::Packet(number) => Some(*number),
@@ -79,7 +79,7 @@ mod tests {
         book.handle_ack(3);
         assert_eq!(book.poll_due(), [0, 1]);
         assert_eq!(book.oldest(), Some(2));
-        // The acknowledgement can arrive before the frame is recorded here.
+        // The ack can arrive before the frame is recorded here.
         book.handle_ack(4);
         assert!(book.poll_due().is_empty());
         book.handle_sent(Sent::Flush(4));

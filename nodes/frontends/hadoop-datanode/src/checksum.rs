@@ -12,7 +12,8 @@ use hadal_hadoop::transfer::{
 use hadal_proto::transfer::{BlockChecksumKind, Request, Response};
 use hadal_proto::{Fault, FaultClass};
 
-/// Returns the checksum that HDFS would have for the same bytes, so that files in both systems can be compared.
+/// Responds with the checksum that HDFS would compute for the same bytes, so that files can be
+/// compared across the two systems.
 pub(crate) async fn block_checksum<E: Sockets>(
     client: &Client<E>,
     asked: &OpBlockChecksumProto,

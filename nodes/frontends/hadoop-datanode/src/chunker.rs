@@ -1,14 +1,15 @@
-//! Converts a client's packets to frames that every node of the pipeline accepts.
+//! Converts a client's packets into frames that every node in the pipeline accepts.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use hadal_hadoop::transfer::{DataChecksum, Packet};
 use hadal_proto::{Fault, FaultClass};
 
-/// The most data in one frame.
+/// The maximum amount of data in one frame.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// The chunk size of a new replica for this client. The replica store aligns chunks with pages, so
-/// it takes only some sizes. Readers accept whichever size a DataNode announces.
+/// Returns the chunk size to use for a new replica from this client. The replica store aligns
+/// chunks to pages, so it only supports certain sizes. Readers accept whichever size a DataNode
+/// announces.
 pub(crate) fn stored_chunk(client: DataChecksum) -> u32 {
     let chunk = client.chunk();
     if chunk.is_power_of_two() && (64..=64 << 10).contains(&chunk) {
@@ -26,29 +27,33 @@ pub(crate) struct Piece {
     pub(crate) checksums: Bytes,
 }
 
-/// A client's packets can be stored as they are if client and replica use the same chunk size, the checksums are
-/// CRC32C, and the packet starts at a chunk boundary. All others are verified here and divided into new chunks:
+/// Splits a client's packets into pieces that the replica can store.
+///
+/// A packet is passed through unchanged if the client and the replica use the same chunk size, the
+/// checksums are CRC32C, and the packet starts at a chunk boundary. Any other packet is verified
+/// here and split into new chunks. That happens in these cases:
 ///
 /// * The Go client uses CRC32.
-/// * The client's chunk size may be one that replicas cannot have: see [`stored_chunk`].
-/// * An append must keep the chunk size of the block.
-/// * An append may start within a chunk. Java's first packets then begin in the middle of it, and are repeated from
-///   there after an hflush.
+/// * The client uses a chunk size that replicas do not support (see [`stored_chunk`]).
+/// * An append has to keep the block's existing chunk size.
+/// * An append starts in the middle of a chunk. The Java client's first packets then start
+///   mid-chunk, and it resends them from there after an hflush.
 ///
-/// What is sent from here always starts at a chunk boundary. After a recovery the nodes may already have different
-/// parts of it. They skip what they have.
+/// The output always starts at a chunk boundary. After a recovery, each node may already have a
+/// different amount of that data, and skips what it has.
 pub(crate) struct Chunker {
     client: DataChecksum,
-    /// Data bytes per checksum of the replica.
+    /// The replica's number of data bytes per checksum.
     chunk: u32,
-    /// How many bytes of the block were sent down the pipeline.
+    /// The number of the block's bytes that have been sent down the pipeline.
     received: u64,
     /// The bytes after the last chunk boundary.
     tail: Bytes,
 }
 
 impl Chunker {
-    /// For a replica with `received` bytes. `tail` are those after the last chunk boundary.
+    /// Creates a chunker for a replica that has `received` bytes. `tail` holds the bytes after the
+    /// last chunk boundary.
     pub(crate) fn new(client: DataChecksum, chunk: u32, received: u64, tail: Bytes) -> Self {
         assert_eq!(
             received % u64::from(chunk),
@@ -63,12 +68,12 @@ impl Chunker {
         }
     }
 
-    /// The length of the block so far.
+    /// Returns the length of the block so far.
     pub(crate) fn received(&self) -> u64 {
         self.received
     }
 
-    /// The pieces of a packet. None if everything in it was sent before.
+    /// Splits a packet into pieces. Returns no pieces if all of its data has already been sent.
     pub(crate) fn cut(&mut self, packet: &Packet) -> Result<Vec<Piece>, Fault> {
         let chunk = self.chunk as usize;
         let (offset, length) = (packet.offset(), packet.data.len());
@@ -109,7 +114,7 @@ impl Chunker {
         let end = start + data.len() as u64;
         if end >= self.received {
             self.received = end;
-            // Copied, so that it does not keep the packet's buffer alive.
+            // Copy the tail so that it does not keep the packet's buffer alive.
             self.tail = Bytes::copy_from_slice(&data[data.len() / chunk * chunk..]);
         }
         Ok(split(start, data, checksums, chunk))
@@ -132,7 +137,7 @@ fn checksums_of(data: &[u8], chunk: usize) -> Bytes {
     out.freeze()
 }
 
-/// Divides data that is too long for one frame.
+/// Splits data that is too long for one frame.
 fn split(mut offset: u64, mut data: Bytes, mut checksums: Bytes, chunk: usize) -> Vec<Piece> {
     let most = (FRAME_BYTES / chunk).max(1);
     let mut pieces = Vec::with_capacity(1);
@@ -179,7 +184,7 @@ mod tests {
         }
     }
 
-    /// Applies the pieces to a replica by the rules of the replica store.
+    /// Applies the pieces to a replica, following the replica store's rules.
     fn store(pieces: &[Piece], chunk: usize, replica: &mut Vec<u8>) {
         for piece in pieces {
             let known = replica.len() as u64;
@@ -208,7 +213,7 @@ mod tests {
         );
         let mut replica = Vec::new();
         store(&pieces, 512, &mut replica);
-        // After an hflush Java starts again with the incomplete chunk.
+        // After an hflush, the Java client resends the incomplete chunk.
         store(
             &chunker.cut(&packet(checksum, 1024..3000)).unwrap(),
             512,
@@ -230,7 +235,8 @@ mod tests {
             let tail = 700 / chunk * chunk;
             let tail = Bytes::copy_from_slice(&replica[tail as usize..]);
             let mut chunker = Chunker::new(client, chunk, 700, tail);
-            // An hflush after 50 bytes, the same bytes again with more, the rest of the chunk, then whole chunks.
+            // Send 50 bytes and hflush, resend them with more data, finish the chunk, and then send
+            // whole chunks.
             for range in [700..750, 700..900, 700..1024, 1024..9000, 8704..9100] {
                 let pieces = chunker.cut(&packet(client, range)).unwrap();
                 store(&pieces, chunk as usize, &mut replica);

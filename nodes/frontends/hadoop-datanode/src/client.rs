@@ -1,4 +1,4 @@
-//! The TCP connection of one client.
+//! A single client's TCP connection.
 
 use crate::front_end::{Admission, FrontEnd};
 use bytes::{Buf, BytesMut};
@@ -16,14 +16,14 @@ use std::sync::Arc;
 use thiserror::Error;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Read size while waiting for operations.
+/// The read size while waiting for operations.
 const SMALL_READ: usize = 4 << 10;
-/// Read size while receiving packets: several of Java's 64 KiB.
+/// The read size while receiving packets, which fits several of the Java client's 64 KiB packets.
 const LARGE_READ: usize = 256 << 10;
-/// Larger packets need a permit, as all clients share the memory for them.
+/// Packets larger than this need a permit, because all clients share one memory budget for them.
 const LARGE_PACKET: usize = 1 << 20;
 
-/// Why a connection ends.
+/// The reason a connection ended.
 #[derive(Debug, Error)]
 pub(crate) enum ClientError {
     #[error("{0}")]
@@ -36,7 +36,7 @@ pub(crate) enum ClientError {
     Rpc(#[from] RpcError),
 }
 
-/// A connection on the shard that currently serves it.
+/// A connection on the shard that is currently serving it.
 pub(crate) struct Client<E: Sockets> {
     pub(crate) front_end: Rc<FrontEnd<E>>,
     pub(crate) stream: E::Stream,
@@ -48,7 +48,7 @@ impl<E: Sockets> Client<E> {
         self.front_end.env()
     }
 
-    /// The response to an operation that failed. Token errors are also logged.
+    /// Builds the response for a failed operation. Token errors are also logged.
     pub(crate) fn failed(&self, status: Status, reason: String) -> BlockOpResponseProto {
         if status == Status::ErrorAccessToken {
             self.log(format_args!("is refused: {reason}"));
@@ -63,13 +63,13 @@ impl<E: Sockets> Client<E> {
             .log(format_args!("a client from {address} {what}"));
     }
 
-    /// Sends everything. Fails when the client stops reading for too long.
+    /// Sends all of the bytes. Fails if the client stops reading for too long.
     pub(crate) async fn send(&self, bytes: impl Buf) -> Result<(), ClientError> {
         let timeout_ms = self.front_end.options().client_timeout_ms;
         Ok(write_all(self.env(), &self.stream, bytes, timeout_ms).await?)
     }
 
-    /// Sends a message, preceded by its length.
+    /// Sends a length-prefixed message.
     pub(crate) async fn send_message(&self, message: &impl Message) -> Result<(), ClientError> {
         let mut out = BytesMut::new();
         put_message(&mut out, message);
@@ -77,13 +77,13 @@ impl<E: Sockets> Client<E> {
     }
 }
 
-/// What was received from a client and not used yet.
+/// Data received from a client that has not been consumed yet.
 #[derive(Default)]
 pub(crate) struct Input {
     pub(crate) buffer: BytesMut,
-    /// The permit for a large packet. It is kept until the next packet is requested.
+    /// The permit for a large packet, held until the next packet is requested.
     permit: Option<OwnedSemaphorePermit>,
-    /// When the rest of the current packet must have arrived.
+    /// The deadline for the rest of the current packet to arrive.
     deadline: Option<Tick>,
 }
 
@@ -97,7 +97,7 @@ impl From<BytesMut> for Input {
 }
 
 impl Input {
-    /// Reads at least one byte. Cancel-safe.
+    /// Reads at least one byte. This method is cancel safe.
     async fn fill(&mut self, stream: &impl TcpStream) -> Result<(), ClientError> {
         match stream.read(&mut self.buffer).await? {
             0 => Err(ClientError::Left),
@@ -105,8 +105,8 @@ impl Input {
         }
     }
 
-    /// Returns the next message that `take` finds in the buffer. `None` if the client disconnects or
-    /// sends none in time, or if too many other connections are waiting.
+    /// Returns the next message that `take` finds in the buffer. Returns `None` if the client
+    /// disconnects or times out, or if too many other connections are waiting.
     pub(crate) async fn next<E: Sockets, T, Malformed>(
         &mut self,
         client: &Client<E>,
@@ -141,20 +141,21 @@ impl Input {
         }
     }
 
-    /// Whether [`Self::packet`] would return without waiting.
+    /// Returns whether [`Self::packet`] would return without waiting.
     pub(crate) fn has_packet(&self) -> bool {
         matches!(packet_length(&self.buffer), Ok(Some(length)) if length <= self.buffer.len())
     }
 
-    /// The next packet of data. A writer may pause between packets for any time; TCP notices when its
-    /// machine is gone. Cancel-safe.
+    /// Reads the next data packet. A writer may pause between packets indefinitely, since TCP
+    /// detects when its machine goes down. This method is cancel safe.
     pub(crate) async fn packet<E: Sockets>(
         &mut self,
         client: &Client<E>,
     ) -> Result<Packet, ClientError> {
         let (env, shared) = (client.env(), &client.front_end.shared);
         if self.deadline.is_none() && self.permit.take().is_some() {
-            // The buffer would otherwise keep the large allocation that the permit paid for.
+            // Replace the buffer, or it would keep the large allocation that the permit accounted
+            // for.
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
         loop {
@@ -180,7 +181,7 @@ impl Input {
                 }
                 let missing = length.map_or(SMALL_READ, |length| length - self.buffer.len());
                 if self.buffer.capacity() - self.buffer.len() < missing {
-                    // More than the missing part, as other packets follow.
+                    // Reserve more than the missing bytes, since more packets will follow.
                     self.buffer.reserve(missing.max(LARGE_READ));
                 }
                 self.fill(&client.stream).await

@@ -1,8 +1,8 @@
-//! Turns a client's packets into frames, and decides when to flush.
+//! Converts a client's packets into frames and decides when to flush.
 //!
-//! Hadoop's protocol has no flush request: an `hflush` just waits for the acknowledgment of the last
-//! packet, and any acknowledged packet must survive the death of the process. Flushing after each
-//! packet would be correct, but a bulk writer is served with a quarter of the flushes.
+//! Hadoop's protocol has no flush request. An `hflush` just waits for the last packet to be
+//! acknowledged, so every acknowledged packet must survive a process crash. Flushing after each
+//! packet would be correct, but batching cuts the number of flushes for a bulk writer to a quarter.
 
 use crate::ack_book::{AckBook, Sent};
 use crate::chunker::Chunker;
@@ -14,20 +14,20 @@ use hadal_quic::Frame;
 use hadal_types::Planted;
 use std::collections::VecDeque;
 
-/// Clients fill their packets to about 64 KiB. A smaller one ends with an `hflush`.
+/// Clients fill their packets to about 64 KiB, so a smaller packet indicates an `hflush`.
 const FULL_PACKET: usize = 60 << 10;
-/// Full packets that may share a flush while no further packet has arrived. The Go client waits for
-/// acknowledgments after five.
+/// Maximum number of full packets per flush when the next packet has not arrived yet. The Go client
+/// stops to wait for acknowledgments after five packets.
 const PACKETS_PER_FLUSH: usize = 4;
-/// Packets that may share a flush in any case.
+/// Hard limit on the number of packets per flush.
 const PACKETS_PER_FLUSH_MAX: usize = 16;
 
-/// The frames of one block.
+/// Builds the frames for one block.
 pub(crate) struct Framer {
     chunker: Chunker,
     frames: VecDeque<Frame>,
     next_sequence: u64,
-    /// Packets since the last flush.
+    /// Number of packets received since the last flush.
     unflushed: usize,
     pub(crate) book: AckBook,
 }
@@ -43,7 +43,7 @@ impl Framer {
         }
     }
 
-    /// Takes a packet. `is_followed`: the next one has arrived already.
+    /// Processes a packet. `is_followed` is true if the next packet has already arrived.
     pub(crate) fn handle_packet(
         &mut self,
         packet: &Packet,
@@ -81,12 +81,13 @@ impl Framer {
         Ok(())
     }
 
-    /// Whether packets wait for a flush. If no other packet follows shortly, call [`Self::handle_pause`].
+    /// Returns whether any packets are waiting for a flush. If so, and no other packet arrives
+    /// soon, call [`Self::handle_pause`].
     pub(crate) fn has_unflushed(&self) -> bool {
         self.unflushed > 0
     }
 
-    /// The client has stopped sending, so it may be waiting for acknowledgments.
+    /// Flushes when the client stops sending, since it may be waiting for acknowledgments.
     pub(crate) fn handle_pause(&mut self) {
         self.flush(0);
     }
@@ -95,7 +96,7 @@ impl Framer {
         self.frames.pop_front()
     }
 
-    /// Makes the newest frame request a flush, with these further flags.
+    /// Marks the newest frame as a flush request and adds `flags` to it.
     fn flush(&mut self, flags: u8) {
         if self.frames.is_empty() {
             self.push(FrameKind::Flush, 0, Bytes::new(), Vec::new());
@@ -115,7 +116,7 @@ impl Framer {
             flags: 0,
             aux_length: aux.len() as u32,
             payload_length: payload.iter().map(Bytes::len).sum::<usize>() as u32,
-            // Only frames on a connection have a checksum of their own.
+            // Frames are only checksummed when they are sent over a connection.
             crc: 0,
             sequence: self.next_sequence,
             offset,

@@ -1,4 +1,4 @@
-//! The front end on one shard, and what it shares with the others.
+//! Per-shard front end state, and the state that all shards share.
 
 use crate::options::Options;
 use crate::waiting::Waiting;
@@ -16,16 +16,16 @@ use std::sync::Arc;
 use store_replica::{Borrower, Loan};
 use tokio::sync::{Semaphore, oneshot};
 
-/// Counts a connection, in all and for its host, until it is dropped.
+/// Counts a connection against the global and per-host limits until dropped.
 pub(crate) type Admission = (CountedConnection<()>, CountedConnection<IpAddr>);
 
-/// Work for the shard that has a block. `D` is a detached connection.
+/// Work for the shard that owns a block. `D` is a detached connection.
 pub(crate) enum Job<D> {
     /// Serve this connection, starting with `operation`.
     Serve {
         socket: D,
         admission: Admission,
-        /// What the client has sent after the operation.
+        /// Bytes that the client has already sent after the operation.
         buffer: BytesMut,
         operation: Operation,
     },
@@ -41,20 +41,20 @@ pub(crate) enum Job<D> {
     },
 }
 
-/// Settings and limits of the whole DataNode.
+/// Settings and limits that apply to the whole DataNode.
 pub(crate) struct Shared<D> {
     pub(crate) options: Options,
     pub(crate) waiting: Waiting,
     /// Permits for large packets, one per KiB.
     pub(crate) large_packets: Arc<Semaphore>,
-    /// By shard.
+    /// Job queues, indexed by shard.
     pub(crate) inboxes: Vec<Sender<Job<D>>>,
     log_limit: LogLimit,
 }
 
 impl<D> Shared<D> {
     pub(crate) fn new(options: Options, inboxes: Vec<Sender<Job<D>>>) -> Self {
-        // Room for at least one packet of the largest size.
+        // Always leave room for at least one maximum-size packet.
         let large_packets = options.large_packets.max(2 * PACKET_LEN_MAX);
         Self {
             waiting: Waiting::new(options.waiting_max),
@@ -70,7 +70,7 @@ impl<D> Shared<D> {
 pub struct FrontEnd<E: Sockets> {
     pub(crate) shared: Arc<Shared<E::Detached>>,
     pub(crate) shard: LocalShard<E>,
-    /// The number of this shard.
+    /// The index of this shard.
     pub(crate) index: u16,
     pub(crate) started: Tick,
 }
@@ -84,21 +84,21 @@ impl<E: Sockets> FrontEnd<E> {
         &self.shared.options
     }
 
-    /// Logs something that clients can cause in a loop, unless there were many such lines lately.
+    /// Logs a message with rate limiting. Use this for events that clients can trigger repeatedly.
     pub(crate) fn log(&self, line: impl Display) {
         if let Some(left_out) = self.shared.log_limit.admit(self.env().now()) {
             tracing::info!("{line}{left_out}");
         }
     }
 
-    /// Sends a job to the shard that has `block`, which may be this one.
+    /// Sends a job to the shard that owns `block`, which may be the current shard.
     pub(crate) async fn send(&self, block: BlockId, job: Job<E::Detached>) {
         let owner = self.shard.owner_of(block).unwrap_or(self.index);
-        // A shard ends only with the process.
+        // Shards only stop when the process exits.
         drop(self.shared.inboxes[usize::from(owner)].send(job).await);
     }
 
-    /// As [`Self::send`], and waits for the reply.
+    /// Like [`Self::send`], but waits for the reply.
     pub(crate) async fn ask<T>(
         &self,
         block: BlockId,

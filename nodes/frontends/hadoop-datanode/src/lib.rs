@@ -1,12 +1,13 @@
-//! The DataNode's front end for Hadoop's clients: DataTransferProtocol, ClientDatanodeProtocol and
+//! The DataNode front end for Hadoop clients: DataTransferProtocol, ClientDatanodeProtocol and
 //! short-circuit reads.
 //!
-//! It runs on the DataNode's shards, and only translates. The first shard accepts connections. When
-//! an operation names a block of another shard, the socket moves there, so a block's bytes never
-//! change threads.
+//! The front end runs on the DataNode's shards and only translates between protocols. The first
+//! shard accepts connections. When an operation refers to a block on another shard, the socket
+//! moves to that shard, so block data never crosses threads.
 //!
-//! Clients send the block tokens that a NameNode gave them. They are not authenticated, so anyone who
-//! has a token can use it. [`Options::access`] limits where clients may come from.
+//! Clients present block tokens issued by a NameNode. Clients are not authenticated, so anyone who
+//! holds a token can use it. [`Options::access`] restricts the addresses that clients may connect
+//! from.
 #![forbid(unsafe_code)]
 
 mod ack_book;

@@ -1,4 +1,4 @@
-//! Serves the operations of a connection, one after the other.
+//! Serves the operations on a connection one at a time.
 
 use crate::checksum::block_checksum;
 use crate::client::{Client, ClientError, Input};
@@ -14,14 +14,15 @@ use hadal_hadoop::transfer::{
     BlockOpResponseProto, Operation, Status, TransferError, take_operation,
 };
 
-/// How long, and how many bytes, a client may continue to send before it reads the last response.
+/// Time and byte limits on what a client may keep sending before it reads the final response.
 const LINGER_MS: u64 = 10_000;
 const LINGER_BYTES: usize = 64 << 20;
 
 /// The start of a request.
 enum Request {
     Operation(Operation),
-    /// Hadoop RPC on the same port. The version of DataTransferProtocol starts with a zero byte instead.
+    /// Hadoop RPC on the same port. A DataTransferProtocol request starts with a zero byte (from
+    /// its version number), so the two can be told apart.
     Rpc,
 }
 
@@ -33,7 +34,7 @@ fn take(buffer: &mut BytesMut) -> Result<Option<Request>, TransferError> {
 }
 
 /// Serves a client until it disconnects, is dropped, or moves to another shard. `first` is an
-/// operation that the previous shard has read.
+/// operation that the previous shard has already read.
 pub(crate) async fn serve<E: Sockets>(
     client: Client<E>,
     mut input: Input,
@@ -94,7 +95,7 @@ pub(crate) async fn serve<E: Sockets>(
     }
 }
 
-/// Carries out an operation. Returns whether the connection can be used for another one.
+/// Executes an operation. Returns whether the connection can be reused.
 async fn perform<E: Sockets>(
     client: &Client<E>,
     input: &mut Input,
@@ -108,7 +109,8 @@ async fn perform<E: Sockets>(
             .await;
     }
     let not_here = "short-circuit reads need the Unix socket in dfs.domain.socket.path";
-    // The larger futures are boxed, because a reader's connection gets a new task whenever it moves.
+    // Box the larger futures, because a reader's connection gets a new task every time it moves to
+    // another shard.
     match operation {
         Operation::ReadBlock(request) => return read_block(client, input, &request).await,
         Operation::WriteBlock(request) => {

@@ -1,43 +1,47 @@
-//! The settings of the server.
+//! Server settings.
 
 use hadal_hadoop::access::Access;
 use std::sync::Arc;
 
-/// Says whether a user is a superuser, or why that is unknown. It may block.
+/// Returns whether a user is a superuser, or an error message if the lookup fails. May block.
 pub type SuperuserCheck = Arc<dyn Fn(&str) -> Result<bool, String> + Send + Sync>;
 
-/// Settings of a [`Server`](crate::Server).
+/// Settings for a [`Server`](crate::Server).
 #[derive(Clone)]
 pub struct Options {
-    /// Which clients are accepted. Data transfers state no user, so only the networks apply to them.
+    /// Controls which clients are accepted. Data transfers carry no user name, so only the network
+    /// rules apply to them.
     pub access: Access,
-    /// Who may make administrative calls. `None`: permissions are disabled, and everybody may.
+    /// Decides who may make administrative calls. `None` means that permissions are disabled and
+    /// any user may make them.
     pub is_superuser: Option<SuperuserCheck>,
-    /// Whether the process has begun to close its connections to other nodes.
+    /// Returns whether the process has started closing its connections to other nodes.
     pub is_stopping: fn() -> bool,
-    /// Whether complete blocks are durable on every node before the client gets the acknowledgement (HDFS:
-    /// `dfs.datanode.synconclose`, off by default there).
+    /// Whether a completed block must be durable on every node before the client gets its
+    /// acknowledgment (`dfs.datanode.synconclose` in HDFS, where it is off by default).
     pub sync_on_close: bool,
-    /// The DataNode's `datanode.stream_timeout`, in milliseconds. The server waits a little longer for a pipeline, so
-    /// that the node next to the failed one reports first.
+    /// The DataNode's `datanode.stream_timeout`, in milliseconds. The server waits slightly longer
+    /// than this for a pipeline, so that the node next to the failed one reports the failure first.
     pub stream_timeout_ms: u64,
-    /// How long a client may read nothing, or pause within a packet, before it is dropped, in milliseconds (HDFS:
-    /// `dfs.datanode.socket.write.timeout`).
+    /// How long a client may stop reading, or stall in the middle of a packet, before it is
+    /// dropped, in milliseconds (HDFS: `dfs.datanode.socket.write.timeout`).
     pub client_timeout_ms: u64,
-    /// How long a new connection may wait with its first operation, in milliseconds.
+    /// How long to wait for the first operation on a new connection, in milliseconds.
     pub first_operation_ms: u64,
-    /// How long it may wait with the next one, in milliseconds (HDFS: `dfs.datanode.socket.reuse.keepalive`).
+    /// How long to wait for each subsequent operation, in milliseconds (HDFS:
+    /// `dfs.datanode.socket.reuse.keepalive`).
     pub next_operation_ms: u64,
-    /// The most connections. One host may have half of them.
+    /// Maximum number of connections. A single host may use up to half of them.
     pub connections_max: usize,
-    /// The most connections that wait without an operation. Above that, those that have waited longest are closed.
+    /// Maximum number of idle connections. Beyond this limit, the connections that have been idle
+    /// the longest are closed.
     pub waiting_max: usize,
-    /// Memory for packets over 1 MiB, for all clients together, in bytes.
+    /// Memory budget for packets larger than 1 MiB, in bytes, shared by all clients.
     pub large_packets: usize,
 }
 
 impl Default for Options {
-    /// HDFS's timeouts.
+    /// Uses the same timeouts as HDFS.
     fn default() -> Self {
         Self {
             access: Access::default(),

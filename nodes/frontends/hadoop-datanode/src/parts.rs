@@ -1,10 +1,10 @@
-//! Several byte buffers that are written with as few system calls as possible.
+//! A list of byte buffers that can be written with as few system calls as possible.
 
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
-/// Buffers in order.
+/// An ordered list of buffers that acts as a single `Buf`.
 #[derive(Default)]
 pub(crate) struct Parts {
     parts: VecDeque<Bytes>,

@@ -1,8 +1,9 @@
-//! Tells a killed DataNode from a paused one.
+//! Distinguishes a killed DataNode from a paused one.
 //!
-//! With HDFS, a killed node's kernel resets the TCP connections at once, and a node that is only
-//! silent gets a minute. QUIC sees silence in both cases. But the kernel answers a datagram to a
-//! closed port with an ICMP error. If a firewall drops that, the stream timeout applies.
+//! In HDFS, the kernel resets a killed node's TCP connections immediately, while a node that is
+//! merely unresponsive times out after a minute. Over QUIC, both cases look like silence. However,
+//! the kernel responds to a datagram sent to a closed port with an ICMP error, which a probe can
+//! detect. If a firewall drops the ICMP error, the stream timeout applies.
 
 use crate::status::Failure;
 use futures_util::future::join_all;
@@ -10,10 +11,10 @@ use hadal_env::Sockets;
 use hadal_proto::{Fault, FaultClass};
 use std::net::SocketAddr;
 
-/// How long a pipeline may be silent before its nodes are probed, and the time between probes.
+/// How long a pipeline may be silent before its nodes are probed, and the interval between probes.
 pub(crate) const PROBE_INTERVAL_MS: u64 = 1_000;
 
-/// Probes the `targets` of a pipeline once, and returns the first one that is dead.
+/// Probes a pipeline's `targets` once and returns the first dead one.
 pub(crate) async fn find_dead(env: &impl Sockets, targets: &[SocketAddr]) -> Option<Failure> {
     let closed = join_all(
         targets
@@ -29,7 +30,7 @@ pub(crate) async fn find_dead(env: &impl Sockets, targets: &[SocketAddr]) -> Opt
     ))
 }
 
-/// Probes the `targets` of a pipeline after each interval, until one of them is dead.
+/// Probes a pipeline's `targets` periodically until one of them is found dead.
 pub(crate) async fn first_dead(env: &impl Sockets, targets: &[SocketAddr]) -> Failure {
     loop {
         env.sleep_until(env.now().after_ms(PROBE_INTERVAL_MS)).await;

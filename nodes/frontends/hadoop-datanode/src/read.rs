@@ -15,12 +15,14 @@ use hadal_proto::{Fault, FaultClass};
 use std::io;
 use store_replica::{CachedPart, ReadPart};
 
-/// The most data in one packet. HDFS sends 64 KiB, which takes twice the system calls on both sides.
+/// Maximum amount of data per packet. HDFS sends 64 KiB, which takes twice as many system calls on
+/// both sides.
 const PACKET_BYTES: usize = 128 << 10;
-/// How long a client may take for a part before the rest of it is copied out of its disk buffer.
+/// How long to wait for a client to accept a part before copying the remainder out of the disk
+/// buffer.
 const BUFFER_HOLD_MS: u64 = 100;
 
-/// Sends a range of a block. Returns whether the connection can be used again.
+/// Sends a range of a block. Returns whether the connection can be reused.
 pub(crate) async fn read_block<E: Sockets>(
     client: &Client<E>,
     input: &mut Input,
@@ -40,8 +42,8 @@ pub(crate) async fn read_block<E: Sockets>(
         }
     };
     if let Err(fault) = send_range(client, &mut read, request.send_checksums()).await? {
-        // The protocol has no message for an error at this point. The client sees the connection end, and reads from
-        // another node.
+        // The protocol cannot report an error at this point. The client sees the connection close
+        // and reads from another node.
         client.log(format_args!("could not read {block}: {}", fault.message));
         return Ok(false);
     }
@@ -50,7 +52,7 @@ pub(crate) async fn read_block<E: Sockets>(
     let take = |buffer: &mut BytesMut| {
         take_message::<ClientReadStatusProto>(buffer, "ClientReadStatusProto")
     };
-    // Some clients disconnect without sending their status.
+    // Some clients disconnect without sending a status.
     let Some(verdict) = input.next(client, timeout_ms, take).await? else {
         return Ok(false);
     };
@@ -78,7 +80,7 @@ async fn open<E: Sockets>(
     };
     let read = shard.read(&header).await?;
     let visible = read.reply.visible_length;
-    // HDFS takes a negative length for the visible length of the replica.
+    // HDFS treats a negative length as the replica's visible length.
     let length = if request.len.cast_signed() < 0 {
         visible
     } else {
@@ -94,7 +96,7 @@ async fn open<E: Sockets>(
     Ok(read)
 }
 
-/// Sends the response and all packets. The inner error says why the replica cannot be read any further.
+/// Sends the response and all packets. The inner error reports a failure to read the replica.
 async fn send_range<E: Sockets>(
     client: &Client<E>,
     read: &mut BlockRead<E>,
@@ -120,7 +122,7 @@ async fn send_range<E: Sockets>(
         position: start,
         number: 0,
     };
-    // Gathered, so that a short read takes one system call.
+    // Gather the output so that a small read takes only one system call.
     let mut out = Parts::default();
     let mut first = BytesMut::new();
     put_message(&mut first, &response);
@@ -144,12 +146,12 @@ async fn send_range<E: Sockets>(
             send_parts(client, read, &mut out).await?;
         }
     }
-    // An empty packet ends the data.
+    // An empty packet marks the end of the data.
     out.push(packets.head(0, &[]));
     send_parts(client, read, &mut out).await.map(Ok)
 }
 
-/// Sends data that lies in the shard's disk buffers. Slow clients must not keep those from others.
+/// Sends data held in the shard's disk buffers, without letting a slow client tie up those buffers.
 async fn send_parts<E: Sockets>(
     client: &Client<E>,
     read: &mut BlockRead<E>,
@@ -183,7 +185,7 @@ async fn send_cached<E: Sockets>(
     Ok(())
 }
 
-/// Makes packets.
+/// Builds the packets for one read.
 struct Packets {
     chunk: usize,
     has_checksums: bool,
@@ -209,7 +211,7 @@ impl Packets {
         (PACKET_BYTES / self.chunk).max(1)
     }
 
-    /// Everything before the data of the next packet, which has `length` bytes.
+    /// Encodes everything that precedes the data in the next packet, which carries `length` bytes.
     fn head(&mut self, length: usize, checksums: &[u32]) -> Bytes {
         let checksums = if self.has_checksums { checksums } else { &[] };
         let checksums: Vec<u8> = checksums.iter().flat_map(|crc| crc.to_be_bytes()).collect();
@@ -218,7 +220,7 @@ impl Packets {
         head.freeze()
     }
 
-    /// Appends the packets of a part, without copying its data.
+    /// Appends the packets for `part` to `out` without copying the data.
     fn add(&mut self, part: &ReadPart, out: &mut Parts) {
         debug_assert_eq!(self.position, part.offset);
         let (mut data, checksums) = (part.data.clone(), part.crcs().collect::<Vec<_>>());

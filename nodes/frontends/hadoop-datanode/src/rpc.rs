@@ -1,6 +1,6 @@
-//! Serves ClientDatanodeProtocol: the length of an open block for readers, and the calls of
-//! `hdfs dfsadmin` that go to a DataNode. HDFS has a separate port for this Hadoop RPC. Here it
-//! shares the port with the data.
+//! Serves ClientDatanodeProtocol, which readers use to get the length of an open block and
+//! `hdfs dfsadmin` uses to send commands to a DataNode. HDFS serves this Hadoop RPC protocol on a
+//! separate port, but Hadal serves it on the data port.
 
 use crate::client::{Client, ClientError, Input};
 use crate::front_end::{FrontEnd, Job};
@@ -28,14 +28,16 @@ use hadal_proto::{Fault, FaultClass, admin};
 use prost::Message;
 use std::sync::Arc;
 
-/// The largest call. Those that are supported take 200 bytes.
+/// Maximum size of a call. The supported calls need only about 200 bytes.
 const CALL_LEN_MAX: usize = 64 << 10;
-/// On this error a reader asks another node, and treats the block as empty if all of them give it.
+/// A reader that gets this error tries another node, and treats the block as empty if every node
+/// returns it.
 const REPLICA_NOT_FOUND: &str = "org.apache.hadoop.hdfs.server.datanode.ReplicaNotFoundException";
-/// `dfsadmin -reconfig`, which HDFS serves on the same port.
+/// The protocol behind `dfsadmin -reconfig`, which HDFS serves on the same port.
 const RECONFIGURATION_PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ReconfigurationProtocol";
 
-/// What ProtocolMetaInfo tells clients: the methods that [`Session::answer`] carries out.
+/// The methods that [`Session::answer`] implements, as advertised to clients through
+/// ProtocolMetaInfo.
 const SUPPORTED: Protocol = Protocol {
     name: PROTOCOL,
     interface: "org.apache.hadoop.hdfs.protocolPB.ClientDatanodeProtocolPB",
@@ -54,7 +56,7 @@ const SUPPORTED: Protocol = Protocol {
     )],
 };
 
-/// Answers calls until the client disconnects.
+/// Serves calls until the client disconnects.
 pub(crate) async fn serve<E: Sockets>(
     client: &Client<E>,
     input: &mut Input,
@@ -119,7 +121,7 @@ fn take_call(buffer: &mut BytesMut) -> Result<Option<Frame>, RpcError> {
     }
 }
 
-/// The Java exception with which a call fails.
+/// The Java exception returned for a failed call.
 struct Exception {
     code: RpcErrorCode,
     class: &'static str,
@@ -154,7 +156,7 @@ impl From<Fault> for Exception {
     fn from(fault: Fault) -> Self {
         let class = match fault.class {
             FaultClass::NotFound => REPLICA_NOT_FOUND,
-            // The DataNode may not have met the NameNodes of this block pool yet.
+            // The DataNode may not have contacted this block pool's NameNodes yet.
             FaultClass::IdentityMismatch => exception::RETRIABLE,
             FaultClass::InvalidArgument => exception::IO,
             _ => exception::class_of(&fault),
@@ -169,14 +171,14 @@ impl From<RpcError> for Exception {
     }
 }
 
-/// An encoded response, preceded by its length.
+/// A length-prefixed encoded response, or an exception.
 type Answer = Result<Vec<u8>, Exception>;
 
 fn respond(response: &impl Message) -> Answer {
     Ok(response.encode_length_delimited_to_vec())
 }
 
-/// The caller on one connection.
+/// The caller's identity on one connection.
 struct Session<'a, E: Sockets> {
     front_end: &'a FrontEnd<E>,
     origin: Origin,
@@ -230,15 +232,17 @@ impl<E: Sockets> Session<'_, E> {
         }
     }
 
-    /// Clients can present a block token here only through SASL, which Hadal does not offer. So
-    /// every client that may connect can learn the length of a replica, though not its data.
+    /// Returns a replica's visible length. This protocol only accepts block tokens through SASL,
+    /// which Hadal does not offer, so any client that is allowed to connect can learn a replica's
+    /// length, but not its data.
     async fn visible_length(&self, request: GetReplicaVisibleLengthRequestProto) -> Answer {
         let (pool, block) = (request.block.pool(), request.block.block());
         let job = |reply| Job::VisibleLength { pool, block, reply };
         let answer = self.front_end.ask(block.id, job).await;
         let answer = answer.map_err(|fault| match fault.class {
-            // If every DataNode throws ReplicaNotFoundException, Java treats the block as empty.
-            // The NameNode gives a length of zero only to a block for which that may be true.
+            // If every DataNode throws ReplicaNotFoundException, the Java client treats the block
+            // as empty. The NameNode only reports a length of zero for a block that may really be
+            // empty.
             FaultClass::NotFound if block.length > 0 => {
                 Exception::new(exception::IO, fault.message)
             }
@@ -247,14 +251,15 @@ impl<E: Sockets> Session<'_, E> {
         respond(&GetReplicaVisibleLengthResponseProto { length: answer? })
     }
 
-    /// Scripts poll this to see whether the process is up, so it must not depend on a NameNode.
+    /// Scripts poll this call to check whether the process is up, so it must not depend on a
+    /// NameNode.
     async fn local_info(&self) -> Answer {
         self.admit()?;
         match self.operate(admin::Request::GetStatus).await? {
             admin::Response::Status { status } => respond(&GetDatanodeInfoResponseProto {
                 local_info: DatanodeLocalInfoProto {
                     software_version: status.software,
-                    // HDFS's word for configuration files that declare no version.
+                    // HDFS reports this value when the configuration files declare no version.
                     config_version: "UNSPECIFIED".into(),
                     uptime: self.front_end.env().now().ms_since(self.front_end.started) / 1000,
                 },
@@ -310,7 +315,8 @@ impl<E: Sockets> Session<'_, E> {
     async fn trigger_block_report(&self, request: TriggerBlockReportRequestProto) -> Answer {
         self.check_superuser().await?;
         if request.incremental {
-            // Changes are reported as they happen. Only deletions wait, for the next heartbeat.
+            // Changes are reported as they happen, except for deletions, which wait for the next
+            // heartbeat.
             self.operate(admin::Request::TriggerHeartbeat).await?;
         } else if let Some(address) = &request.nn_address {
             let namenodes = self
@@ -331,7 +337,7 @@ impl<E: Sockets> Session<'_, E> {
         respond(&EmptyProto {})
     }
 
-    /// Carries out a superuser's request that has no result.
+    /// Executes a superuser-only request that returns no result.
     async fn command(&self, request: admin::Request) -> Answer {
         self.check_superuser().await?;
         let (user, address) = (self.user.effective_user(), self.origin.address);
@@ -351,8 +357,8 @@ impl<E: Sockets> Session<'_, E> {
         }
     }
 
-    /// Fails unless the user is one who may connect. This is not checked when the connection opens,
-    /// because readers state the name of a block in place of a user.
+    /// Fails unless the user is allowed to connect. The check cannot run when the connection opens,
+    /// because readers send a block name instead of a user name.
     fn admit(&self) -> Result<ProxiedUser, Exception> {
         let access = &self.front_end.options().access;
         let user = short_name(self.user.effective_user());
@@ -361,7 +367,7 @@ impl<E: Sockets> Session<'_, E> {
         user.map_err(|refusal| Exception::new(exception::AUTHORIZATION, refusal.to_string()))
     }
 
-    /// HDFS: `DataNode.checkSuperuserPrivilege`.
+    /// Equivalent to HDFS's `DataNode.checkSuperuserPrivilege`.
     async fn check_superuser(&self) -> Result<(), Exception> {
         let user = self.admit()?;
         let Some(is_superuser) = self
@@ -375,7 +381,7 @@ impl<E: Sockets> Session<'_, E> {
         };
         if user.may_be_superuser {
             let name = user.name.clone();
-            // Only NameNodes know the rules for proxy users, so a proxy must be a superuser itself.
+            // Only NameNodes know the proxy user rules, so the proxy must also be a superuser.
             let proxy = user.client.and_then(|client| client.real_user);
             let check = move || {
                 Ok(is_superuser(&name)? && proxy.map_or(Ok(true), |proxy| is_superuser(&proxy))?)

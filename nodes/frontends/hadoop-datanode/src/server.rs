@@ -1,4 +1,4 @@
-//! Starts the front end on each shard, and accepts connections.
+//! Starts the front end on each shard and accepts connections.
 
 use crate::client::{Client, Input};
 use crate::front_end::{FrontEnd, Job, Shared};
@@ -12,7 +12,7 @@ use hadal_quic::ConnectionCounts;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Jobs that may wait for one shard.
+/// Maximum number of queued jobs per shard.
 const INBOX_MAX: usize = 1024;
 
 /// One shard's part of the front end, before it moves to that shard's thread. `D` is
@@ -24,7 +24,7 @@ pub struct Server<D> {
 }
 
 impl<D: 'static> Server<D> {
-    /// One for each of the DataNode's shards, in their order. All of them must be started.
+    /// Creates one server per DataNode shard, in shard order. The caller must start all of them.
     #[must_use]
     pub fn for_shards(options: Options, shards: u16) -> Vec<Self> {
         let (senders, inboxes): (Vec<_>, Vec<_>) = (0..shards)
@@ -39,7 +39,8 @@ impl<D: 'static> Server<D> {
         (0..).zip(inboxes).map(server).collect()
     }
 
-    /// Starts serving the blocks of `shard`. One of the results must also [listen](FrontEnd::listen).
+    /// Starts serving the blocks of `shard`. The caller must also call [`listen`](FrontEnd::listen)
+    /// on one of the returned front ends.
     pub fn start<E: Sockets<Detached = D>>(self, shard: LocalShard<E>) -> Rc<FrontEnd<E>> {
         let Self {
             shared,
@@ -64,8 +65,8 @@ impl<D: 'static> Server<D> {
 }
 
 impl<E: Sockets> FrontEnd<E> {
-    /// Accepts connections from now on. The listener must have the port number of the DataNode's own
-    /// protocol, because the NameNode gives clients that number.
+    /// Starts accepting connections. The listener must use the same port number as the DataNode's
+    /// native protocol, because that is the port the NameNode advertises to clients.
     pub fn listen(self: &Rc<Self>, listener: E::Listener) {
         let this = Rc::clone(self);
         self.env().spawn("hadoop listener", async move {

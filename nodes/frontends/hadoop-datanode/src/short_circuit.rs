@@ -1,6 +1,7 @@
-//! Short-circuit reads: Hadoop's clients on this host get the files of a replica over a Unix socket.
+//! Short-circuit reads: passes a replica's files to local Hadoop clients over a Unix socket.
 //!
-//! File descriptors have no counterpart in the simulator, so this module uses the real system.
+//! The simulator does not model file descriptors, so this module calls the operating system
+//! directly.
 
 mod lease;
 
@@ -32,32 +33,35 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
-/// The most connections, in all and of one local user. Further clients read over TCP.
+/// Maximum number of connections, in total and per local user. Clients beyond these limits read
+/// over TCP.
 const CONNECTIONS_MAX: usize = 4096;
 const CONNECTIONS_PER_USER_MAX: usize = 1024;
-/// The memory that the files of all open leases may take, in KiB.
+/// Memory budget for the files of all open leases, in KiB.
 const LEASES_KIB_MAX: usize = 1 << 20;
-/// The least that a lease is charged, which also bounds their number and so their descriptors.
+/// Minimum charge per lease. This also bounds the number of leases, and therefore of file
+/// descriptors.
 const LEASE_KIB_MIN: usize = 128;
-/// How often leases without a slot are checked for whether their client has closed the files.
+/// How often to check whether clients have closed the files of leases that have no slot.
 const SWEEP_INTERVAL_MS: u64 = 1_000;
 
-/// The socket on which clients ask for short-circuit reads (`dfs.domain.socket.path`).
+/// The socket on which clients request short-circuit reads (`dfs.domain.socket.path`).
 #[derive(Debug)]
 pub struct DomainSocket(UnixListener);
 
 impl DomainSocket {
-    /// Creates the socket, and its directory if necessary. Every local user may connect: the block
-    /// token decides what they get. Must be called on the shard that will serve it.
+    /// Creates the socket, along with its directory if necessary. Any local user may connect, and
+    /// block tokens control what they can read. Must be called on the shard that will serve the
+    /// socket.
     ///
     /// # Errors
-    /// Those of the system. The directory is writable by everyone, so anyone could pose as the
-    /// DataNode. Another process is listening there.
+    /// Fails if a system call fails, if another process is listening on `path`, or if the directory
+    /// is world-writable, which would let anyone impersonate the DataNode.
     pub fn bind(path: &Path) -> io::Result<Self> {
         let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
         if !dir.exists() {
             fs::create_dir_all(dir)?;
-            // Past the daemon's umask, which would keep other users out.
+            // Override the daemon's umask, which would lock out other users.
             fs::set_permissions(dir, Permissions::from_mode(0o755))?;
         }
         if fs::metadata(dir)?.permissions().mode() & 0o002 != 0 {
@@ -83,24 +87,25 @@ impl DomainSocket {
     }
 }
 
-/// A client's shared memory, and the leases that it tracks there.
+/// A client's shared memory segment and the leases tracked in it.
 struct Segment {
     memory: Arc<SharedWords>,
-    /// By slot.
+    /// Keyed by slot index.
     leases: BTreeMap<u64, Arc<Lease>>,
 }
 
 struct Registry<E: Sockets> {
     front_end: Rc<FrontEnd<E>>,
     segments: RefCell<BTreeMap<ShortCircuitShmIdProto, Segment>>,
-    /// Clients without shared memory never release these.
+    /// Leases held by clients that have no shared memory. These clients never release them
+    /// explicitly.
     without_slot: RefCell<Vec<Arc<Lease>>>,
     /// One permit per KiB of [`LEASES_KIB_MAX`].
     memory: Arc<Semaphore>,
 }
 
 impl<E: Sockets> FrontEnd<E> {
-    /// Serves short-circuit reads from now on.
+    /// Starts serving short-circuit reads.
     pub fn listen_locally(self: &Rc<Self>, socket: DomainSocket) {
         let registry = Rc::new(Registry {
             front_end: Rc::clone(self),
@@ -173,7 +178,8 @@ impl<E: Sockets> Registry<E> {
                             .await?;
                     }
                     Err(fault) => {
-                        // After any other status, Java would not ask this DataNode again for ten minutes.
+                        // Any other status would make the Java client avoid short-circuit reads
+                        // from this DataNode for ten minutes.
                         let status = match fault.class {
                             FaultClass::InvalidToken => Status::ErrorAccessToken,
                             _ => Status::ErrorUnsupported,
@@ -212,7 +218,8 @@ impl<E: Sockets> Registry<E> {
             .ok_or(io::ErrorKind::TimedOut)?
     }
 
-    /// Sends a response and, if there are `files`, one byte that carries their descriptors.
+    /// Sends a response, followed by one byte that carries the descriptors of `files`, if there are
+    /// any.
     async fn respond(
         &self,
         stream: &mut UnixStream,
@@ -234,7 +241,7 @@ impl<E: Sockets> Registry<E> {
                     control.push(SendAncillaryMessage::ScmRights(&descriptors)),
                     "at most two files"
                 );
-                // Zero tells the client that it need not confirm the receipt.
+                // A zero byte tells the client that it does not need to confirm receipt.
                 sendmsg(
                     &*stream,
                     &[IoSlice::new(&[0])],
@@ -248,7 +255,7 @@ impl<E: Sockets> Registry<E> {
         .await
     }
 
-    /// Gives the client a segment, which lasts as long as this connection.
+    /// Gives the client a segment that stays valid until this connection closes.
     async fn hold_segment(&self, stream: &mut UnixStream) -> io::Result<()> {
         let (memory, file) = new_segment()?;
         let random = || self.front_end.env().random_u64().cast_signed();
@@ -270,7 +277,7 @@ impl<E: Sockets> Registry<E> {
             .await;
         drop(file);
         if outcome.is_ok() {
-            // The client sends nothing more, so this waits until it is gone.
+            // The client sends nothing more, so this read waits until it disconnects.
             drop(stream.read_u8().await);
         }
         self.segments.borrow_mut().remove(&id);
@@ -295,7 +302,7 @@ impl<E: Sockets> Registry<E> {
         }
     }
 
-    /// The data file and the checksum file of a replica.
+    /// Opens a replica's data file and checksum file.
     async fn open(&self, request: OpRequestShortCircuitAccessProto) -> Result<[File; 2], Fault> {
         let refuse = |message: String| Fault::new(FaultClass::Retry, message);
         if request.max_version < BLOCK_FORMAT_VERSION {
@@ -345,7 +352,7 @@ impl<E: Sockets> Registry<E> {
     }
 }
 
-/// `None` when the client has disconnected.
+/// Reads the next operation. Returns `None` if the client has disconnected.
 async fn next_operation(
     stream: &mut UnixStream,
     buffer: &mut BytesMut,

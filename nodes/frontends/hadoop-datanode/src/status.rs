@@ -1,4 +1,4 @@
-//! Converts failures of a pipeline for Hadoop's clients.
+//! Translates pipeline failures into the form that Hadoop clients expect.
 
 use hadal_hadoop::transfer::Status;
 use hadal_proto::frame::Ack;
@@ -7,15 +7,15 @@ use hadal_proto::{Fault, FaultClass};
 /// Why a pipeline failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Failure {
-    /// Index of the failed node; 0 is this one.
+    /// Index of the failed node in the pipeline, where 0 is the local node.
     pub(crate) node: usize,
     pub(crate) status: Status,
-    /// The reason, for people.
+    /// A human-readable description of the failure.
     pub(crate) reason: String,
 }
 
 impl Failure {
-    /// A failure of this node.
+    /// Creates a failure that blames the local node.
     pub(crate) fn here(fault: Fault) -> Self {
         Self::of(0, fault)
     }
@@ -28,8 +28,8 @@ impl Failure {
         }
     }
 
-    /// The failure that an acknowledgement reports. If it names no node, this one is blamed, as the client must leave
-    /// one out.
+    /// Returns the failure reported by an acknowledgment, if any. If the acknowledgment names no
+    /// node, the local node takes the blame, because the client has to exclude one.
     pub(crate) fn in_ack(ack: &Ack) -> Option<Self> {
         let node = ack.bad_node.unwrap_or(0);
         Some(Self::of(node.into(), ack.fault.clone()?))
@@ -39,7 +39,7 @@ impl Failure {
 pub(crate) fn status_of(class: FaultClass) -> Status {
     match class {
         FaultClass::Corrupt => Status::ErrorChecksum,
-        // Hadoop's readers ask the NameNode for the locations again.
+        // This status makes Hadoop readers fetch the block locations from the NameNode again.
         FaultClass::Forbidden | FaultClass::InvalidToken => Status::ErrorAccessToken,
         FaultClass::Unsupported => Status::ErrorUnsupported,
         FaultClass::Restarting => Status::OobRestart,

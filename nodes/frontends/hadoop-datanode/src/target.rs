@@ -1,4 +1,4 @@
-//! Converts the other DataNodes of a pipeline from Hadoop's form to Hadal's.
+//! Converts a pipeline's downstream DataNodes from Hadoop's representation to Hadal's.
 
 use crate::front_end::FrontEnd;
 use crate::probe::first_dead;
@@ -12,16 +12,18 @@ use hadal_proto::client::ReplicaTarget;
 use hadal_proto::{Fault, FaultClass};
 use std::net::SocketAddr;
 
-/// The most DataNodes after this one. The limit keeps a client from making this node dial any number of addresses.
+/// Maximum number of downstream DataNodes. Without a limit, a client could make this node dial
+/// arbitrarily many addresses.
 const TARGETS_MAX: usize = 63;
 
-/// A target as `ip:port`, the form that Java compares with `firstBadLink`.
+/// Formats a target as `ip:port`, which the Java client compares with `firstBadLink`.
 pub(crate) fn link(node: &DatanodeInfoProto) -> String {
     format!("{}:{}", node.id.ip_addr, node.id.xfer_port)
 }
 
-/// The targets of an operation on a block, with their names. DataNodes dial each other by name, and clients do not
-/// know the names. A failure says which target cannot be reached.
+/// Returns the targets of a block operation and looks up their names. DataNodes dial each other by
+/// name, but clients do not know those names. On failure, the error identifies the unreachable
+/// target.
 pub(crate) async fn targets_of<E: Sockets>(
     front_end: &FrontEnd<E>,
     base: &BaseHeaderProto,
@@ -54,7 +56,8 @@ pub(crate) async fn targets_of<E: Sockets>(
     });
     let targets: Vec<(ReplicaTarget, SocketAddr)> = targets.collect::<Result<_, _>>()?;
     let (shard, pool) = (&front_end.shard, &base.block.pool());
-    // Without this, anybody who reaches the port could make this node send to any address.
+    // Without this check, anyone who can reach the port could make this node send traffic to any
+    // address.
     let token = base.block_token();
     shard
         .check_token(pool, base.block.block(), &token)
@@ -83,7 +86,8 @@ pub(crate) async fn targets_of<E: Sockets>(
     }
 }
 
-/// Forgets the name of a target at which the pipeline failed: another DataNode may be there now.
+/// Forgets the name of the target where the pipeline failed, since a different DataNode may have
+/// taken over its address.
 pub(crate) fn forget<E: Sockets>(
     shard: &LocalShard<E>,
     base: &BaseHeaderProto,

@@ -1,4 +1,4 @@
-//! Serves TRANSFER_BLOCK, which brings a replica to a node that joins a pipeline.
+//! Serves TRANSFER_BLOCK, which copies a replica to a node that is joining a pipeline.
 
 use crate::client::{Client, ClientError};
 use crate::front_end::FrontEnd;
@@ -8,7 +8,7 @@ use hadal_env::Sockets;
 use hadal_hadoop::transfer::{BlockOpResponseProto, OpTransferBlockProto, Status};
 use hadal_proto::transfer::Request;
 
-/// Makes the DataNode copy the acknowledged part of its replica to the targets.
+/// Has the DataNode transfer the acknowledged part of its replica to the targets.
 pub(crate) async fn transfer_block<E: Sockets>(
     client: &Client<E>,
     request: &OpTransferBlockProto,

@@ -1,11 +1,11 @@
-//! Limits the number of connections that wait without an operation.
+//! Limits the number of idle connections.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// Clients that connect and then stay silent must not keep others out. When too many wait, those that have waited
-/// longest are closed.
+/// Tracks idle connections, so that clients that connect and then send nothing cannot lock others
+/// out. When there are too many, the connections that have been idle the longest are closed.
 pub(crate) struct Waiting {
     max: usize,
     queue: Mutex<Queue>,
@@ -14,11 +14,11 @@ pub(crate) struct Waiting {
 #[derive(Default)]
 struct Queue {
     next: u64,
-    /// By time of arrival.
+    /// Ordered by arrival time.
     waiting: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
-/// The place of a waiting connection.
+/// An idle connection's entry in the queue.
 pub(crate) struct Place<'a> {
     home: &'a Waiting,
     number: u64,
@@ -41,7 +41,7 @@ impl Waiting {
         let (tell, leave) = oneshot::channel();
         let mut queue = self.queue();
         if queue.waiting.len() >= self.max {
-            // The dropped sender wakes the connection.
+            // Dropping the sender wakes the connection.
             queue.waiting.pop_first();
         }
         let number = queue.next;
@@ -56,7 +56,7 @@ impl Waiting {
 }
 
 impl Place<'_> {
-    /// Completes when the connection must make room for another one.
+    /// Completes when the connection must close to make room for another one.
     pub(crate) async fn needed(&mut self) {
         drop((&mut self.leave).await);
     }

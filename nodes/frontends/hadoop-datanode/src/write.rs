@@ -1,4 +1,4 @@
-//! Serves WRITE_BLOCK. The DataNode's own receiver does the work, with the client as its upstream.
+//! Serves WRITE_BLOCK by running the DataNode's native receiver with the client as its upstream.
 
 use crate::chunker::{Chunker, stored_chunk};
 use crate::client::{Client, ClientError, Input};
@@ -23,15 +23,15 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::pin::pin;
 
-/// How long full packets wait for more before they are flushed.
+/// How long to wait for more packets before flushing full ones.
 const FLUSH_DELAY_MS: u64 = 1;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// The client waits for the response to its request.
+    /// The client is waiting for the response to its request.
     Setup,
     Streaming,
-    /// The client was told of a failure, and is sent nothing more.
+    /// A failure has been reported to the client, and nothing more will be sent.
     Failed,
 }
 
@@ -41,19 +41,20 @@ struct Pipeline<'a, E: Sockets> {
     request: &'a OpWriteBlockProto,
     framer: RefCell<Framer>,
     phase: Cell<Phase>,
-    /// Whether the pipeline has acknowledged anything since the watchdog last looked.
+    /// Whether the pipeline has acknowledged anything since the watchdog's last check.
     has_progressed: Cell<bool>,
 }
 
-/// Writes a new block or continues one. The connection cannot be used afterwards.
+/// Writes a new block or resumes writing an existing one. The connection cannot be reused
+/// afterward.
 pub(crate) async fn write_block<E: Sockets>(
     client: &Client<E>,
     input: &mut Input,
     request: &OpWriteBlockProto,
 ) -> Result<(), ClientError> {
-    // Like HDFS, this closes the connection on a malformed request.
+    // Like HDFS, close the connection if the request is malformed.
     let checksum = DataChecksum::parse(&request.requested_checksum)?;
-    // The generated getter would turn an unknown stage into the first one, which is an append.
+    // The generated getter would map an unknown stage to the first variant, which is an append.
     BlockConstructionStage::try_from(request.stage).map_err(|error| TransferError::Malformed {
         what: "WRITE_BLOCK",
         detail: error.to_string(),
@@ -80,11 +81,13 @@ pub(crate) async fn write_block<E: Sockets>(
         () = &mut receiving => return Ok(()),
         failure = pipeline.watchdog(&header) => failure,
     };
-    // The client starts its recovery at once. The receiver still has to put the replica to rest.
+    // Notify the client right away so that it can start recovery while the receiver is still
+    // closing the replica.
     futures_util::join!(pipeline.fail(failure), receiving).0
 }
 
-/// A node that stops loses its connection to the next one, which is not to blame for that.
+/// Blames the local node if it is shutting down. A stopping node loses its downstream connection,
+/// and that is not the downstream node's fault.
 fn blame<E: Sockets>(client: &Client<E>, failure: Failure) -> Failure {
     if (client.front_end.options().is_stopping)() {
         Failure::here(Fault::new(
@@ -96,7 +99,7 @@ fn blame<E: Sockets>(client: &Client<E>, failure: Failure) -> Failure {
     }
 }
 
-/// Tells the client that its pipeline could not be set up.
+/// Reports to the client that pipeline setup failed.
 async fn refuse<E: Sockets>(
     client: &Client<E>,
     request: &OpWriteBlockProto,
@@ -116,14 +119,15 @@ async fn refuse<E: Sockets>(
 }
 
 impl<E: Sockets> Pipeline<'_, E> {
-    /// Returns when the client is waiting, and a node is dead or the pipeline has been silent for too long.
+    /// Returns a failure if, while the client is waiting, a node dies or the pipeline stays silent
+    /// for too long.
     async fn watchdog(&self, header: &WriteBlock) -> Failure {
         let (env, options) = (self.client.env(), self.client.front_end.options());
         let targets = header.targets.iter();
         let targets: Vec<SocketAddr> = targets
             .filter_map(|target| target.address_for(header.block.id))
             .collect();
-        // Longer than the receiver waits for the next node, so that the right node is blamed.
+        // Wait longer than the receiver waits for the next node, so that the right node is blamed.
         let timeout_ms = ack_timeout_ms(options.stream_timeout_ms, targets.len() + 1);
         let mut silent_ms = 0;
         loop {
@@ -137,7 +141,8 @@ impl<E: Sockets> Pipeline<'_, E> {
             if let Some(failure) = find_dead(env, &targets).await {
                 return failure;
             }
-            // Counted in intervals, so that a pause of this process does not count.
+            // Count intervals instead of elapsed time, so that a pause of this process cannot cause
+            // a timeout.
             silent_ms += PROBE_INTERVAL_MS;
             if silent_ms >= timeout_ms {
                 let message = format!("nothing was acknowledged for {timeout_ms} ms");
@@ -203,7 +208,7 @@ impl<E: Sockets> AckSink for &Pipeline<'_, E> {
     }
 }
 
-/// The client's packets, as frames.
+/// Yields the client's packets as frames.
 struct Packets<'a, E: Sockets> {
     pipeline: &'a Pipeline<'a, E>,
     input: &'a mut Input,
@@ -241,7 +246,7 @@ impl<E: Sockets> FrameSource for Packets<'_, E> {
     }
 }
 
-/// The request in Hadal's terms, and the chunker for its packets.
+/// Translates the request into Hadal's native form and creates the chunker for its packets.
 async fn translate<E: Sockets>(
     front_end: &FrontEnd<E>,
     request: &OpWriteBlockProto,
@@ -255,8 +260,8 @@ async fn translate<E: Sockets>(
         BlockConstructionStage::PipelineSetupCreate if !request.header.client_name.is_empty() => {
             WriteStage::Create
         }
-        // After an earlier attempt some nodes may have an open replica and others a finished one. Only this stage
-        // accepts both.
+        // After an earlier attempt, some nodes may have an open replica while others have a
+        // finalized one. This is the only stage that accepts both.
         BlockConstructionStage::PipelineSetupAppend
         | BlockConstructionStage::PipelineSetupAppendRecovery => WriteStage::AppendRecovery { old },
         BlockConstructionStage::PipelineSetupStreamingRecovery => {
@@ -299,7 +304,7 @@ async fn translate<E: Sockets>(
         token: base.block_token(),
         trace: None,
     };
-    // Closing a block again needs no data.
+    // Close recovery does not need any existing data.
     let chunker = if is_new || matches!(stage, WriteStage::CloseRecovery { .. }) {
         Chunker::new(checksum, header.bytes_per_checksum, 0, Bytes::new())
     } else {
@@ -311,8 +316,8 @@ async fn translate<E: Sockets>(
     Ok((header, chunker))
 }
 
-/// The chunk size of the replica and the bytes after its last chunk boundary. They are needed as the client may use
-/// another chunk size and continues exactly where the block ends.
+/// Returns the replica's chunk size and the bytes after its last chunk boundary. Both are needed
+/// because the client resumes exactly at the end of the block and may use a different chunk size.
 async fn replica_end<E: Sockets>(
     shard: &LocalShard<E>,
     header: &WriteBlock,
@@ -343,7 +348,8 @@ async fn replica_end<E: Sockets>(
         );
         return Err(Fault::new(FaultClass::StaleReplica, message));
     };
-    // These bytes get a new checksum, which must not hide damage.
+    // These bytes are about to get a new checksum, so verify them first to avoid masking
+    // corruption.
     if part.crcs().next() != Some(crc32c::crc32c(&part.data)) {
         let message = format!(
             "the last chunk of {} does not match its checksum",

@@ -1,14 +1,14 @@
-//! The answer to a call: an encoded response, or a Java exception.
+//! The result of a call: an encoded response or a Java exception.
 
 use hadal_hadoop::exception;
 use hadal_hadoop::rpc::{RpcError, RpcErrorCode};
 use hadal_proto::Fault;
 use prost::Message;
 
-/// A response preceded by its length, or the exception.
+/// A length-prefixed response, or an exception.
 pub(crate) type Answer = Result<Vec<u8>, Failure>;
 
-/// An exception, as Hadoop's clients get it.
+/// An exception in the form that Hadoop clients receive.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) code: RpcErrorCode,
@@ -17,7 +17,7 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// An exception that the operation itself causes.
+    /// Creates an application-level exception, raised by the operation itself.
     pub(crate) fn new(class: &'static str, message: impl Into<String>) -> Self {
         Self {
             code: RpcErrorCode::ErrorApplication,
@@ -26,7 +26,7 @@ impl Failure {
         }
     }
 
-    /// For methods that HDFS has and Hadal does not.
+    /// Creates the exception for an HDFS method that Hadal does not implement.
     pub(crate) fn unsupported(what: &str) -> Self {
         let message = format!("{what} is not supported by Hadal");
         Self::new(exception::UNSUPPORTED, message)
@@ -65,12 +65,13 @@ impl From<RpcError> for Failure {
     }
 }
 
-/// A response, preceded by its length.
+/// Encodes a response with a length prefix.
 pub(crate) fn response(message: &impl Message) -> Answer {
     Ok(message.encode_length_delimited_to_vec())
 }
 
-/// The fields of the NameNode's answer. A failure when the answer does not match the request.
+/// Extracts fields from a NameNode response. Returns early with a failure if the response does not
+/// match the request.
 macro_rules! parts {
     ($outcome:expr, $pattern:pat => $value:expr) => {
         match $outcome {

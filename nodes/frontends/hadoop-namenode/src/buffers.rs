@@ -1,26 +1,27 @@
-//! The buffers of a connection, and the limits on how long a client may keep them filled.
+//! Connection buffers, with limits on how long a client may keep them full.
 
 use crate::front_end::Shared;
 use bytes::BytesMut;
 use std::sync::atomic::Ordering;
 
-/// The least room for a read.
+/// Minimum free space for a read.
 const READ: usize = 2 << 10;
-/// Buffers are counted in steps of this size, so ordinary calls never touch the shared counter.
+/// Buffer usage is tracked in increments of this size, so ordinary calls never touch the shared
+/// counter.
 const STEP: usize = 32 << 10;
-/// No further calls start while this much is unsent.
+/// No new calls start while this many bytes are waiting to be sent.
 const OUTPUT_MAX: usize = 256 << 10;
 
 pub(crate) struct Buffers<'a, D> {
     shared: &'a Shared<D>,
     pub(crate) input: BytesMut,
     pub(crate) output: BytesMut,
-    /// This connection's part of [`Shared::buffered`].
+    /// This connection's share of [`Shared::buffered`].
     counted: usize,
     /// How long `counted` has been above zero, in ms.
     counted_ms: u64,
-    /// How long the client has neither completed a request that it began nor taken any bytes of a
-    /// response, in ms.
+    /// How long the client has gone without completing a partial request or reading any response
+    /// bytes, in ms.
     stalled_ms: u64,
 }
 
@@ -40,14 +41,16 @@ impl<'a, D> Buffers<'a, D> {
         self.input.is_empty() && self.output.is_empty()
     }
 
-    /// Makes room for a read. Memory grows as bytes arrive, not as the client announces them.
+    /// Makes room for a read. The buffer grows as bytes arrive, regardless of the length that the
+    /// client declares.
     pub(crate) fn reserve_input(&mut self) {
         if self.input.capacity() - self.input.len() < READ {
             self.input.reserve(self.input.len().max(4 * READ));
         }
     }
 
-    /// Whether the client may send more. A client that does not read its responses may not.
+    /// Returns whether to accept more input. A client that does not read its responses gets
+    /// backpressure.
     pub(crate) fn has_room(&mut self) -> bool {
         self.count((self.input.len() + self.output.len()) / STEP * STEP);
         self.output.len() < OUTPUT_MAX && (self.counted == 0 || !self.shared.is_short_of_memory())
@@ -57,10 +60,11 @@ impl<'a, D> Buffers<'a, D> {
         self.stalled_ms = 0;
     }
 
-    /// Advances the timers, and returns whether the client is too slow to keep.
+    /// Advances the timers and returns whether the client is so slow that it should be dropped.
     pub(crate) fn is_overdue_after(&mut self, elapsed_ms: u64) -> bool {
         if self.counted == 0 {
-            // The buffers would otherwise keep the allocations of their largest messages, uncounted.
+            // Shrink the buffers. Otherwise they would keep the allocation from their largest
+            // message, and that memory would go untracked.
             (self.input, self.output) = (self.input[..].into(), self.output[..].into());
         }
         if self.is_empty() {
@@ -77,11 +81,12 @@ impl<'a, D> Buffers<'a, D> {
 
     fn count(&mut self, bytes: usize) {
         if bytes + OUTPUT_MAX < self.counted {
-            // A long message has left. What follows it must not keep its allocation.
+            // A large message has just been consumed. Copy the remaining bytes to free its
+            // allocation.
             (self.input, self.output) = (self.input[..].into(), self.output[..].into());
         }
         if bytes != self.counted {
-            // Wraps around to subtract.
+            // Subtraction relies on wraparound.
             self.shared
                 .buffered
                 .fetch_add(bytes.wrapping_sub(self.counted), Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Queries about the whole cluster, and administrative commands.
+//! Cluster-wide queries and administrative commands.
 
 use crate::answer::{Answer, Failure, parts, response};
 use crate::rpc_call::RpcCall;
@@ -89,7 +89,7 @@ impl<E: Sockets> RpcCall<'_, E> {
             low_redundancy: stats.under_replicated,
             corrupt_blocks: stats.corrupt_blocks,
             missing_blocks: stats.missing_blocks,
-            // Hadal does not count these apart from the other missing blocks.
+            // Hadal does not count these separately from other missing blocks.
             missing_repl_one_blocks: 0,
             blocks_in_future: stats.future_replicas,
             pending_deletion_blocks: stats.pending_deletion,
@@ -154,7 +154,8 @@ impl<E: Sockets> RpcCall<'_, E> {
         let path = asked.path.unwrap_or_default();
         let blocking = i32::from(OpenFilesType::BlockingDecommission);
         let is_blocking = asked.types.contains(&blocking);
-        // A page from the NameNode can be empty though more follow. Java's client would stop there.
+        // The NameNode can return an empty page even though more pages follow. Skip such pages,
+        // because the Java client would stop at the first one.
         let (files, next) = loop {
             let path = path.clone();
             let page = self.ask(if is_blocking {
@@ -182,7 +183,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         })
     }
 
-    /// DataNodes whose network or disks are much slower than those of the others.
+    /// Reports DataNodes whose network or disks are much slower than those of their peers.
     pub(crate) async fn get_slow_datanode_report(&self) -> Answer {
         let nodes = self.all_datanodes().await?;
         let slow = nodes.iter().filter(|node| !node.slow.is_empty());
@@ -197,7 +198,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         Ok(parts!(report, admin::Response::Datanodes { nodes, .. } => nodes))
     }
 
-    /// The DataNodes in the state that the request names. Only the superuser may ask.
+    /// Returns the DataNodes in the requested state. Requires superuser privileges.
     async fn datanodes(&self) -> Result<Vec<DatanodeStatus>, Failure> {
         let asked: GetDatanodeReportRequestProto = self.request()?;
         let nodes = self.all_datanodes().await?;
@@ -243,7 +244,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         };
         let request = admin::Request::SafeMode { action };
         let answer = match action {
-            // Everybody may ask for the state.
+            // Any user may query the state.
             admin::SafeModeAction::Get => self.front_end.namenode.admin(request).await?,
             _ => self.operate(request).await?,
         };
@@ -272,7 +273,8 @@ fn admin_state(state: DatanodeState) -> AdminStateProto {
     }
 }
 
-/// Whether a report includes a DataNode in this state. Refused DataNodes are in no report.
+/// Returns whether a report includes DataNodes in this state. Rejected DataNodes never appear in a
+/// report.
 fn is_wanted(wanted: DatanodeReportType, state: DatanodeState) -> bool {
     match wanted {
         DatanodeReportType::All => state != DatanodeState::Refused,

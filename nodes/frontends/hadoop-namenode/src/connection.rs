@@ -1,6 +1,7 @@
-//! The TCP connection of one client.
+//! Serves one client's TCP connection.
 //!
-//! One task reads the calls, runs them concurrently, and sends each response when it is ready.
+//! A single task reads the calls, runs them concurrently, and sends each response as soon as it is
+//! ready.
 
 use crate::answer::{Answer, Failure};
 use crate::buffers::Buffers;
@@ -20,24 +21,24 @@ use std::io;
 use std::pin::pin;
 use thiserror::Error;
 
-/// No further calls start while a client's running calls weigh this much.
+/// No new calls start once the total weight of a client's running calls reaches this limit.
 const WEIGHT_MAX: u32 = 64;
-/// The weight of a call whose answer can be long: up to several hundred KiB.
+/// The weight of a call that can have a large response (up to several hundred KiB).
 const LONG_ANSWER: u32 = 16;
-/// How long a client may take to say who it is.
+/// How long a client has to identify itself.
 const GREETING_MS: u64 = 30_000;
-/// The most that a client may send before it has said who it is.
+/// Maximum number of bytes a client may send before identifying itself.
 const GREETING_BYTES: usize = 64 << 10;
-/// When there are many clients, those that were idle for this long are disconnected. Java's clients disconnect by
-/// themselves after 10 s.
+/// When the server is crowded, clients that have been idle this long are disconnected. Java clients
+/// disconnect on their own after 10 s.
 const IDLE_MS: u64 = 20_000;
-/// How often the timeouts are checked. A timer per call would cost more than a short call does.
+/// How often timeouts are checked. A timer per call would cost more than a short call itself.
 const TICK_MS: u64 = 1_000;
-/// How long, and how much, a refused client may continue to send before it reads why.
+/// Time and byte limits on what a rejected client may keep sending before it reads the error.
 const LINGER_MS: u64 = 2_000;
 const LINGER_BYTES: usize = 1 << 20;
 
-/// Why a connection ends.
+/// The reason a connection was closed.
 #[derive(Debug, Error)]
 pub(crate) enum ClientError {
     #[error("{0}")]
@@ -94,7 +95,7 @@ pub(crate) async fn serve<E: Sockets>(
     Err(error)
 }
 
-/// Finds out who the client is.
+/// Performs the handshake and identifies the client.
 async fn greet<E: Sockets>(
     front_end: &FrontEnd<E>,
     stream: &E::Stream,
@@ -126,7 +127,7 @@ async fn greet<E: Sockets>(
     Err(ClientError::Refused(refusal))
 }
 
-/// Reads until `take` finds a message of the greeting.
+/// Reads until `take` finds a complete handshake message.
 async fn receive<D, T>(
     stream: &impl TcpStream,
     buffers: &mut Buffers<'_, D>,
@@ -195,7 +196,7 @@ async fn serve_calls<E: Sockets>(
         }
         let has_output = !buffers.output.is_empty();
         tokio::select! {
-            // Finished calls come first, so that their responses share one write.
+            // Poll finished calls first, so that their responses go out in a single write.
             biased;
             Some(finished) = calls.next() => {
                 (running, idle_ms) = (running - weight(&finished.call), 0);
@@ -209,7 +210,8 @@ async fn serve_calls<E: Sockets>(
                 tick.set(next_tick());
                 idle_ms += TICK_MS;
                 if running >= WEIGHT_MAX && !has_output {
-                    // The client is waiting for the NameNode, and not the other way around.
+                    // The client is waiting for the NameNode, so this delay is not the client's
+                    // fault.
                     buffers.note_progress();
                 } else if buffers.is_overdue_after(TICK_MS) {
                     return Err(ClientError::Slow);
@@ -238,17 +240,17 @@ fn weight(call: &Call) -> u32 {
             | "getDatanodeStorageReport"
             | "listOpenFiles"
     );
-    // A long request uses as much memory as a long answer.
+    // A large request uses as much memory as a large response.
     let by_length = u32::try_from(call.body.len() >> 13).unwrap_or(WEIGHT_MAX);
     let by_method = if has_long_answer { LONG_ANSWER } else { 1 };
     by_length.clamp(by_method, WEIGHT_MAX)
 }
 
-/// A call with its outcome.
+/// A completed call and its result.
 struct Finished {
     call: Call,
     answer: Answer,
-    /// The newest txid that the answer reflects.
+    /// The latest txid that the response reflects.
     state: Option<i64>,
 }
 

@@ -1,4 +1,4 @@
-//! Calls about features of HDFS of which Hadal has only the default state.
+//! Calls for HDFS features that Hadal supports only in their default state.
 
 use crate::answer::{Answer, Failure, parts, response};
 use crate::rpc_call::RpcCall;
@@ -25,7 +25,7 @@ pub(crate) fn block_group_stats() -> Answer {
     })
 }
 
-/// The only page of a list without entries.
+/// Returns the single page of an empty list.
 pub(crate) fn empty_batch() -> Answer {
     response(&EmptyBatchProto { has_more: false })
 }
@@ -46,7 +46,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         response(&GetAclStatusResponseProto { result })
     }
 
-    /// A call whose request is a path and a list of ACL entries.
+    /// Handles a call that takes a path and a list of ACL entries.
     pub(crate) async fn on_acl(&self, request: fn(String, Vec<AclEntry>) -> Request) -> Answer {
         let AclRequestProto { src, acl_spec } = self.request()?;
         let entries = acl_spec.into_iter().map(AclEntry::try_from);
@@ -95,7 +95,8 @@ impl<E: Sockets> RpcCall<'_, E> {
             .await
     }
 
-    /// Files can be renamed between paths with the same root. Without encryption zones, that is `/`.
+    /// Files can be renamed between paths that share an enclosing root. Without encryption zones,
+    /// that root is always `/`.
     pub(crate) async fn get_enclosing_root(&self) -> Answer {
         let TextProto { value: path } = self.request()?;
         self.ask(Request::GetEncryptionZone { path }).await?;

@@ -1,4 +1,4 @@
-//! The front end on one shard, and what it shares with the others.
+//! Per-shard front end state, and the state that all shards share.
 
 use crate::options::Options;
 use async_channel::Sender;
@@ -18,18 +18,19 @@ pub(crate) struct Admission {
     pub(crate) _of_host: CountedConnection<IpAddr>,
 }
 
-/// Settings and limits of the whole NameNode. `D` is a detached connection.
+/// Settings and limits that apply to the whole NameNode. `D` is a detached connection.
 pub(crate) struct Shared<D> {
     pub(crate) options: Options,
-    /// The id of the block pool, once known. It never changes.
+    /// The block pool ID, cached on first use. It never changes.
     pub(crate) pool: OnceLock<BlockPoolId>,
     /// One permit per connection.
     pub(crate) connections: Arc<Semaphore>,
-    /// Hadoop's clients choose their user name freely, so only their address can be held against them.
+    /// Connection counts per address. Hadoop clients can claim any user name, so limits can only be
+    /// enforced by address.
     pub(crate) hosts: ConnectionCounts<IpAddr>,
-    /// Bytes of incomplete requests and unsent responses, over all connections.
+    /// Total size of partial requests and unsent responses across all connections, in bytes.
     pub(crate) buffered: AtomicUsize,
-    /// New connections, by shard.
+    /// Queues of new connections, indexed by shard.
     pub(crate) inboxes: Vec<Sender<(D, Admission)>>,
     log_limit: LogLimit,
 }
@@ -47,12 +48,13 @@ impl<D> Shared<D> {
         }
     }
 
-    /// Whether there are so many connections that idle clients must make room.
+    /// Returns whether there are so many connections that idle clients should be disconnected.
     pub(crate) fn is_crowded(&self) -> bool {
         self.connections.available_permits() < self.options.connections_max / 2
     }
 
-    /// How many connections one host may have: all while there is room, and a quarter when others may need it.
+    /// Returns the per-host connection limit: the full limit normally, and a quarter of it when the
+    /// server is crowded.
     pub(crate) fn connections_per_host_max(&self) -> usize {
         if self.is_crowded() {
             (self.options.connections_max / 4).max(1)
@@ -78,7 +80,7 @@ impl<E: Sockets> FrontEnd<E> {
         &self.shared.options
     }
 
-    /// Logs something that clients can cause in a loop, unless there were many such lines lately.
+    /// Logs a message with rate limiting. Use this for events that clients can trigger repeatedly.
     pub(crate) fn log(&self, line: impl Display) {
         if let Some(left_out) = self.shared.log_limit.admit(self.env.now()) {
             tracing::info!("{line}{left_out}");

@@ -1,8 +1,8 @@
-//! The NameNode's front end for Hadoop RPC, so that unmodified Hadoop clients can use `hdfs://` URIs.
+//! The NameNode's Hadoop RPC front end, which lets unmodified Hadoop clients use `hdfs://` URIs.
 //!
-//! It runs on the NameNode's network shards and only translates: each call becomes a request of
-//! [`hadal_proto::client`], made for the user that the client names, and goes to the namespace through the
-//! same mailbox as the calls of native clients.
+//! The front end runs on the NameNode's network shards and only translates between protocols. Each
+//! call becomes a [`hadal_proto::client`] request on behalf of the user that the client claims to
+//! be, and reaches the namespace through the same mailbox as calls from native clients.
 #![forbid(unsafe_code)]
 
 mod answer;

@@ -1,4 +1,4 @@
-//! Every method that the server answers, by protocol.
+//! All RPC methods that the server handles, grouped by protocol.
 
 use crate::answer::{Answer, Failure, response};
 use crate::default_state;
@@ -10,8 +10,8 @@ use hadal_proto::admin;
 use hadal_proto::client::Request;
 use hadal_types::HaState;
 
-/// Declares the protocols: [`PROTOCOLS`] for ProtocolMetaInfo, and [`answer`] to dispatch calls.
-/// Methods are grouped by the Java class that contains their messages.
+/// Declares the protocols. Generates [`PROTOCOLS`] for ProtocolMetaInfo and [`answer`] for
+/// dispatching calls. Methods are grouped by the Java class that contains their messages.
 macro_rules! protocols {
     ($call:ident; $(
         $name:literal as $interface:literal {
@@ -25,7 +25,7 @@ macro_rules! protocols {
             methods: &[$(($class, &[$($($method),+),+])),+],
         }),+];
 
-        /// Runs a call.
+        /// Dispatches a call to its handler.
         pub(crate) async fn answer<E: Sockets>($call: &RpcCall<'_, E>) -> Answer {
             let header = &$call.call.method;
             let (protocol, method) = (&*header.declaring_class_protocol_name, &*header.method_name);
@@ -92,7 +92,8 @@ protocols! {
             "unsetStoragePolicy" => call.on_path(|path| Request::UnsetStoragePolicy { path }).await,
             "disallowSnapshot" => call.on_path(|path| Request::DisallowSnapshot { path }).await,
             "listCacheDirectives" | "listCachePools" => default_state::empty_batch(),
-            // The absent field in these answers says that there is no key and no such directory.
+            // An empty response means that there is no encryption key and no snapshottable
+            // directory.
             "getDataEncryptionKey" | "getSnapshottableDirListing" => response(&EmptyProto {}),
 
             "getServerDefaults" => call.get_server_defaults().await,
@@ -113,7 +114,8 @@ protocols! {
             "setBalancerBandwidth" => call.set_balancer_bandwidth().await,
             "metaSave" => call.meta_save().await,
             "rollingUpgrade" => call.rolling_upgrade().await,
-            // These two concern HDFS's non-rolling upgrades, of which none is ever open.
+            // These two calls apply to HDFS's non-rolling upgrades, which are never in progress in
+            // Hadal.
             "upgradeStatus" => response(&FlagProto { result: true }),
             "finalizeUpgrade" => call.done(Request::CheckSuperuser { request: None }).await,
         }
@@ -144,7 +146,7 @@ protocols! {
             "listEncryptionZones" | "listReencryptionStatus" => call.list_encryption_zones().await,
         }
         "org.apache.hadoop.security.proto.SecurityProtos" {
-            // Without Kerberos, HDFS does not issue a token either.
+            // HDFS does not issue tokens without Kerberos either.
             "getDelegationToken" => response(&EmptyProto {}),
         }
     }

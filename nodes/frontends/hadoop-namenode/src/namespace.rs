@@ -1,4 +1,4 @@
-//! Queries and changes of files and directories.
+//! Calls that query or modify files and directories.
 
 use crate::answer::{Answer, Failure, parts, response};
 use crate::rpc_call::RpcCall;
@@ -25,12 +25,13 @@ pub(crate) fn permission(bits: FsPermissionProto) -> u16 {
     (bits.perm & 0o1777) as u16
 }
 
-/// A replication factor. Java's negative ones arrive as very large numbers, and are too low.
+/// Converts a replication factor. Negative Java values arrive as very large numbers and are mapped
+/// to 0, which is below the minimum.
 pub(crate) fn replication(sent: u32) -> u16 {
     u16::try_from(sent.cast_signed().max(0)).unwrap_or(u16::MAX)
 }
 
-/// A Java `long` that arrived in a field without a sign; `None` if it is negative.
+/// Converts a Java `long` that arrived in an unsigned field. Returns `None` if it is negative.
 pub(crate) fn non_negative(sent: u64) -> Option<u64> {
     (sent.cast_signed() >= 0).then_some(sent)
 }
@@ -60,7 +61,8 @@ impl<E: Sockets> RpcCall<'_, E> {
         response(&FileResponseProto { fs })
     }
 
-    /// There are no symbolic links, so this only chooses the error.
+    /// Always fails because Hadal has no symbolic links. The lookup only determines which error to
+    /// return.
     pub(crate) async fn get_link_target(&self) -> Answer {
         let TextProto { value: path } = self.request()?;
         let answer = self
@@ -93,7 +95,7 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn get_batched_listing(&self) -> Answer {
         let request: GetBatchedListingRequestProto = self.request()?;
-        // A cursor is meaningless for any other list of paths.
+        // A cursor is only valid for the list of paths it was issued for.
         let checksum = xxh3_64(request.paths.join("\0").as_bytes());
         let from = match ListingCursorProto::decode(&request.start_after[..]) {
             _ if request.start_after.is_empty() => ListingCursor::default(),
@@ -160,8 +162,8 @@ impl<E: Sockets> RpcCall<'_, E> {
             reader_host: Some(self.session.host),
         });
         let mut file = parts!(answer.await?, Response::Locations { locations } => locations);
-        // For Hadoop's clients an open block ends at its recorded length. They find the rest through
-        // `lastBlock`.
+        // Hadoop clients assume that an open block ends at its recorded length, and find the
+        // remaining data through `lastBlock`.
         if offset >= file.file_length && file.file_length > 0 && file.tail.is_none() {
             file.tail = file.blocks.pop();
         }
@@ -275,7 +277,7 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn set_times(&self) -> Answer {
         let request: SetTimesRequestProto = self.request()?;
-        // A negative time leaves the current one as it is.
+        // A negative time leaves the current value unchanged.
         self.done(Request::SetTimes {
             path: request.src,
             modified_ms: non_negative(request.mtime),

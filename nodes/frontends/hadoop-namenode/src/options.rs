@@ -1,29 +1,31 @@
-//! The settings of the front end.
+//! Front end settings.
 
 use hadal_hadoop::access::Access;
 use hadal_namenode::GroupLookup;
 use std::sync::Arc;
 
-/// Settings of a [`Server`](crate::Server).
+/// Settings for a [`Server`](crate::Server).
 #[derive(Clone)]
 pub struct Options {
-    /// The name of the NameNode's host, with which safe mode errors end.
+    /// The NameNode's host name, which is appended to safe mode errors.
     pub host_name: String,
-    /// Who may connect.
+    /// Controls which clients may connect.
     pub access: Access,
-    /// The groups of users. They must be the same as the NameNode's.
+    /// Looks up a user's groups. The results must match the NameNode's own lookup.
     pub groups: GroupLookup,
-    /// The most connections. Others wait to be accepted.
+    /// Maximum number of connections. Additional connections wait to be accepted.
     pub connections_max: usize,
-    /// A client that reads no response, or pauses within a request, for this long is dropped, in ms.
+    /// How long a client may stop reading responses, or stall in the middle of a request, before it
+    /// is dropped, in ms.
     pub client_timeout_ms: u64,
-    /// Memory for incomplete requests and unsent responses of all clients, in bytes. Above that,
-    /// clients that hold on to such memory are dropped after a second or two.
+    /// Memory budget for partial requests and unsent responses across all clients, in bytes. When
+    /// the budget is exceeded, clients that keep holding this memory are dropped after a second or
+    /// two.
     pub buffered_max: usize,
 }
 
 impl Default for Options {
-    /// Users have no groups.
+    /// By default, users belong to no groups.
     fn default() -> Self {
         Self {
             host_name: "localhost".into(),

@@ -1,4 +1,4 @@
-//! One call of a Hadoop client, and the request to the NameNode that answers it.
+//! Forwards a Hadoop client's call to the NameNode as a native request.
 
 use crate::answer::{Answer, Failure, parts, response};
 use crate::front_end::FrontEnd;
@@ -14,28 +14,28 @@ use std::cell::Cell;
 use std::net::IpAddr;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-/// How long a call is repeated while the NameNode is busy, starting or changing its role.
+/// How long to keep retrying a call while the NameNode is busy, starting up or changing roles.
 const RETRY_WINDOW_MS: u64 = 5_000;
-/// The pause between two attempts, unless the NameNode asks for a longer one.
+/// The delay between attempts, unless the NameNode requests a longer one.
 const PAUSE_MS: u64 = 20;
 const PAUSE_MAX_MS: u64 = 1_000;
 
-/// The client of a connection.
+/// The client on one connection.
 pub(crate) struct Session {
     pub(crate) user: ProxiedUser,
-    /// Where the client runs, for the placement of replicas.
+    /// The client's address, used for replica placement.
     pub(crate) host: IpAddr,
     pub(crate) stream: LocalStream,
 }
 
-/// A call, with what answers it.
+/// A call and the context needed to handle it.
 pub(crate) struct RpcCall<'a, E: Sockets> {
     pub(crate) front_end: &'a FrontEnd<E>,
     pub(crate) session: &'a Session,
     pub(crate) call: &'a Call,
-    /// The id of the client for the retry cache.
+    /// The client ID used by the retry cache.
     client: u128,
-    /// The newest txid in any answer of the NameNode.
+    /// The highest txid seen in any NameNode response to this call.
     txid: Cell<u64>,
 }
 
@@ -47,7 +47,8 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             call,
             client: match <[u8; 16]>::try_from(&call.header.client_id[..]) {
                 Ok(bytes) => u128::from_be_bytes(bytes),
-                // Clients without an id cannot retry, so each of their calls counts as a new client.
+                // A client without an ID cannot retry, so treat each of its calls as coming from a
+                // new client.
                 Err(_) if call.header.client_id.is_empty() => {
                     let env = &front_end.env;
                     u128::from(env.random_u64()) << 64 | u128::from(env.random_u64())
@@ -58,7 +59,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         }
     }
 
-    /// The state that the answer reflects, for clients that read from standbys.
+    /// Returns the state ID that the response reflects, for clients that read from standbys.
     pub(crate) fn state(&self) -> Option<i64> {
         match self.txid.get() {
             0 => None,
@@ -71,15 +72,17 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         self.call.request()
     }
 
-    /// Sends a request to the NameNode with the client's own call id, so that a retry is recognized.
+    /// Sends a request to the NameNode under the client's own call ID, so that retries are
+    /// recognized.
     pub(crate) async fn ask(&self, request: Request) -> Result<Response, Fault> {
         let (client, call) = (self.client, self.call.header.call_id.unsigned_abs());
         let call = CallId(call.into());
         self.ask_as(ClientId(client), call, request).await
     }
 
-    /// Sends a request of a writer. In Hadal the client id also holds the leases; in HDFS that is a name. So the id is
-    /// derived from the name. Calls of different processes with the same name are still kept apart.
+    /// Sends a request on behalf of a writer. Hadal identifies a lease holder by client ID while
+    /// HDFS uses the client name, so the ID is derived from the name. Calls from different
+    /// processes with the same name still get distinct call IDs.
     pub(crate) async fn ask_writer(&self, name: &str, request: Request) -> Result<Response, Fault> {
         let process = xxh3_64(&self.client.to_be_bytes()) << 32;
         let call = process | u64::from(self.call.header.call_id.unsigned_abs());
@@ -93,7 +96,8 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         call: CallId,
         request: Request,
     ) -> Result<Response, Fault> {
-        // Only clients that read from standbys send a state, after they asked the NameNode for its role.
+        // Only clients that read from standbys send a state ID, and they query the NameNode's role
+        // first.
         let state = self.call.header.state_id;
         let call = ClientCall {
             client,
@@ -109,8 +113,8 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         Ok(reply.response)
     }
 
-    /// Repeats the call while the NameNode asks for that, which is much sooner than Java's client
-    /// would. With the same call id it is still executed only once.
+    /// Sends the call and retries when the NameNode asks for it, much sooner than the Java client
+    /// would. Retries reuse the call ID, so the call still executes only once.
     async fn send(&self, call: &ClientCall) -> Result<Reply, Fault> {
         let FrontEnd { env, namenode, .. } = self.front_end;
         let mut deadline = None;
@@ -129,24 +133,24 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         }
     }
 
-    /// Sends a request whose answer has no content.
+    /// Sends a request that has an empty response.
     pub(crate) async fn done(&self, request: Request) -> Answer {
         parts!(self.ask(request).await?, Response::Done => response(&EmptyProto {}))
     }
 
-    /// Sends a request whose answer is `true` or `false`.
+    /// Sends a request that has a boolean response.
     pub(crate) async fn flag(&self, request: Request) -> Answer {
         let result = parts!(self.ask(request).await?, Response::Flag { value } => value);
         response(&FlagProto { result })
     }
 
-    /// As [`Self::done`], for a call whose only argument is a path.
+    /// Like [`Self::done`], but for a call whose only argument is a path.
     pub(crate) async fn on_path(&self, request: fn(String) -> Request) -> Answer {
         let TextProto { value: path } = self.request()?;
         self.done(request(path)).await
     }
 
-    /// Makes an administrative call if the user is a superuser.
+    /// Checks that the user is a superuser, then makes an administrative call.
     pub(crate) async fn operate(
         &self,
         request: admin::Request,
@@ -155,7 +159,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
             client: ClientId(self.client),
             call: CallId(0),
             seen: TxId(0),
-            // Operators also talk to standbys.
+            // Operators also send commands to standbys.
             from_standby: true,
             proxied: Some(self.session.user.clone()),
             request: Request::CheckSuperuser {
@@ -167,7 +171,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         Ok(self.front_end.namenode.admin(request).await?)
     }
 
-    /// As [`Self::operate`], for a call whose answer has no content.
+    /// Like [`Self::operate`], but for a call that has an empty response.
     pub(crate) async fn administer(&self, request: admin::Request) -> Answer {
         self.operate(request).await?;
         response(&EmptyProto {})

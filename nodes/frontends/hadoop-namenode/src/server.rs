@@ -1,4 +1,4 @@
-//! Starts the front end on each network shard, and deals new connections out to them.
+//! Starts the front end on each network shard and distributes new connections among the shards.
 
 use crate::connection;
 use crate::front_end::{Admission, FrontEnd, Shared};
@@ -9,7 +9,7 @@ use hadal_namenode::LocalCalls;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// New connections that may wait for one shard.
+/// Maximum number of new connections queued per shard.
 const INBOX_MAX: usize = 1024;
 
 /// One shard's part of the front end, before it moves to that shard's thread. `D` is
@@ -20,7 +20,7 @@ pub struct Server<D> {
 }
 
 impl<D: 'static> Server<D> {
-    /// One for each shard that serves clients. All of them must be started.
+    /// Creates one server for each shard that serves clients. The caller must start all of them.
     #[must_use]
     pub fn for_shards(options: Options, shards: u16) -> Vec<Self> {
         let (senders, inboxes): (Vec<_>, Vec<_>) = (0..shards)
@@ -34,7 +34,8 @@ impl<D: 'static> Server<D> {
         inboxes.into_iter().map(server).collect()
     }
 
-    /// Starts serving this shard's connections. One of the results must also [listen](FrontEnd::listen).
+    /// Starts serving this shard's connections. The caller must also call
+    /// [`listen`](FrontEnd::listen) on one of the returned front ends.
     pub fn start<E: Sockets<Detached = D>>(self, env: E, namenode: LocalCalls) -> Rc<FrontEnd<E>> {
         let Self { shared, inbox } = self;
         let front_end = Rc::new(FrontEnd {
@@ -58,14 +59,14 @@ impl<D: 'static> Server<D> {
 }
 
 impl<E: Sockets> FrontEnd<E> {
-    /// Accepts connections from now on, for all shards in turn.
+    /// Starts accepting connections and assigns them to shards round-robin.
     pub fn listen(self: &Rc<Self>, listener: E::Listener) {
         let this = Rc::clone(self);
         self.env.spawn("hadoop listener", async move {
             for inbox in this.shared.inboxes.iter().cycle() {
                 let (stream, admission) = this.admit_next(&listener).await;
                 match this.env.detach(stream) {
-                    // A shard ends only with the process.
+                    // Shards only stop when the process exits.
                     Ok(socket) => drop(inbox.send((socket, admission)).await),
                     Err(error) => this.log(format_args!("cannot hand over a connection: {error}")),
                 }

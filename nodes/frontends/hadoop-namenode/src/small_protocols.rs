@@ -1,4 +1,4 @@
-//! The calls of `hdfs haadmin` and `hdfs groups`, which use protocols of their own on the same port.
+//! Calls made by `hdfs haadmin` and `hdfs groups`, which use separate protocols on the same port.
 
 use crate::answer::{Answer, Failure, parts, response};
 use crate::cluster::ha_state;
@@ -12,7 +12,7 @@ use hadal_proto::admin;
 use hadal_types::HaState;
 use std::sync::Arc;
 
-/// The request source of an operator who forces a change of role.
+/// The request source that marks a transition as forced by an operator.
 const BY_FORCE: u32 = 1;
 
 impl<E: Sockets> RpcCall<'_, E> {

@@ -24,18 +24,19 @@ use hadal_types::{Block, BlockPoolId, DatanodeUuid, GenerationStamp, InodeId};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// The NameNode learns that a block is complete shortly after its writer does. Java's clients would retry after 400 ms
-/// at the earliest. So the server retries for them, up to this long.
+/// How long the server retries on a client's behalf. The NameNode learns that a block is complete
+/// shortly after the writer does, but Java clients would wait at least 400 ms before retrying.
 const SETTLE: Duration = Duration::from_secs(2);
 const SETTLE_PAUSE: Duration = Duration::from_millis(2);
 const SETTLE_PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// Most favored nodes of a block that are looked up, and how long that may take for all of them.
+/// Maximum number of favored nodes to resolve per block, and the total time allowed for resolving
+/// them.
 const FAVORED_MAX: usize = 16;
 const FAVORED_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The addresses of nodes given as `host:port`. They are only a preference, so those that cannot be
-/// resolved in time are skipped, as HDFS skips unknown ones.
+/// Resolves favored nodes given as `host:port`. They are only a hint, so nodes that cannot be
+/// resolved in time are skipped, just as HDFS skips unknown nodes.
 async fn favored_addresses(env: &impl Sockets, nodes: &[String]) -> Vec<SocketAddr> {
     let deadline = env.now() + FAVORED_TIMEOUT;
     let mut addresses = Vec::new();
@@ -56,8 +57,8 @@ fn block(of: Option<&ExtendedBlockProto>) -> Option<Block> {
     of.map(ExtendedBlockProto::block)
 }
 
-/// The UUIDs of these DataNodes. Those that do not belong to Hadal cannot be chosen for a replica anyway, so they are
-/// skipped.
+/// Returns the UUIDs of these DataNodes. Skips non-Hadal nodes, which can never be chosen for a
+/// replica anyway.
 fn uuids(nodes: &[DatanodeInfoProto]) -> Vec<DatanodeUuid> {
     nodes.iter().filter_map(|node| node.id.uuid()).collect()
 }
@@ -67,18 +68,18 @@ fn foreign(what: &str, text: &str) -> Failure {
     Failure::new(exception::ILLEGAL_ARGUMENT, message)
 }
 
-/// A block without DataNodes, for answers in which only the block matters.
+/// Builds a located block with no DataNodes, for responses where only the block itself matters.
 fn unlocated(pool: &str, block: &Block) -> LocatedBlockProto {
     LocatedBlockProto {
         b: ExtendedBlockProto::new(&BlockPoolId(pool.into()), block),
-        // Java's -1: the offset is unset.
+        // This is -1 in Java, which means that the offset is unset.
         offset: u64::MAX,
         block_token: TokenProto::from_block_token(&Default::default()),
         ..LocatedBlockProto::default()
     }
 }
 
-/// Repeats a request while the NameNode answers that a block or file is not complete yet.
+/// Retries a request for as long as the NameNode reports that a block or file is not yet complete.
 macro_rules! settled {
     ($env:expr, $outcome:expr, $unsettled:pat) => {{
         let (began, mut pause) = ($env.now(), SETTLE_PAUSE);
@@ -94,7 +95,7 @@ macro_rules! settled {
 }
 
 impl<E: Sockets> RpcCall<'_, E> {
-    /// The block pool, for answers that contain a block where the request did not.
+    /// Returns the block pool ID, for responses that contain a block when the request did not.
     pub(crate) async fn pool(&self) -> Result<BlockPoolId, Failure> {
         let known = &self.front_end.shared.pool;
         if let Some(pool) = known.get() {
@@ -109,7 +110,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         Ok(LocatedBlockProto::new(&self.pool().await?, located))
     }
 
-    /// The writer's host; `None` when the writer wants no replica on its own host.
+    /// Returns the writer's host, or `None` if the writer does not want a local replica.
     fn writer_host(&self, is_anywhere: bool) -> Option<IpAddr> {
         (!is_anywhere).then_some(self.session.host)
     }
@@ -167,7 +168,8 @@ impl<E: Sockets> RpcCall<'_, E> {
         );
         let block = match (reopened, last) {
             (Some(reopened), _) => Some(self.located(&reopened).await?),
-            // A client that asked for a new block gets the previous one. Any other client would continue writing to it.
+            // Only return the previous block to a client that requested a new one. Any other client
+            // would continue writing to it.
             (None, Some(last)) if new_block => Some(unlocated(&self.pool().await?.0, &last)),
             _ => None,
         };
@@ -248,14 +250,16 @@ impl<E: Sockets> RpcCall<'_, E> {
         let cut = self.ask_writer(&asked.client_name, request).await?;
         let result = parts!(cut, Response::Flag { value } => value);
         if !result {
-            // `hdfs dfs -truncate -w` waits for the new length, which Hadal shows before the
-            // DataNodes are done. Delaying the answer gives that command its meaning back.
+            // `hdfs dfs -truncate -w` waits for the new length to appear, but Hadal reports it
+            // before the DataNodes have finished. Delay the response so that `-w` still waits for
+            // them.
             self.is_soon_closed(&asked.src).await;
         }
         response(&FlagProto { result })
     }
 
-    /// Waits a little for the DataNodes to agree on the last block of a file, which closes it.
+    /// Waits briefly for the DataNodes to agree on the file's last block, which closes the file.
+    /// Returns whether the file was closed.
     async fn is_soon_closed(&self, path: &str) -> bool {
         let is_closed = || Request::IsFileClosed { path: path.into() };
         let closed = settled!(
@@ -271,7 +275,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         let request = Request::Fsync {
             path: asked.src,
             inode: inode(asked.file_id),
-            // Hadoop's -1 records no length.
+            // Hadoop sends -1 when there is no length to record.
             last_block_length: asked
                 .last_block_length
                 .and_then(|it| u64::try_from(it).ok()),
@@ -348,8 +352,8 @@ impl<E: Sockets> RpcCall<'_, E> {
         response(&EmptyProto {})
     }
 
-    /// HBase sleeps for four seconds when a log of a dead server is not closed at once. Closing takes much less, so the
-    /// answer is delayed instead.
+    /// HBase sleeps for four seconds if a dead server's log is not closed immediately. Closing
+    /// takes much less time than that, so this method delays the response instead.
     pub(crate) async fn recover_lease(&self) -> Answer {
         let asked: RecoverLeaseRequestProto = self.request()?;
         let request = Request::RecoverLease {
@@ -361,8 +365,9 @@ impl<E: Sockets> RpcCall<'_, E> {
         response(&FlagProto { result })
     }
 
-    /// Hadoop's clients are not authenticated, so their reports of bad replicas are ignored: a false report would
-    /// delete good data. DataNodes verify what they read and report damage themselves.
+    /// Logs and otherwise ignores reports of bad replicas. Hadoop clients are not authenticated,
+    /// and acting on a false report would delete good data. DataNodes verify what they read and
+    /// report corruption themselves.
     pub(crate) async fn report_bad_blocks(&self) -> Answer {
         let asked: ReportBadBlocksRequestProto = self.request()?;
         for bad in &asked.blocks {

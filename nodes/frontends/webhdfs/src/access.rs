@@ -1,19 +1,21 @@
-//! Determines the user of a request: the name that the client states, limited by where it comes from.
+//! Determines the user for a request from the name that the client claims, subject to restrictions
+//! on the client's address.
 
 use crate::exception::{AUTHORIZATION, RemoteException, UNSUPPORTED};
 use crate::parameters::Parameters;
 use hadal_client::ProxiedUser;
 use hadal_hadoop::access::{Access, HadoopProtocol, Origin};
 
-/// The user of a client that names none (HDFS: `hadoop.http.staticuser.user`).
+/// The default user for clients that do not specify one (HDFS: `hadoop.http.staticuser.user`).
 pub(crate) const NOBODY: &str = "dr.who";
 
-/// Where a request comes from. [`serve`](crate::serve) adds it to the extensions of each request, and so must any other
-/// server that uses these routes. Without it a client is treated as coming from outside.
+/// The origin of a request. [`serve`](crate::serve) adds it to each request's extensions, and any
+/// other server that uses these routes must do the same. If it is missing, the client is treated as
+/// external.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Peer(pub Origin);
 
-/// The user a request is made for.
+/// Returns the request's effective user, or an error if access is denied.
 pub(crate) fn admit(
     access: &Access,
     client: Origin,
@@ -36,7 +38,7 @@ pub(crate) fn admit(
     admitted.map_err(|refusal| RemoteException::new(AUTHORIZATION, refusal.to_string()))
 }
 
-/// The pattern for user names in HDFS (`dfs.webhdfs.user.provider.user.pattern`).
+/// The pattern that HDFS requires user names to match (`dfs.webhdfs.user.provider.user.pattern`).
 const USER_NAMES: &str = "^[A-Za-z_][A-Za-z0-9._-]*[$]?$";
 
 fn is_user_name(name: &str) -> bool {

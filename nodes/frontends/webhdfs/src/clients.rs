@@ -1,12 +1,12 @@
-//! Clients of the cluster, one for each user and host, kept for a while.
+//! A cache of cluster clients, with one client per user and host.
 
 use hadal_client::{ClientError, ClientOptions, Dfs, Identity, ProxiedUser, connect};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-/// The most clients that are kept. Each has a socket and connections of its own.
+/// Maximum number of cached clients. Each client has its own socket and connections.
 const CLIENTS_MAX: usize = 128;
-/// A client that was not used for this long is closed.
+/// Clients that have been idle this long are closed.
 const IDLE: Duration = Duration::from_secs(60);
 
 struct Open {
@@ -15,7 +15,7 @@ struct Open {
     used: Instant,
 }
 
-/// All clients. Files that are being read or written keep theirs open, even if it is removed here.
+/// The client cache. An open file keeps its client alive even after the client is evicted.
 pub(crate) struct Clients {
     options: ClientOptions,
     identity: Identity,
@@ -23,7 +23,8 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Starts without clients. Must be called inside a tokio runtime, which closes idle ones from then on.
+    /// Creates an empty cache. Must be called inside a tokio runtime, because it spawns a task that
+    /// closes idle clients.
     pub(crate) fn new(options: ClientOptions, identity: Identity) -> Arc<Self> {
         let clients = Arc::new(Self {
             options,
@@ -38,7 +39,7 @@ impl Clients {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The client for calls of this user.
+    /// Returns the client for this user, creating it if necessary.
     pub(crate) fn of(&self, user: &ProxiedUser) -> Result<Dfs, ClientError> {
         let mut open = self.open();
         let used = Instant::now();

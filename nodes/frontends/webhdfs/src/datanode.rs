@@ -1,4 +1,4 @@
-//! WebHDFS on a DataNode: the second step of reads and writes, with the data.
+//! WebHDFS on a DataNode: handles the second step of reads and writes, which transfers the data.
 
 use crate::exception::{ILLEGAL_ARGUMENT, RemoteException};
 use crate::operation::Operation;
@@ -14,8 +14,9 @@ use axum::response::Response;
 use axum::routing::any;
 use std::sync::Arc;
 
-/// The routes of a DataNode's HTTP server, below `/webhdfs/v1`. Each nameservice that the DataNode serves has its own options. Must be
-/// called inside the tokio runtime that serves them.
+/// Builds the `/webhdfs/v1` routes for a DataNode's HTTP server. Takes one set of options for each
+/// nameservice that the DataNode serves. Must be called inside the tokio runtime that will serve
+/// the routes.
 pub fn datanode(nameservices: Vec<Options>) -> Router {
     let routes = Router::new()
         .route(PREFIX, any(handle))
@@ -34,7 +35,7 @@ async fn handle(State(nameservices): State<Arc<Vec<Nameservice>>>, request: Requ
     finish(answer, upload).await
 }
 
-/// The nameservice that the request is for. The NameNode that redirected the client has named it.
+/// Returns the nameservice for a request, as specified by the NameNode that redirected the client.
 fn nameservice_of<'a>(
     nameservices: &'a [Nameservice],
     request: &Parts,

@@ -1,4 +1,4 @@
-//! The DataNodes and the addresses of their HTTP servers, as the NameNode knows them.
+//! Tracks DataNodes and their HTTP addresses, as reported by the NameNode.
 
 use crate::exception::{IO, RemoteException};
 use hadal_client::{Dfs, NamenodeAddress};
@@ -13,25 +13,25 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
-/// How long the report about DataNodes is reused. It is long in a large cluster and rarely changes.
+/// How long to cache the DataNode report. In a large cluster the report is big and rarely changes.
 const KNOWN_FOR: Duration = Duration::from_secs(3);
 
-/// A DataNode to which clients can be redirected.
+/// A DataNode that clients can be redirected to.
 #[derive(Clone, Debug)]
 pub(crate) struct Datanode {
     pub(crate) uuid: DatanodeUuid,
-    /// The address of its data transfer protocol.
+    /// The data transfer address.
     pub(crate) data: SocketAddr,
-    /// The address of its HTTP server.
+    /// The HTTP server address.
     pub(crate) http: SocketAddr,
-    /// It accepts new blocks.
+    /// Whether the node accepts new blocks.
     is_live: bool,
     pub(crate) space: Space,
     pub(crate) streams: u32,
 }
 
 impl Datanode {
-    /// `None` for a DataNode that is dead, was refused, or has no HTTP server.
+    /// Returns `None` if the DataNode is dead, was rejected, or has no HTTP server.
     pub(crate) fn of(status: &DatanodeStatus) -> Option<Self> {
         if !status.state.is_alive() {
             return None;
@@ -51,7 +51,8 @@ impl Datanode {
     }
 }
 
-/// DataNodes to which the client does not want to be redirected, as host or `host:port`, because they just failed it.
+/// DataNodes that the client wants to avoid because a request to them just failed. Each entry is a
+/// host or `host:port`.
 #[derive(Default, Debug)]
 pub(crate) struct Excluded(Vec<String>);
 
@@ -68,7 +69,7 @@ impl Excluded {
     }
 }
 
-/// A DataNode with a replica: the nearest one, as they are sorted by distance.
+/// Returns the nearest DataNode that holds a replica. `replicas` is sorted by distance.
 pub(crate) fn holder<'n>(
     nodes: &'n [Datanode],
     replicas: &[ReplicaTarget],
@@ -80,7 +81,7 @@ pub(crate) fn holder<'n>(
     })
 }
 
-/// Gets the DataNodes from the NameNode beside this server.
+/// Fetches the DataNode list from the local NameNode.
 pub(crate) struct Datanodes {
     own: Dfs,
     namenode: NamenodeAddress,
@@ -98,9 +99,9 @@ impl Datanodes {
         }
     }
 
-    /// All DataNodes to which clients can be redirected.
+    /// Returns all DataNodes that clients can be redirected to.
     pub(crate) async fn all(&self) -> Result<Arc<[Datanode]>, RemoteException> {
-        // Requests that come meanwhile wait for the same answer.
+        // Hold the lock during the fetch, so that concurrent requests share one response.
         let mut known = self.known.lock().await;
         if let Some((at, nodes)) = &*known
             && at.elapsed() < KNOWN_FOR
@@ -121,7 +122,8 @@ impl Datanodes {
         Ok(nodes)
     }
 
-    /// A DataNode for new data: one on the client's own host if possible, otherwise each in turn.
+    /// Picks a DataNode for new data. Prefers a node on the client's host and falls back to
+    /// round-robin.
     pub(crate) fn any<'n>(
         &self,
         nodes: &'n [Datanode],

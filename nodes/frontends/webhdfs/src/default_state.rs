@@ -1,4 +1,4 @@
-//! Operations on features of HDFS of which Hadal has only the default state.
+//! Operations for HDFS features that Hadal supports only in their default state.
 
 use crate::exception::{ILLEGAL_ARGUMENT, RemoteException};
 use crate::json;
@@ -17,7 +17,8 @@ impl Asked<'_> {
     ) -> Result<HttpResponse, RemoteException> {
         let path = self.path.to_owned();
         let answer = |value: Value| Ok(json::answer(&value).into_response());
-        // The body of the answer if the NameNode accepts the request; `None` for an empty one.
+        // `body` is the response to send if the NameNode accepts the request, or `None` for an
+        // empty response.
         let (request, body) = match operation {
             Feature::GetAclStatus => {
                 return match self.dfs.call(Request::GetAclStatus { path }).await? {
@@ -29,7 +30,7 @@ impl Asked<'_> {
                 let all = json!({"BlockStoragePolicy": [json::hot_policy()]});
                 return answer(json!({"BlockStoragePolicies": all}));
             }
-            // Without Kerberos, HDFS does not issue a token either.
+            // HDFS does not issue tokens without Kerberos either.
             Feature::GetDelegationToken => return answer(json!({"Token": null})),
             Feature::GetSnapshottableDirectoryList => {
                 return answer(json!({"SnapshottableDirectoryList": null}));
@@ -56,7 +57,7 @@ impl Asked<'_> {
                     Some(json!({"XAttrs": []})),
                 )
             }
-            // HDFS sends this list as a string of JSON.
+            // HDFS sends this list as a JSON-encoded string.
             Feature::ListXAttrs => (
                 Request::ListXAttrs { path },
                 Some(json!({"XAttrNames": "[]"})),
@@ -109,7 +110,7 @@ impl Asked<'_> {
     }
 }
 
-/// The bits of an access such as `r-x`.
+/// Parses a permission string such as `r-x` into bits.
 pub(crate) fn access_bits(symbols: &str) -> Option<u8> {
     let symbols: [u8; 3] = symbols.as_bytes().try_into().ok()?;
     let mut symbols = symbols.into_iter().zip(*b"rwx");
@@ -118,7 +119,7 @@ pub(crate) fn access_bits(symbols: &str) -> Option<u8> {
     })
 }
 
-/// Parses `[default:]KIND:NAME:ACCESS`. Entries that are to be removed have no access.
+/// Parses `[default:]KIND:NAME:ACCESS`. `ACCESS` is empty for entries that are being removed.
 fn acl_entry(text: &str, with_access: bool) -> Option<AclEntry> {
     let unscoped = text.strip_prefix("default:");
     let mut parts = unscoped.unwrap_or(text).splitn(3, ':');
@@ -143,7 +144,7 @@ fn acl_entry(text: &str, with_access: bool) -> Option<AclEntry> {
     })
 }
 
-/// The name of an extended attribute, with its namespace in lower case.
+/// Validates an extended attribute name and converts its namespace to lowercase.
 fn xattr_name(given: &str) -> Result<String, RemoteException> {
     let parts = given.split_once('.').filter(|(_, name)| !name.is_empty());
     let known = parts.and_then(|(namespace, name)| {

@@ -1,4 +1,4 @@
-//! Errors as Hadoop's clients know them: the name of a Java class, an HTTP status and a message.
+//! Errors in the form that Hadoop clients expect: a Java class name, an HTTP status and a message.
 
 use crate::json;
 use axum::http::StatusCode;
@@ -13,13 +13,13 @@ pub(crate) use hadal_hadoop::exception::{
 pub(crate) const END_OF_FILE: &str = "java.io.EOFException";
 pub(crate) const SECURITY: &str = "java.lang.SecurityException";
 
-/// An error response. Java's clients create an exception of this class from it. Others look at the last part of its
-/// name.
+/// An error response. Java clients throw an exception of the given class, while other clients look
+/// at the last component of the class name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct RemoteException {
-    /// Full name of the Java class.
+    /// The fully qualified Java class name.
     pub(crate) class: &'static str,
-    /// For people.
+    /// A human-readable description.
     pub(crate) message: String,
 }
 
@@ -31,14 +31,14 @@ impl RemoteException {
         }
     }
 
-    /// The error for an unusable parameter, with HDFS's message.
+    /// Creates the error for an invalid parameter, using HDFS's wording.
     pub(crate) fn parameter(name: &str, why: impl std::fmt::Display) -> Self {
         let message = format!("Invalid value for webhdfs parameter \"{name}\": {why}");
         Self::new(ILLEGAL_ARGUMENT, message)
     }
 
-    /// The HTTP status, by HDFS's rule (`ExceptionHandler`). All classes that are left here are subclasses of
-    /// `IOException` or `SecurityException`.
+    /// Returns the HTTP status, following HDFS's `ExceptionHandler`. Every class not listed here is
+    /// a subclass of `IOException` or `SecurityException`.
     pub(crate) fn status(&self) -> StatusCode {
         match self.class {
             FILE_NOT_FOUND => StatusCode::NOT_FOUND,

@@ -1,7 +1,8 @@
-//! By which host names this server may be called.
+//! Restricts the host names that can be used to reach this server.
 //!
-//! A web site can let its own name point to this server (DNS rebinding). Browsers then take its pages for pages of this
-//! server, and they could act for everybody who has access here. So a browser must use a name that no web site can have.
+//! A website can point its own name at this server (DNS rebinding). Browsers then treat that site's
+//! pages as if this server had served them, so the pages could act on behalf of anyone who has
+//! access. To prevent this, browsers must use a name that no outside website can control.
 
 use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN};
 use axum::http::uri::Authority;
@@ -10,19 +11,20 @@ use hadal_hadoop::access::Origin;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The names of this server. Addresses and `localhost` always belong to them.
+/// This server's host names. IP addresses and `localhost` are always included.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Hosts(BTreeSet<String>);
 
 impl Hosts {
-    /// With these host names, without ports.
+    /// Creates the set from host names, which must not include ports.
     #[must_use]
     pub fn new(names: impl IntoIterator<Item = String>) -> Self {
         let names = names.into_iter();
         Self(names.map(|name| normal(&name)).collect())
     }
 
-    /// Whether `site` (a host, and perhaps a port) is this server and cannot be a web site elsewhere.
+    /// Returns whether `site` (a host with an optional port) refers to this server and cannot be an
+    /// outside website.
     #[must_use]
     pub fn owns(&self, site: &str) -> bool {
         let Ok(site) = site.parse::<Authority>() else {
@@ -36,10 +38,11 @@ impl Hosts {
             || self.0.contains(&host)
     }
 
-    /// Refuses what a page of another web site may have asked for. Programs on other hosts may use any name.
+    /// Rejects requests that may have come from a page on another website. Non-browser clients on
+    /// other hosts may use any name.
     ///
     /// # Errors
-    /// The reason.
+    /// Returns the reason for the rejection.
     pub fn check(
         &self,
         method: &Method,
@@ -54,11 +57,12 @@ impl Hosts {
                 return Err(format!("pages of {origin} cannot change anything here"));
             }
         }
-        // Browsers send an origin with every change and a language with every request, and no page can prevent it.
+        // Browsers send `Origin` with every mutating request and `Accept-Language` with every
+        // request, and pages cannot suppress either header.
         let is_browser = origin.is_some() || headers.contains_key(ACCEPT_LANGUAGE);
         let must_be_known = match (is_change, is_browser) {
             (true, true) => true,
-            // On this host everybody can say `localhost`.
+            // Be strict with local clients, since they can always use `localhost`.
             (true, false) | (false, true) => client.is_here,
             (false, false) => false,
         };
@@ -71,12 +75,13 @@ impl Hosts {
     }
 }
 
-/// A host name in lower case, without the dot that may end it.
+/// Converts a host name to lowercase and strips any trailing dot.
 fn normal(name: &str) -> String {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
 }
 
-/// A header. One that is no text is no host either.
+/// Returns a header's value. A value that is not valid text cannot be a host name, so it is treated
+/// as empty.
 fn text<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Option<&'h str> {
     Some(headers.get(name)?.to_str().unwrap_or_default())
 }
@@ -147,7 +152,7 @@ mod tests {
         assert!(is_let_in(&Method::DELETE, &own, elsewhere()));
     }
 
-    /// Its pages and this server have the same origin as far as the browser knows.
+    /// From the browser's point of view, the site's pages have the same origin as this server.
     #[test]
     fn a_site_whose_name_points_here_changes_nothing_and_reads_nothing_on_this_host() {
         let site = [

@@ -1,4 +1,5 @@
-//! Responses in HDFS's JSON format, with the same fields and types as HDFS's `JsonUtil` and its documented schemas.
+//! Responses in HDFS's JSON format, with the same fields and types as HDFS's `JsonUtil` and its
+//! documented schemas.
 
 use crate::datanodes::Datanode;
 use crate::exception::RemoteException;
@@ -11,15 +12,15 @@ use hadal_hadoop::hdfs::{HOT_POLICY_ID, bytes_per_checksum, erasure_coding_label
 use hadal_proto::client::{ReplicaTarget, STORAGE_POLICY};
 use serde_json::{Value, json};
 
-/// The number of CRC32C in HDFS's `DataChecksum`.
+/// The type ID for CRC32C in HDFS's `DataChecksum`.
 const CRC32C: u8 = 2;
-/// `io.file.buffer.size`, for which Hadal has no setting.
+/// The value reported for `io.file.buffer.size`, which Hadal has no setting for.
 const FILE_BUFFER_BYTES: u32 = 4096;
 
-/// An empty token, as `Token.encodeToUrlString` writes it. Readers over HTTP need none.
+/// An empty token, as encoded by `Token.encodeToUrlString`. HTTP readers do not need a block token.
 const NO_TOKEN: &str = "AAAAAA";
 
-/// The body of an answer, with its type.
+/// Builds a response with a JSON body and the matching content type.
 pub(crate) fn answer(value: &Value) -> impl IntoResponse + use<> {
     ([(CONTENT_TYPE, "application/json")], value.to_string())
 }
@@ -45,7 +46,8 @@ pub(crate) fn location(url: &str) -> Value {
     json!({"Location": url})
 }
 
-/// The fields of a status. `suffix` is the name below the requested path, and empty for that path itself.
+/// Serializes a file status. `suffix` is the name relative to the requested path, and is empty for
+/// the path itself.
 pub(crate) fn file_status(status: &FileStatus, suffix: &str) -> Value {
     json!({
         "accessTime": status.accessed_ms,
@@ -64,7 +66,7 @@ pub(crate) fn file_status(status: &FileStatus, suffix: &str) -> Value {
     })
 }
 
-/// A status with its full path, in the form that GETTRASHROOTS uses.
+/// Serializes a file status with its full path, in the format used by GETTRASHROOTS.
 pub(crate) fn trash_root(status: &FileStatus, path: &str) -> Value {
     json!({
         "access_time": status.accessed_ms,
@@ -101,7 +103,7 @@ pub(crate) fn hot_policy() -> Value {
     })
 }
 
-/// One page of a directory.
+/// Serializes one page of a directory listing.
 pub(crate) fn directory_listing(entries: &[Value], remaining: u64) -> Value {
     json!({"DirectoryListing": {
         "partialListing": {"FileStatuses": {"FileStatus": entries}},
@@ -109,7 +111,7 @@ pub(crate) fn directory_listing(entries: &[Value], remaining: u64) -> Value {
     }})
 }
 
-/// HDFS writes -1 for no quota.
+/// HDFS uses -1 to mean that there is no quota.
 fn quota(quota: Option<u64>) -> i64 {
     quota.map_or(-1, |quota| i64::try_from(quota).unwrap_or(i64::MAX))
 }
@@ -167,7 +169,7 @@ pub(crate) fn fs_status(stats: &FsStats) -> Value {
 pub(crate) fn file_checksum(checksum: &FileChecksum) -> Value {
     json!({"FileChecksum": {
         "algorithm": checksum.algorithm,
-        // HDFS sends four zeros behind the bytes that it counts.
+        // HDFS appends four zero bytes that are not included in the length.
         "bytes": format!("{}00000000", checksum.hex()),
         "length": checksum.bytes.len(),
     }})
@@ -271,7 +273,7 @@ mod tests {
         Block, BlockId, BlockPoolId, DatanodeUuid, GenerationStamp, InodeId, StorageUuid,
     };
 
-    /// Checks that an object has the required fields of HDFS's schema, with the right types.
+    /// Checks that an object has the fields that HDFS's schema requires, with the correct types.
     fn fits(object: &Value, fields: &[(&str, &str)]) {
         for (name, kind) in fields {
             let value = &object[name];

@@ -1,7 +1,8 @@
-//! WebHDFS (`/webhdfs/v1`), the REST API of HDFS, on NameNodes and DataNodes.
+//! WebHDFS (`/webhdfs/v1`), the HDFS REST API, for NameNodes and DataNodes.
 //!
-//! The server runs beside a node on a tokio runtime and uses the client library with the node's certificate.
-//! [`namenode()`] and [`datanode()`] return the routes, and [`serve`] serves them. Other routes can be merged in:
+//! The server runs alongside a node on a tokio runtime and calls the client library with the node's
+//! certificate. [`namenode()`] and [`datanode()`] build the routes, and [`serve`] serves them.
+//! Other routes can be merged in:
 //!
 //! ```no_run
 //! # async fn example(options: hadal_webhdfs::Options) -> std::io::Result<()> {

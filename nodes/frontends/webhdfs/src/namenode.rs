@@ -1,4 +1,4 @@
-//! WebHDFS on a NameNode: everything except the data, for which clients are redirected.
+//! WebHDFS on a NameNode: handles metadata operations and redirects clients for file data.
 
 use crate::access::NOBODY;
 use crate::datanodes::{Datanodes, Excluded, holder};
@@ -26,27 +26,27 @@ use hadal_proto::{check_new_path, client};
 use hadal_types::HaState;
 use std::sync::Arc;
 
-/// Time limit for asking the NameNode beside this server whether it is active.
+/// Timeout for checking whether the local NameNode is active.
 const OWN_WINDOW_MS: u64 = 1_000;
 
-/// Marks a request whose data passes through this server: the second step in HttpFS, and all requests of the console's
-/// page.
+/// The parameter that marks a request whose data passes through this server. HttpFS sets it on the
+/// second step, and the web UI sets it on every request.
 const DATA: &str = "data";
 
 struct Namenode {
     nameservice: Nameservice,
-    /// A client for the NameNode beside this server, and no other.
+    /// A client that talks only to the local NameNode.
     own: Dfs,
     datanodes: Datanodes,
     data: DataPath,
 }
 
-/// The routes of a NameNode's HTTP server, below `/webhdfs/v1`. `own` is the NameNode that it runs beside. While that
-/// one is not active, clients are told so and try another. Must be called inside the tokio runtime that serves the
-/// routes.
+/// Builds the `/webhdfs/v1` routes for a NameNode's HTTP server. `own` is the local NameNode. While
+/// it is not active, clients get an error that makes them try another NameNode. Must be called
+/// inside the tokio runtime that will serve the routes.
 ///
 /// # Errors
-/// [`ClientError::Setup`] when no socket can be opened.
+/// Returns [`ClientError::Setup`] if a socket cannot be opened.
 pub fn namenode(
     options: Options,
     own: NamenodeAddress,
@@ -89,8 +89,9 @@ impl Namenode {
         upload: &mut Option<Upload>,
     ) -> Result<Response, RemoteException> {
         let asked = self.nameservice.admit(parts)?;
-        // A page in a browser can neither try another NameNode nor follow a redirect to a DataNode, as browsers hide
-        // the answers of other sites from it. The client used below finds the active NameNode itself.
+        // A web page can neither fail over to another NameNode nor follow a redirect to a DataNode,
+        // because browsers hide cross-origin responses from it. The client used below finds the
+        // active NameNode on its own.
         let data = if asked.parameters.flag(DATA, false)? {
             DataPath::Namenode
         } else {
@@ -135,8 +136,9 @@ impl Namenode {
         }
     }
 
-    /// Fails if the NameNode beside this server is not active. The client library would find the active one itself, but
-    /// HDFS's clients expect this error, and remember which NameNode was active.
+    /// Fails if the local NameNode is not active. The client library could find the active NameNode
+    /// on its own, but Hadoop clients expect this error and use it to remember which NameNode is
+    /// active.
     async fn check_active(&self) -> Result<(), RemoteException> {
         let standby = |why: String| {
             let message = format!("Operation category READ is not supported in state {why}");
@@ -150,8 +152,8 @@ impl Namenode {
         }
     }
 
-    /// The HTTP address of the DataNode to which a client is redirected: one with the requested bytes, or with the end
-    /// of the file for an append.
+    /// Returns the HTTP address of the DataNode to redirect the client to. Prefers a node that
+    /// holds the requested bytes or, for an append, the end of the file.
     async fn datanode_for(&self, dfs: &Dfs, asked: &Admitted) -> Result<String, RemoteException> {
         let excluded = Excluded::parse(asked.parameters.text("excludedatanodes"));
         check_new_path(&asked.path).map_err(ClientError::Fault)?;
@@ -167,7 +169,8 @@ impl Namenode {
         Ok(node.http.to_string())
     }
 
-    /// Redirects a client to the server at `address`, or returns the address in the body if the client asked for that.
+    /// Redirects the client to the server at `address`, or returns the URL in the body if the
+    /// client set `noredirect`.
     fn redirect(
         &self,
         asked: &Admitted,
@@ -177,7 +180,8 @@ impl Namenode {
         let op = asked.parameters.op();
         let mut first = vec![
             ("op", &*op),
-            // Not last, as in HDFS: programs that edit the URL look for the `&` after it.
+            // As in HDFS, this parameter must not come last, because programs that edit the URL
+            // look for the `&` after it.
             (NAMESERVICE, &*self.nameservice.authority),
             ("user.name", asked.real_user().unwrap_or(&asked.user.name)),
         ];
@@ -200,8 +204,8 @@ impl Namenode {
             .into_response())
     }
 
-    /// Passes data through this server. Clients that write in two steps are redirected back to this server for the
-    /// second one.
+    /// Proxies data through this server. Clients that write in two steps are redirected back to
+    /// this server for the second step.
     async fn pass_on(
         &self,
         dfs: Dfs,
@@ -239,8 +243,8 @@ impl Namenode {
     }
 }
 
-/// Fails if the client's service may not act for its user. The NameNode checks that on every call,
-/// but some operations make none.
+/// Fails if the proxy user is not allowed to impersonate the effective user. The NameNode checks
+/// this on every call, but some operations never call the NameNode.
 async fn check_impersonation(dfs: &Dfs) -> Result<(), RemoteException> {
     match dfs.call(client::Request::GetServerDefaults).await {
         Err(ClientError::Fault(fault)) if fault.class == FaultClass::Forbidden => {
@@ -252,7 +256,8 @@ async fn check_impersonation(dfs: &Dfs) -> Result<(), RemoteException> {
     }
 }
 
-/// The byte of the file whose DataNode should serve the request; `None` if any DataNode will do.
+/// Returns the file offset that determines which DataNode should serve the request, or `None` if
+/// any DataNode will do.
 async fn offset_of_interest(dfs: &Dfs, asked: &Admitted) -> Result<Option<u64>, RemoteException> {
     if asked.operation == Operation::Create {
         return Ok(None);
@@ -268,7 +273,7 @@ async fn offset_of_interest(dfs: &Dfs, asked: &Admitted) -> Result<Option<u64>, 
     }
     let offset = asked.parameters.number("offset", i64::MAX as u64)?;
     let offset = offset.unwrap_or(0);
-    // An open file may be longer than the NameNode knows.
+    // An open file may be longer than the length recorded by the NameNode.
     if offset >= size && size > 0 && !status.under_construction {
         let message = format!("Offset={offset} out of the range [0, {size}); OPEN, path={path}");
         return Err(RemoteException::new(IO, message));
@@ -276,8 +281,8 @@ async fn offset_of_interest(dfs: &Dfs, asked: &Admitted) -> Result<Option<u64>, 
     Ok((size > 0).then_some(offset))
 }
 
-/// The blocks in the range of offset and length, or in the range that the request names. Replicas near the client come
-/// first.
+/// Returns the blocks in `range` (an offset and a length), which defaults to the range given in the
+/// request. Replicas closest to the client come first.
 async fn locations(
     dfs: &Dfs,
     asked: &Admitted,

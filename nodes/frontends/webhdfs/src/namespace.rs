@@ -1,4 +1,4 @@
-//! The operations that a NameNode's server answers itself.
+//! Operations that the NameNode's HTTP server handles directly.
 
 use crate::default_state::access_bits;
 use crate::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException};
@@ -15,10 +15,10 @@ use hadal_hadoop::exception::not_a_link;
 use hadal_proto::client::{self, Listing, Request};
 use serde_json::Value;
 
-/// The default permission of new directories and of SETPERMISSION, as in HDFS.
+/// The default permission for new directories and for SETPERMISSION, as in HDFS.
 const DIRECTORY_PERMISSION: u16 = 0o755;
 
-/// A request for a path.
+/// A request that operates on a path.
 pub(crate) struct Asked<'a> {
     pub(crate) dfs: &'a Dfs,
     pub(crate) user: &'a str,
@@ -27,7 +27,8 @@ pub(crate) struct Asked<'a> {
 }
 
 impl Asked<'_> {
-    /// Runs the operation. Data, block locations and DataNodes are handled elsewhere.
+    /// Runs the operation. Operations that involve file data, block locations or DataNodes are
+    /// handled elsewhere.
     pub(crate) async fn answer(&self, operation: Operation) -> Result<Response, RemoteException> {
         let Self {
             dfs,
@@ -68,8 +69,8 @@ impl Asked<'_> {
             Operation::GetStatus => json::fs_status(&dfs.fs_stats().await?),
             Operation::CheckAccess => return self.check_access().await,
             Operation::Mkdirs => {
-                // Java sends two permissions. This one matters only below a directory with default ACLs, which Hadal
-                // does not have.
+                // The Java client sends two permissions. This one only matters under a directory
+                // with default ACLs, which Hadal does not support.
                 parameters.permission("unmaskedpermission")?;
                 let permission = self.permission()?;
                 json::boolean(dfs.mkdirs(path, permission, true).await?)
@@ -137,7 +138,7 @@ impl Asked<'_> {
         Ok(permission.unwrap_or(DIRECTORY_PERMISSION))
     }
 
-    /// Sends a whole directory, page by page as the client reads it.
+    /// Streams a whole directory listing, fetching pages as the client reads them.
     async fn list(&self) -> Result<Response, RemoteException> {
         let first = page(self.dfs, self.path, "").await?;
         let pages = Pages::Text {
@@ -147,14 +148,16 @@ impl Asked<'_> {
         let (dfs, path) = (self.dfs.clone(), self.path.to_owned());
         let body = stream::try_unfold(pages, move |pages| {
             let (dfs, path) = (dfs.clone(), path.clone());
-            // The status line is already sent. The error cuts the body off, which the client notices.
+            // The status line has already been sent, so an error can only truncate the body, which
+            // the client detects.
             async move { pages.next(&dfs, &path).await.map_err(|error| error.message) }
         });
         let headers = [(CONTENT_TYPE, "application/json")];
         Ok((headers, Body::from_stream(body)).into_response())
     }
 
-    /// Without options this is HDFS's original rename, which answers `true` or `false`.
+    /// Renames a path. Without options, this is HDFS's original rename, which returns `true` or
+    /// `false`.
     async fn rename(&self) -> Result<Response, RemoteException> {
         let to = self.parameters.path("destination")?;
         let Some(options) = self.parameters.text("renameoptions") else {
@@ -193,8 +196,8 @@ impl Asked<'_> {
         done()
     }
 
-    /// The trash directories that exist: the user's own, or everybody's. HDFS also assembles this
-    /// from several calls.
+    /// Returns the existing trash directories for the current user or for all users. HDFS also
+    /// builds this list from several calls.
     async fn trash_roots(&self) -> Result<Value, RemoteException> {
         let mut users = vec![self.user.to_owned()];
         if self.parameters.flag("allusers", false)? {
@@ -221,18 +224,18 @@ fn trash_root(user: &str) -> String {
     format!("/user/{user}/.Trash")
 }
 
-/// An empty response.
+/// Returns an empty success response.
 pub(crate) fn done() -> Result<Response, RemoteException> {
     Ok(StatusCode::OK.into_response())
 }
 
-/// The error for an answer of the NameNode that does not match the request.
+/// Creates the error for a NameNode response that does not match the request.
 pub(crate) fn unexpected(response: &client::Response) -> RemoteException {
     let message = format!("unexpected answer from the NameNode: {}", response.name());
     RemoteException::new(IO, message)
 }
 
-/// The entries of a path after the name `after`, as far as one page goes.
+/// Fetches one page of entries under `path`, starting after the name `after`.
 async fn page(dfs: &Dfs, path: &str, after: &str) -> Result<Listing, RemoteException> {
     let request = Request::GetListing {
         path: path.into(),
@@ -248,7 +251,7 @@ async fn page(dfs: &Dfs, path: &str, after: &str) -> Result<Listing, RemoteExcep
     }
 }
 
-/// When a file itself is listed, its entry has no name.
+/// Serializes a page's entries. When the listed path is a file, its entry has an empty name.
 fn entries(page: &Listing) -> Vec<Value> {
     let value =
         |entry: &FileStatus| json::file_status(entry, if page.is_file { "" } else { &entry.name });
@@ -260,15 +263,15 @@ fn joined(page: &Listing) -> String {
     entries.join(",\n")
 }
 
-/// The name after which the listing continues.
+/// Returns the name that the next page starts after, or `None` on the last page.
 fn next_page(page: &Listing) -> Option<String> {
     let last = page.entries.last().filter(|_| page.remaining > 0);
     last.map(|last| last.name.clone())
 }
 
-/// The position in a listing that is being sent.
+/// The progress of a streamed listing.
 enum Pages {
-    /// This text is next, and then the entries after that name, if any are left.
+    /// Send `text` next, followed by any entries that come after the name `after`.
     Text {
         text: String,
         after: Option<String>,

@@ -1,4 +1,4 @@
-//! The operations of the REST API.
+//! The REST API's operations.
 
 use crate::exception::{RemoteException, UNSUPPORTED};
 use axum::http::Method;
@@ -36,7 +36,7 @@ pub(crate) enum Operation {
     Feature(Feature),
 }
 
-/// Operations on features of HDFS of which Hadal has only the default state.
+/// Operations for HDFS features that Hadal supports only in their default state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Feature {
     GetAclStatus,
@@ -60,7 +60,7 @@ pub(crate) enum Feature {
     GetDelegationToken,
 }
 
-/// The other operations of HDFS.
+/// HDFS operations that Hadal does not support, grouped by HTTP method.
 const OTHERS: [(&str, &[&str]); 4] = [
     (
         "GET",
@@ -95,11 +95,11 @@ const OTHERS: [(&str, &[&str]); 4] = [
 ];
 
 impl Operation {
-    /// The operation with this name, in upper case.
+    /// Looks up an operation by its HTTP method and uppercase name.
     pub(crate) fn parse(method: &Method, name: &str) -> Result<Self, RemoteException> {
         Ok(match (method.as_str(), name) {
             ("GET", "OPEN") => Self::Open,
-            // There are no symbolic links.
+            // These are equivalent because Hadal has no symbolic links.
             ("GET", "GETFILESTATUS" | "GETFILELINKSTATUS") => Self::GetFileStatus,
             ("GET", "LISTSTATUS") => Self::ListStatus,
             ("GET", "LISTSTATUS_BATCH") => Self::ListStatusBatch,
@@ -160,7 +160,7 @@ impl Operation {
     }
 }
 
-/// The error for an operation that HDFS has and Hadal does not support.
+/// Creates the error for an HDFS operation that Hadal does not support.
 pub(crate) fn unsupported(name: &str) -> RemoteException {
     RemoteException::new(UNSUPPORTED, format!("op={name} is not supported"))
 }

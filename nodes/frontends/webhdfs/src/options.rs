@@ -1,31 +1,32 @@
-//! The settings of the server.
+//! Server settings.
 
 use crate::hosts::Hosts;
 use hadal_client::{ClientOptions, Identity};
 use hadal_hadoop::access::Access;
 
-/// Settings that NameNodes and DataNodes have in common.
+/// Settings common to NameNodes and DataNodes.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How this host reaches the cluster: the NameNodes, and all other settings of clients. [`ClientOptions::proxied`]
-    /// is set for each request.
+    /// The NameNode addresses and other client settings that this host uses to reach the cluster.
+    /// [`ClientOptions::proxied`] is set per request.
     pub client: ClientOptions,
-    /// The node's own certificate, which allows it to call for users.
+    /// The node's certificate, which allows it to make calls on behalf of users.
     pub identity: Identity,
     /// The cluster's name in URIs, as in `hdfs://NAME/path`.
     pub authority: String,
-    /// Who may connect.
+    /// Controls which clients may connect.
     pub access: Access,
-    /// By which names this server may be called.
+    /// The host names that can be used to reach this server.
     pub hosts: Hosts,
 }
 
-/// How the content of files reaches a client that contacted a NameNode.
+/// How file data flows to and from a client that contacts a NameNode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum DataPath {
     /// Clients are redirected to DataNodes, as in HDFS.
     #[default]
     Datanodes,
-    /// Data passes through the NameNode's own server, for clients that cannot reach DataNodes (as in HDFS's HttpFS).
+    /// Data is proxied through the NameNode's HTTP server, as in HDFS's HttpFS. Use this for
+    /// clients that cannot reach DataNodes.
     Namenode,
 }

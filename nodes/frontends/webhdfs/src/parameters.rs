@@ -1,23 +1,23 @@
-//! Parses URLs: the path of the file and the parameters, with HDFS's rules for their values.
+//! Parses the file path and parameters from a URL, and validates the values using HDFS's rules.
 
 use crate::exception::{ILLEGAL_ARGUMENT, RemoteException};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 /// The path prefix of the API.
 pub(crate) const PREFIX: &str = "/webhdfs/v1";
-/// The parameter by which a redirect tells the DataNode which nameservice a request is for.
+/// The redirect parameter that tells the DataNode which nameservice a request is for.
 pub(crate) const NAMESERVICE: &str = "namenoderpcaddress";
 
-/// Characters that need no escaping in a URL.
+/// Characters that must be escaped in a URL.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
-/// The same for paths.
+/// Characters that must be escaped in a URL path.
 const ESCAPED_IN_PATHS: &AsciiSet = &ESCAPED.remove(b'/');
 
-/// The path of a file, from that of a URL.
+/// Extracts the file path from a URL path.
 pub(crate) fn file_path(url_path: &str) -> Result<String, RemoteException> {
     let path = url_path.strip_prefix(PREFIX).unwrap_or(url_path);
     let path = percent_decode_str(path).decode_utf8().map_err(|_| {
@@ -26,12 +26,13 @@ pub(crate) fn file_path(url_path: &str) -> Result<String, RemoteException> {
     Ok(format!("/{}", path.strip_prefix('/').unwrap_or(&path)))
 }
 
-/// A file's path, escaped for a URL.
+/// Escapes a file path for use in a URL.
 pub(crate) fn escape_path(path: &str) -> String {
     utf8_percent_encode(path, ESCAPED_IN_PATHS).to_string()
 }
 
-/// The parameters of a URL. Their names are in lower case, as HDFS ignores the case.
+/// A URL's query parameters. Names are stored in lowercase because HDFS treats them as
+/// case-insensitive.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Parameters(Vec<(String, String)>);
 
@@ -53,7 +54,7 @@ impl Parameters {
         Ok(Self(parsed.collect::<Result<_, RemoteException>>()?))
     }
 
-    /// The value of a parameter, unless it is missing or empty.
+    /// Returns a parameter's value, or `None` if it is missing or empty.
     pub(crate) fn text(&self, name: &str) -> Option<&str> {
         let mut found = self.0.iter().filter(|(known, _)| known == name);
         found
@@ -62,7 +63,7 @@ impl Parameters {
             .filter(|value| !value.is_empty())
     }
 
-    /// Every value of a parameter that may be repeated.
+    /// Returns all values of a repeatable parameter.
     pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         let found = self.0.iter().filter(move |(known, _)| known == name);
         found.map(|(_, value)| value.as_str())
@@ -78,7 +79,7 @@ impl Parameters {
         })
     }
 
-    /// The name of the operation. HDFS uses `NULL` when it is missing.
+    /// Returns the operation name, or `NULL` if it is missing, as HDFS does.
     pub(crate) fn op(&self) -> String {
         self.text("op").unwrap_or("NULL").to_ascii_uppercase()
     }
@@ -95,12 +96,12 @@ impl Parameters {
         }
     }
 
-    /// A number as text. Java's clients write `null` for a missing one.
+    /// Returns the text of a numeric parameter. Java clients send `null` for a missing value.
     fn digits(&self, name: &str) -> Option<&str> {
         self.text(name).filter(|value| *value != "null")
     }
 
-    /// A number from 0 to `most`.
+    /// Parses a number between 0 and `most`, inclusive.
     pub(crate) fn number(&self, name: &str, most: u64) -> Result<Option<u64>, RemoteException> {
         let Some(value) = self.digits(name) else {
             return Ok(None);
@@ -122,7 +123,8 @@ impl Parameters {
         }
     }
 
-    /// Milliseconds since 1970. `None` for -1, which leaves a time unchanged.
+    /// Parses a time in milliseconds since the Unix epoch. Returns `None` for -1, which leaves the
+    /// time unchanged.
     pub(crate) fn time(&self, name: &str) -> Result<Option<u64>, RemoteException> {
         match self.digits(name) {
             Some("-1") => Ok(None),
@@ -150,18 +152,19 @@ impl Parameters {
         Ok(Some(bits))
     }
 
-    /// The path of a file.
+    /// Parses a required absolute path.
     pub(crate) fn path(&self, name: &str) -> Result<String, RemoteException> {
         absolute(name, self.required(name)?)
     }
 
-    /// Paths separated by commas.
+    /// Parses a comma-separated list of absolute paths.
     pub(crate) fn paths(&self, name: &str) -> Result<Vec<String>, RemoteException> {
         let paths = self.required(name)?.split(',');
         paths.map(|path| absolute(name, path)).collect()
     }
 
-    /// A query string with these parameters, except for `without`, and with `more` in front.
+    /// Builds a query string from these parameters, omitting those in `without` and prepending
+    /// those in `more`.
     pub(crate) fn query(&self, without: &[&str], more: &[(&str, &str)]) -> String {
         let escape = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
         let kept = self.0.iter().map(|(name, value)| (&**name, &**value));

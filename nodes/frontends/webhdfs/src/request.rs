@@ -1,4 +1,4 @@
-//! What all servers do with a request before and after it is answered: access checks, parsing, errors.
+//! Request handling common to all servers: access checks, parsing and error responses.
 
 use crate::access::{Peer, admit};
 use crate::clients::Clients;
@@ -26,21 +26,21 @@ pub(crate) struct Admitted {
     pub(crate) user: ProxiedUser,
     /// The client's address.
     pub(crate) peer: Option<IpAddr>,
-    /// The path of a file.
+    /// The file path that the request refers to.
     pub(crate) path: String,
     pub(crate) parameters: Parameters,
-    /// Host and port as the client calls this server.
+    /// The host and port that the client used to reach this server.
     pub(crate) host: Option<String>,
 }
 
 impl Admitted {
-    /// The service that acts for the user (`doas`), if any.
+    /// Returns the proxy user that is acting on the user's behalf (`doas`), if any.
     pub(crate) fn real_user(&self) -> Option<&str> {
         self.user.client.as_ref()?.real_user.as_deref()
     }
 }
 
-/// A nameservice as WebHDFS serves it: who may use it, and the connections to its nodes.
+/// WebHDFS state for one nameservice: its access rules and the connections to its nodes.
 pub(crate) struct Nameservice {
     clients: Arc<Clients>,
     access: Access,
@@ -85,7 +85,7 @@ impl Nameservice {
         })
     }
 
-    /// The user for whom the request is made.
+    /// Runs the access checks and returns the request's effective user.
     fn let_in(
         &self,
         request: &Parts,
@@ -103,25 +103,26 @@ impl Nameservice {
     }
 }
 
-/// Separates the head of a request from its body.
+/// Splits a request into its head and body.
 pub(crate) fn opened(request: Request) -> (Parts, Option<Upload>) {
     let (parts, body) = request.into_parts();
     let upload = Upload::new(&parts.headers, body);
     (parts, Some(upload))
 }
 
-/// Completes a request: reads the rest of a body that nobody wanted, then returns the response.
+/// Completes a request by draining any unused body and returning the response.
 pub(crate) async fn finish(
     answer: Result<Response, RemoteException>,
     upload: Option<Upload>,
 ) -> Response {
     let mut response = answer.unwrap_or_else(IntoResponse::into_response);
-    // HDFS declares this type even when there is no body, and Hadoop's contract test checks it.
+    // HDFS sets this content type even when there is no body, and Hadoop's contract tests check for
+    // it.
     let binary = HeaderValue::from_static("application/octet-stream");
     response.headers_mut().entry(CONTENT_TYPE).or_insert(binary);
     let is_read = match upload {
         Some(upload) => upload.discard().await,
-        // The body was stored, so it was read to the end unless that failed.
+        // The handler took the body to store it, so it was fully read unless the write failed.
         None => response.status().is_success(),
     };
     if !is_read {

@@ -16,16 +16,18 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tower_service::Service;
 
-/// The most connections. Others wait to be accepted.
+/// Maximum number of connections. Additional connections wait to be accepted.
 const CONNECTIONS_MAX: usize = 4096;
-/// How long a client may take to send the head of its next request.
+/// How long a client has to send the headers of its next request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// A client that reads nothing for this long is disconnected.
 const STALLED_MS: u32 = 300_000;
-/// The pause after an error that does not concern a single client, such as too many open files.
+/// How long to back off after an error that is not specific to one client, such as too many open
+/// files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves these routes until the future is dropped. Connections that are open then end with the runtime.
+/// Serves `routes` until the future is dropped. Connections that are still open at that point are
+/// closed when the runtime shuts down.
 pub async fn serve(listener: TcpListener, routes: Router) {
     let free = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
@@ -71,7 +73,7 @@ async fn serve_client(
 
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    // A client may be silent, but its machine must still acknowledge keep-alives.
+    // A client may stay idle, but its host must still acknowledge keepalives.
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, HEAD_TIMEOUT)?;
     sockopt::set_tcp_user_timeout(stream, STALLED_MS)?;

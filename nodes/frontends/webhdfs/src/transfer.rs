@@ -1,4 +1,4 @@
-//! The content of files: OPEN, CREATE and APPEND, where the data passes through this server.
+//! Handles OPEN, CREATE and APPEND, the operations that pass file data through this server.
 
 use crate::exception::{END_OF_FILE, IO, RemoteException};
 use crate::json;
@@ -17,7 +17,7 @@ use hadal_client::{
 /// A file that is being sent to a client.
 struct Reading {
     input: DfsInputStream<TokioRuntime>,
-    /// Bytes still to be sent.
+    /// Number of bytes left to send.
     left: u64,
 }
 
@@ -35,7 +35,8 @@ impl Reading {
     }
 }
 
-/// Sends at most `length` bytes of a file from `offset` on. They are read as fast as the client accepts them.
+/// Sends up to `length` bytes of a file, starting at `offset`. Data is read only as fast as the
+/// client consumes it.
 pub(crate) async fn open(
     dfs: &Dfs,
     path: &str,
@@ -54,7 +55,7 @@ pub(crate) async fn open(
         input,
         left: length,
     };
-    // An error can be reported only before the response has started, so the first bytes are read now.
+    // Read the first bytes now, because errors can only be reported before the response starts.
     let first = reading.next().await?;
     let bytes = stream::try_unfold((first, reading), |(ready, mut reading)| async move {
         let next = match ready {
@@ -65,21 +66,21 @@ pub(crate) async fn open(
     });
     let headers = [
         (CONTENT_TYPE, "application/octet-stream".to_owned()),
-        // On a NameNode files come from the same origin as the console's page. The browser must not treat any of them
-        // as a script or style of that page.
+        // On a NameNode, files are served from the same origin as the web UI, so the browser must
+        // never treat a file as one of the UI's scripts or stylesheets.
         (X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
         (CONTENT_LENGTH, length.to_string()),
     ];
     Ok((headers, Body::from_stream(bytes)).into_response())
 }
 
-/// The checksum of a file.
+/// Responds with a file's checksum.
 pub(crate) async fn checksum(dfs: &Dfs, path: &str) -> Result<Response, RemoteException> {
     let checksum = dfs.file_checksum(path).await?;
     Ok(json::answer(&json::file_checksum(&checksum)).into_response())
 }
 
-/// Creates a file with the body of the request. `authority` is the cluster's name in URIs.
+/// Creates a file from the request body. `authority` is the cluster's name in URIs.
 pub(crate) async fn create(
     dfs: Dfs,
     path: &str,
@@ -97,7 +98,7 @@ pub(crate) async fn create(
     Ok((StatusCode::CREATED, [(LOCATION, location)]).into_response())
 }
 
-/// Appends the body of the request to a file.
+/// Appends the request body to a file.
 pub(crate) async fn append(
     dfs: Dfs,
     path: &str,
@@ -109,9 +110,9 @@ pub(crate) async fn append(
     Ok(StatusCode::OK.into_response())
 }
 
-/// Writes the body of the request to the file that `opened` yields. If the client disconnects in the middle, the file
-/// is closed with what arrived, as in HDFS. So this runs as a separate task: the future of the response ends with the
-/// connection.
+/// Writes the request body to the file returned by `opening`. As in HDFS, if the client disconnects
+/// partway through, the file is closed with the data received so far. This requires a separate
+/// task, because the response future is dropped when the connection closes.
 async fn store(
     opening: impl Future<Output = Result<DfsOutputStream<TokioRuntime>, ClientError>> + Send + 'static,
     upload: &mut Option<Upload>,
@@ -154,14 +155,15 @@ async fn store(
 fn create_options(parameters: &Parameters) -> Result<CreateOptions, RemoteException> {
     let flags = parameters.text("createflag").unwrap_or_default();
     let mut overwrite = parameters.flag("overwrite", false)?;
-    // Without any flags a file is created, as if there were just `create`.
+    // An empty flag list is equivalent to `create`.
     let mut must_exist = !flags.is_empty();
     for flag in flags.split(',').map(str::trim) {
         match &*flag.to_ascii_lowercase() {
             "create" => must_exist = false,
             "overwrite" => overwrite = true,
-            // Blocks are always durable before they are acknowledged. The other flags are only wishes for the placement
-            // of replicas. HDFS ignores `append` here, so an existing file is an error.
+            // Blocks are always durable before they are acknowledged, and the other flags are only
+            // replica placement hints. HDFS ignores `append` here, so it is an error if the file
+            // exists.
             ""
             | "append"
             | "sync_block"

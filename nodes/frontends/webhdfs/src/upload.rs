@@ -1,4 +1,4 @@
-//! Reads the body of a request.
+//! Reads request bodies.
 
 use axum::body::{Body, BodyDataStream};
 use axum::http::HeaderMap;
@@ -8,19 +8,21 @@ use futures_util::StreamExt;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How many bytes of an unwanted body are read. Some clients, such as `curl -L`, send their data before they read the
-/// redirect. If the connection were closed at once, they would never see it.
+/// Maximum number of bytes to drain from an unused body. Some clients, such as `curl -L`, send
+/// their data before they read the response, and would never see the redirect if the connection
+/// were closed immediately.
 const DISCARDED_MAX: usize = 64 << 20;
 
-/// How long an unwanted body is read.
+/// Maximum time to spend draining an unused body.
 const DISCARD_TIME: Duration = Duration::from_secs(5);
 /// A client that sends nothing for this long is disconnected.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// The body of a request.
+/// A request body.
 pub(crate) struct Upload {
     data: BodyDataStream,
-    /// The client waits for permission to send (`Expect: 100-continue`). Reading the body gives it.
+    /// Whether the client is waiting for permission to send (`Expect: 100-continue`). Reading the
+    /// body grants that permission.
     is_held_back: bool,
 }
 
@@ -32,10 +34,10 @@ impl Upload {
         }
     }
 
-    /// The next bytes; `None` at the end.
+    /// Returns the next chunk, or `None` at the end of the body.
     ///
     /// # Errors
-    /// The reason as text, when the body ends too early.
+    /// Returns a message describing the cause if the body ends prematurely.
     pub(crate) async fn next(&mut self) -> Option<Result<Bytes, String>> {
         self.is_held_back = false;
         match timeout(SILENCE_MAX, self.data.next()).await {
@@ -44,7 +46,8 @@ impl Upload {
         }
     }
 
-    /// Reads the rest, if it is not too long. Returns `false` when the connection cannot be used again.
+    /// Drains the rest of the body unless it is too long. Returns `false` if the connection cannot
+    /// be reused.
     pub(crate) async fn discard(mut self) -> bool {
         if self.is_held_back {
             return false;

@@ -1,4 +1,4 @@
-//! Requests that are not let in, at the servers of NameNodes and DataNodes.
+//! Tests that the NameNode and DataNode servers reject unauthorized requests.
 
 use hadal_client::{ClientOptions, Identity, NamenodeAddress};
 use hadal_quic::{ClusterCa, Validity};
@@ -40,7 +40,7 @@ const OPERATIONS: [(&str, &[&str]); 4] = [
     ("DELETE", &["DELETE"]),
 ];
 
-/// Sends a request with this header. Returns the whole answer.
+/// Sends a request with the given header and returns the entire response.
 async fn ask(server: SocketAddr, method: &str, path: &str, header: &str) -> String {
     let mut stream = TcpStream::connect(server).await.unwrap();
     let request = format!(
@@ -52,8 +52,8 @@ async fn ask(server: SocketAddr, method: &str, path: &str, header: &str) -> Stri
     answer
 }
 
-/// Other users than those in the list, clients from other networks, and pages of other web sites get no further than to the
-/// server: it asks no NameNode for them.
+/// The server rejects unlisted users, clients on other networks and cross-origin pages without
+/// contacting a NameNode.
 #[tokio::test]
 async fn who_is_not_let_in_reaches_no_namenode() {
     let (ca, _) = ClusterCa::generate("test", Validity::days(1)).unwrap();
@@ -103,7 +103,7 @@ async fn who_is_not_let_in_reaches_no_namenode() {
             let server = listener.local_addr().unwrap();
             tokio::spawn(serve(listener, routes));
             let all = OPERATIONS.into_iter();
-            // Browsers do not show a page what they read for it elsewhere.
+            // Skip cross-origin reads, because browsers already hide those responses from the page.
             for (method, names) in all.filter(|(method, _)| header.is_empty() || *method != "GET") {
                 for name in names {
                     let path = format!("/webhdfs/v1/f?op={name}&user.name={user}");

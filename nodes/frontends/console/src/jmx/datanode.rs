@@ -1,4 +1,4 @@
-//! The beans of a DataNode.
+//! The DataNode's JMX beans.
 
 use super::{bean, process};
 use crate::options::Member;
@@ -37,7 +37,7 @@ fn dataset(info: &DatanodeInfo, host: &str) -> Value {
     bean(name, "FSDatasetState", attributes)
 }
 
-/// HDFS puts JSON objects into strings here.
+/// Builds the `DataNodeInfo` bean. As in HDFS, some attributes are JSON encoded as strings.
 fn node(own: &Member, info: &DatanodeInfo, host: &str) -> Value {
     let served = info.namenodes.iter();
     let namenodes: Map<String, Value> = served

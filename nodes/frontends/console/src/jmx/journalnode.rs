@@ -1,4 +1,4 @@
-//! The beans of a JournalNode.
+//! The JournalNode's JMX beans.
 
 use super::{bean, process, started_ms};
 use crate::options::Member;
@@ -6,7 +6,8 @@ use crate::process::Usage;
 use hadal_proto::qjournal::JournalState;
 use serde_json::{Map, Value, json};
 
-/// HDFS names a journal after the nameservice, since one of its JournalNodes may have several.
+/// Builds the beans. HDFS names a journal after its nameservice, because an HDFS JournalNode can
+/// host several journals.
 pub(crate) fn beans(own: &Member, nameservice: &str, state: Option<&JournalState>) -> Vec<Value> {
     let host = own.address.ip().to_string();
     let mut beans = process("JournalNode", &host);
@@ -29,7 +30,7 @@ fn info(own: &Member, nameservice: &str, state: &JournalState) -> Value {
         "ClusterIds": clusters.collect::<Vec<_>>(),
         "Version": env!("CARGO_PKG_VERSION"),
         "JNStartedTimeInMillis": started_ms(&Usage::now()),
-        // HDFS puts a JSON object into a string here.
+        // HDFS encodes this JSON object as a string.
         "JournalsStatus": Value::Object(journals).to_string(),
     });
     let class = "org.apache.hadoop.hdfs.qjournal.server.JournalNode";

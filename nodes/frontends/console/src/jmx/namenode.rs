@@ -1,4 +1,4 @@
-//! The beans of a NameNode.
+//! The NameNode's JMX beans.
 
 use super::{bean, process, share, started_ms};
 use crate::process::Usage;
@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 const CLASS: &str = "org.apache.hadoop.hdfs.server.namenode.FSNamesystem";
 
-/// HDFS's counters of operations, with the calls that each of them counts.
+/// HDFS's operation counters and the call that each one counts.
 const ACTIVITY: &[(&str, &str)] = &[
     ("AddBlockOps", "AddBlock"),
     ("CreateFileOps", "Create"),
@@ -61,7 +61,7 @@ fn status(snapshot: &Snapshot) -> Value {
     )
 }
 
-/// The attributes that `FSNamesystem` and `FSNamesystemState` share.
+/// Returns the attributes shared by `FSNamesystem` and `FSNamesystemState`.
 fn counts(snapshot: &Snapshot, stats: &NamenodeStats) -> Map<String, Value> {
     let (fs, nodes) = (&snapshot.report.stats, &snapshot.report.nodes);
     let in_service = nodes.iter().filter(|node| is_alive(node));
@@ -165,7 +165,7 @@ fn namesystem_state(snapshot: &Snapshot, stats: &NamenodeStats) -> Value {
     bean(name, CLASS, Value::Object(all))
 }
 
-/// HDFS puts JSON objects into strings here.
+/// Builds the `NameNodeInfo` bean. As in HDFS, some attributes are JSON encoded as strings.
 fn info(snapshot: &Snapshot, own: &Own) -> Value {
     let (fs, stats) = (&snapshot.report.stats, &own.stats);
     let nodes = |wanted: &dyn Fn(&DatanodeStatus) -> bool| {
@@ -269,7 +269,8 @@ fn average_ms(total_us: u64, count: u64) -> f64 {
     }
 }
 
-/// A NameNode has a single queue: that of its event loop. The time in it is part of the processing time.
+/// Builds the RPC activity bean. A NameNode's only queue is its event loop, and time spent there is
+/// counted as processing time.
 fn rpc(snapshot: &Snapshot, calls: &[CallTimes], host: &str) -> Value {
     let port = snapshot.member.address.port();
     let count: u64 = calls.iter().map(CallTimes::count).sum();

@@ -1,4 +1,4 @@
-//! The routes, with fixed data instead of a cluster.
+//! Tests the routes against fixed data instead of a cluster.
 
 use super::*;
 use crate::history::{Change, Work};
@@ -293,7 +293,7 @@ const LIST_OF_METRICS: &str = "\
 `_bucket`, `_sum` and `_count`.
 ";
 
-/// What the comments `# WORD NAME TEXT` of an OpenMetrics text say, by name.
+/// Parses the `# WORD NAME TEXT` comments in OpenMetrics text into a map from name to text.
 fn comments(text: &str, word: &str) -> BTreeMap<String, String> {
     let start = format!("# {word} ");
     let comments = text.lines().filter_map(|line| line.strip_prefix(&*start));
@@ -392,7 +392,7 @@ async fn open_files_are_for_who_may_ask_for_them() {
     assert_eq!(fetch(snapshot(), "/api/open-files").await.0, 403);
     let (status, text) = fetch(snapshot(), "/api/open-files?user.name=hdfs").await;
     assert_eq!(status, 200);
-    // As text: the page never makes HTML of it.
+    // The path is returned verbatim, since the web UI never interprets it as HTML.
     assert!(text.contains("/a<script>"), "{text}");
     assert!(text.contains("\"state\":\"writing\""), "{text}");
 }
@@ -445,13 +445,13 @@ async fn refused_clients_see_nothing() {
     }
 }
 
-/// Who is refused again and again is named in the log, but does not fill it.
+/// A client that is rejected repeatedly appears in the log but does not flood it.
 #[tokio::test]
 async fn refusals_do_not_flood_the_log() {
     const KNOCKS: usize = 1_000;
     init_logging("info", "test");
-    // Another test may have come to the log statement before the log was ready for all threads. `tracing` would remember that nobody
-    // wants this line.
+    // Another test may have hit the log statement before logging was set up for all threads, in
+    // which case `tracing` has cached it as disabled.
     tracing::callsite::rebuild_interest_cache();
     let access = Access {
         networks: vec!["10.0.0.0/8".parse().unwrap()],

@@ -1,4 +1,4 @@
-//! The files that a short-circuit reader gets, and how it learns that they are outdated.
+//! Provides the files for a short-circuit reader and notifies the reader when they become stale.
 
 use hadal_hadoop::transfer::short_circuit::{
     CHECKSUM_HEADER_BYTES, SEGMENT_BYTES, SLOT_BYTES, checksum_file,
@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 use store_replica::{Borrower, LentData, Loan, Recall};
 use tokio::sync::OwnedSemaphorePermit;
 
-/// The flags of a slot are its first word.
+/// Size of a word. The first word of a slot holds its flags.
 const WORD_BYTES: u64 = 8;
 
 /// A slot in a client's shared memory.
@@ -23,18 +23,18 @@ pub(super) struct Slot {
     pub(super) index: u64,
 }
 
-/// One replica that a client has open.
+/// A replica that a client has open.
 pub(super) struct Lease {
     /// `None` if the client does not use shared memory.
     slot: Option<Slot>,
     checksums: File,
-    /// The data of a replica that has no file of its own.
+    /// A copy of the data, for a replica that is not stored in its own file.
     copy: OnceLock<File>,
     is_recalled: AtomicBool,
     memory: OnceLock<OwnedSemaphorePermit>,
 }
 
-/// The bytes of memory that the files of a loan take.
+/// Returns the memory used by a loan's files, in bytes.
 pub(super) fn memory_for(loan: &Loan) -> usize {
     let copy = match &loan.data {
         LentData::File(_) => 0,
@@ -47,7 +47,7 @@ fn memory_file(name: &str) -> io::Result<File> {
     Ok(memfd_create(name, MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?.into())
 }
 
-/// Shared memory for slots, and the file for the client.
+/// Creates a shared memory segment for slots, along with the file to pass to the client.
 pub(super) fn new_segment() -> io::Result<(SharedWords, File)> {
     SharedWords::new(
         "hadal-short-circuit-slots",
@@ -55,7 +55,8 @@ pub(super) fn new_segment() -> io::Result<(SharedWords, File)> {
     )
 }
 
-/// Fills a memory file, seals it against all changes but shrinking, and opens it again for reading only.
+/// Fills an in-memory file, seals it against every change except shrinking, and reopens it
+/// read-only.
 fn publish(file: &File, content: &[u8]) -> io::Result<File> {
     file.write_all_at(content, 0)?;
     fcntl_add_seals(file, SealFlags::WRITE | SealFlags::GROW | SealFlags::SEAL)?;
@@ -74,7 +75,7 @@ impl Lease {
         })
     }
 
-    /// Read-only descriptors of the data and the checksums. This blocks.
+    /// Returns read-only descriptors for the data and the checksums. This call blocks.
     pub(super) fn open(&self, loan: &Loan, memory: OwnedSemaphorePermit) -> io::Result<[File; 2]> {
         self.memory.get_or_init(|| memory);
         let data = match &loan.data {
@@ -86,16 +87,18 @@ impl Lease {
         };
         let content = checksum_file(loan.bytes_per_checksum, &loan.checksums);
         let checksums = publish(&self.checksums, &content)?;
-        // The lock travels with the descriptor, and ends when the client closes that.
+        // The lock is passed along with the descriptor and is released when the client closes it.
         flock(&checksums, FlockOperation::NonBlockingLockShared)?;
-        // Checked last: a later recall finds the files complete, and the path still led to this replica.
+        // Check this last. If there has been no recall yet, the path still pointed to this replica
+        // when it was opened, and a later recall will see complete files.
         if self.is_recalled.load(Ordering::SeqCst) {
             return Err(io::Error::other("the replica has changed"));
         }
         Ok([data, checksums])
     }
 
-    /// Whether the client has closed the files. If it unlocks them without closing, they are truncated.
+    /// Returns whether the client has closed the files. If the client unlocks them without closing
+    /// them, they get truncated.
     pub(super) fn is_closed(&self) -> bool {
         flock(&self.checksums, FlockOperation::NonBlockingLockExclusive).is_ok()
     }
@@ -121,9 +124,10 @@ impl Borrower for Lease {
         if reason == Recall::Removed {
             return;
         }
-        // Java checks the slot only when it starts to read. A stream that is under way would take
-        // the changed data for corrupt. Without checksums it gets an I/O error instead, on which it
-        // opens the block again. Without a slot, even new streams would read an outdated copy.
+        // The Java client only checks the slot when it starts reading, so a stream in progress
+        // would mistake the changed data for corruption. Truncating the checksums gives it an I/O
+        // error instead, which makes it reopen the block. If there is no slot, truncate the copy
+        // too, or even new streams would read stale data.
         let copy = self.copy.get().filter(|_| self.slot.is_none());
         let copy = copy.map_or(Ok(()), |copy| copy.set_len(0));
         if let Err(error) = self.checksums.set_len(CHECKSUM_HEADER_BYTES).and(copy) {
