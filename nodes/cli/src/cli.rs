@@ -1,4 +1,4 @@
-//! The command line: what clap knows, and which module runs it.
+//! Defines the command line for clap, and dispatches each command to its module.
 
 use crate::admin::balancer::{self, BalancerArgs};
 use crate::admin::debug::Debug;
@@ -44,10 +44,10 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-/// All commands.
+/// The top-level commands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Files and directories, with the verbs of `hdfs dfs`
+    /// Manage files and directories, with the same commands as `hdfs dfs`
     #[command(visible_alias = "fs")]
     Dfs(DfsArgs),
     /// Administer the cluster
@@ -56,21 +56,21 @@ pub(crate) enum Command {
     /// Administer high availability
     #[command(subcommand)]
     Haadmin(Haadmin),
-    /// Check which files are whole
+    /// Check files for missing or corrupt blocks
     Fsck(FsckArgs),
-    /// Look into nodes; for tests and emergencies
+    /// Inspect node internals, for tests and emergencies
     #[command(subcommand)]
     Debug(Debug),
-    /// Print the configuration in force and where it came from
+    /// Print the effective configuration and where it came from
     Getconf(GetconfArgs),
-    /// Make, renew and revoke certificates
+    /// Create, renew and revoke certificates
     #[command(subcommand)]
     Tls(Tls),
-    /// Check this host and its nodes, and say how to mend them
+    /// Diagnose this host and its nodes, and suggest fixes
     Doctor(DoctorArgs),
-    /// A cluster on this machine
+    /// Run a development cluster on this machine
     Dev(DevArgs),
-    /// Show a cluster at work, and crash it
+    /// Run a demo that puts a cluster to work and then crashes it
     Demo(DemoCommand),
     /// Run or format a NameNode
     Namenode(NamenodeArgs),
@@ -78,41 +78,41 @@ pub(crate) enum Command {
     Journalnode(NodeOptions),
     /// Run a DataNode
     Datanode(DatanodeArgs),
-    /// Print a completion script
+    /// Print a shell completion script
     Completions {
-        /// For this shell
+        /// The shell to generate the script for
         shell: clap_complete::Shell,
     },
     /// Print the manual page
     Man {
-        /// Write one page per command into this directory instead
+        /// Write one page per command to this directory instead
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
     },
     /// Print the version
     Version,
-    /// Print the configuration for programs written for HDFS
+    /// Print the configuration for Hadoop clients
     ClientConfig(ClientConfigArgs),
-    /// Move blocks from full DataNodes to empty ones
+    /// Move blocks between DataNodes to even out disk usage
     Balancer(BalancerArgs),
-    /// Show the namespace in an image file
+    /// Show the namespace stored in an image file
     Oiv(OivArgs),
-    /// Show the edits of a segment file
+    /// Show the edits stored in an edit log segment
     Oev(OevArgs),
 }
 
-/// Which node to run.
+/// Selects the node to run.
 #[derive(Args, Debug)]
 pub(crate) struct NodeOptions {
-    /// Node id; may be left out when the configuration names one node of the role
+    /// Node ID (optional if the configuration has only one node with this role)
     #[arg(long)]
     id: Option<String>,
-    /// What Hadoop has besides
+    /// Other Hadoop options, which are not supported
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
     rest: Vec<String>,
 }
 
-/// Start-up options of Hadoop's daemons that Hadal does not have.
+/// Hadoop daemon startup options that Hadal does not support.
 const DAEMON_OPTIONS: [&str; 9] = [
     "backup",
     "checkpoint",
@@ -126,7 +126,8 @@ const DAEMON_OPTIONS: [&str; 9] = [
 ];
 
 impl NodeOptions {
-    /// Refuses options that do not exist, and returns the exit code.
+    /// Reports an unknown or unsupported option and returns the exit code, or `None` if all options
+    /// are valid.
     fn refusal(&self, console: &Console, command: &str) -> Option<i32> {
         let word = self.rest.first()?;
         let bare = word.trim_start_matches('-');
@@ -140,33 +141,35 @@ impl NodeOptions {
     }
 }
 
-/// A NameNode's start-up options.
+/// Startup options for a NameNode.
 #[derive(Args, Debug)]
 pub(crate) struct NamenodeArgs {
-    /// Make a new namespace
+    /// Create a new namespace
     #[arg(long)]
     format: bool,
-    /// Join the namespace that another NameNode of the configuration serves
+    /// Join the namespace served by another configured NameNode
     #[arg(
         long = "bootstrapStandby",
         alias = "bootstrap-standby",
         conflicts_with = "format"
     )]
     bootstrap_standby: bool,
-    /// Begin a new journal behind the newest image here, on the JournalNodes or in the shared directory configured
+    /// Start a new journal after this NameNode's latest image, on the configured JournalNodes or
+    /// shared directory
     #[arg(
         long = "initializeSharedEdits",
         alias = "initialize-shared-edits",
         conflicts_with_all = ["format", "bootstrap_standby"]
     )]
     initialize_shared_edits: bool,
-    /// Read a damaged journal up to the damage, and begin a new one there; says what is lost, and asks
+    /// Replay a corrupt journal up to the corruption and start a new one there; shows what will be
+    /// lost and asks for confirmation
     #[arg(
         long,
         conflicts_with_all = ["format", "bootstrap_standby", "initialize_shared_edits"]
     )]
     recover: bool,
-    /// After `dfsadmin -rollingUpgrade prepare': go back to the namespace as it was then
+    /// Roll the namespace back to its state at the time of `dfsadmin -rollingUpgrade prepare`
     #[arg(
         long = "rollingUpgrade",
         alias = "rolling-upgrade",
@@ -177,10 +180,11 @@ pub(crate) struct NamenodeArgs {
     /// Name of the cluster to format
     #[arg(long = "clusterid", alias = "cluster-id", value_name = "NAME")]
     cluster_id: Option<String>,
-    /// Format or join although there is a namespace in the directory: all its data there is lost. With -recover: do not ask
+    /// Format or join even if the directory already holds a namespace, erasing its data. With
+    /// -recover, skip the confirmation
     #[arg(long)]
     force: bool,
-    /// Never ask: fail where a question would be
+    /// Fail instead of prompting for confirmation
     #[arg(long = "nonInteractive", alias = "non-interactive")]
     non_interactive: bool,
     #[command(flatten)]
@@ -190,16 +194,16 @@ pub(crate) struct NamenodeArgs {
 /// How to start during a rolling upgrade.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum UpgradeStart {
-    /// Do not run: take the upgrade back, with all that was written since
+    /// Roll back the upgrade, discarding everything written since it started, and exit
     Rollback,
-    /// Run as always
+    /// Start normally
     Started,
 }
 
-/// A DataNode's start-up options.
+/// Startup options for a DataNode.
 #[derive(Args, Debug)]
 pub(crate) struct DatanodeArgs {
-    /// Do not run: take an empty data directory for the new disk it is, in place of the volume it held
+    /// Accept an empty data directory as a new disk that replaces its previous volume, and exit
     #[arg(long = "acceptVolume", alias = "accept-volume", value_name = "DIR")]
     accept_volume: Vec<PathBuf>,
     #[command(flatten)]
@@ -210,71 +214,72 @@ pub(crate) struct DatanodeArgs {
 #[derive(Args, Debug)]
 #[command(args_conflicts_with_subcommands = false)]
 pub(crate) struct DevArgs {
-    /// Where the cluster lives
+    /// Directory that holds the cluster's files
     #[arg(long, default_value = "hadal-dev", global = true)]
     dir: PathBuf,
-    /// Nameservices of a new cluster [default: 1]; all are on the same DataNodes
+    /// Number of nameservices in a new cluster, all sharing the same DataNodes [default: 1]
     #[arg(long)]
     nameservices: Option<u16>,
-    /// NameNodes of a new cluster [default: 2]; one that is there keeps its own
+    /// Number of NameNodes in a new cluster; an existing cluster keeps its count [default: 2]
     #[arg(long)]
     namenodes: Option<u16>,
-    /// JournalNodes of a new cluster [default: 3]
+    /// Number of JournalNodes in a new cluster [default: 3]
     #[arg(long)]
     journalnodes: Option<u16>,
-    /// DataNodes of a new cluster [default: 3]; more than a cluster has: the others are added
+    /// Number of DataNodes in a new cluster; a higher number adds nodes to an existing cluster
+    /// [default: 3]
     #[arg(long)]
     datanodes: Option<u16>,
-    /// Threads of each DataNode of a new cluster [default: 1]
+    /// Number of threads per DataNode in a new cluster [default: 1]
     #[arg(long)]
     shards: Option<u16>,
-    /// First port of a new cluster [default: 18000]
+    /// Lowest port number for a new cluster [default: 18000]
     #[arg(long)]
     port_base: Option<u16>,
-    /// Throw away what is in the directory
+    /// Delete the directory's existing contents first
     #[arg(long)]
     fresh: bool,
-    /// Return once the cluster is ready; it runs on
+    /// Return once the cluster is ready, and leave it running in the background
     #[arg(long)]
     detach: bool,
     #[command(subcommand)]
     verb: Option<DevVerb>,
 }
 
-/// What to do with a development cluster.
+/// Commands for managing a development cluster.
 #[derive(Subcommand, Debug)]
 pub(crate) enum DevVerb {
-    /// Show its processes
+    /// Show the cluster's processes
     Status,
-    /// SIGKILL one process
+    /// Kill one node with SIGKILL
     Kill {
-        /// Node id
+        /// Node ID
         id: String,
     },
-    /// SIGTERM one process
+    /// Stop one node with SIGTERM
     Stop {
-        /// Node id
+        /// Node ID
         id: String,
     },
-    /// Start one process again
+    /// Start a stopped node
     Start {
-        /// Node id
+        /// Node ID
         id: String,
     },
-    /// Stop all
+    /// Stop all nodes
     Down,
 }
 
 /// `hadal demo`.
 #[derive(Args, Debug)]
 pub(crate) struct DemoCommand {
-    /// The tree to write [default: the Rust toolchain's directory or the cargo registry]
+    /// Directory tree to upload [default: the Rust toolchain directory or the Cargo registry]
     #[arg(long, value_name = "PATH")]
     tree: Option<PathBuf>,
-    /// All of it, not only 5 000 files and 600 MB
+    /// Upload the entire tree instead of stopping at 5,000 files or 600 MB
     #[arg(long)]
     full: bool,
-    /// Leave the cluster's directory behind
+    /// Keep the cluster's directory afterward
     #[arg(long)]
     keep: bool,
 }
@@ -287,7 +292,7 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Namenode(_) => ("info", "hadal-namenode"),
         Command::Journalnode(_) => ("info", "hadal-journalnode"),
         Command::Datanode(_) => ("info", "hadal-datanode"),
-        // Commands print their own messages. `HADAL_LOG` shows more.
+        // Other commands print their own messages. Set `HADAL_LOG` for more detail.
         _ => ("error", "hadal"),
     };
     let _exporter = hadal_trace::init_logging(level, service);
@@ -394,7 +399,8 @@ fn run_dev(global: &Global, args: DevArgs) -> Result<i32> {
 
 #[cfg(test)]
 impl Cli {
-    /// Whether this exists here, and not only in Hadoop.
+    /// Returns whether Hadal implements this command, as opposed to only recognizing it from
+    /// Hadoop.
     pub(crate) fn is_supported(&self) -> bool {
         match &self.command {
             Command::Dfs(args) => args.0.as_ref().is_none_or(|args| args.verb.supported),

@@ -1,16 +1,18 @@
-//! Converts Hadoop's command lines into what clap parses: `fsck / -files` becomes `fsck / --files`.
+//! Converts Hadoop-style command lines into a form that clap can parse. For example,
+//! `fsck / -files` becomes `fsck / --files`.
 
 use crate::common::unsupported;
 use crate::shell::syntax;
 use clap::Command;
 
-/// A command line that is refused before clap sees it. The text goes to standard error, and the exit code is 255.
+/// A usage error detected before clap sees the command line. The message goes to standard error,
+/// and the exit code is 255.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Refusal(pub(crate) String);
 
-/// Commands whose first argument is a verb, with or without a dash.
+/// Commands whose first argument is a subcommand, with or without a leading dash.
 const VERB_GROUPS: [&str; 3] = ["dfsadmin", "haadmin", "debug"];
-/// Commands whose long options have a single dash in Hadoop.
+/// Commands whose long options take a single dash in Hadoop.
 const WORD_GROUPS: [&str; 7] = [
     "fsck",
     "getconf",
@@ -20,10 +22,10 @@ const WORD_GROUPS: [&str; 7] = [
     "oiv",
     "oev",
 ];
-/// Options of `hadal` itself that take a value.
+/// Global `hadal` options that take a value.
 const VALUED: [&str; 3] = ["--config", "--fs", "-D"];
 
-/// Converts Hadoop's generic options, which precede the verb: `-conf FILE`, `-fs URI`.
+/// Converts Hadoop's generic options, `-conf FILE` and `-fs URI`, which precede the subcommand.
 fn generic(arg: String) -> String {
     match arg.as_str() {
         "-conf" => "--config".into(),
@@ -32,11 +34,12 @@ fn generic(arg: String) -> String {
     }
 }
 
-/// Rewrites a command line without the program's name. `root` is the whole command, which knows the verbs.
+/// Rewrites a command line, not including the program name. `root` is the top-level clap command,
+/// used to look up subcommands.
 pub(crate) fn normalise(args: Vec<String>, root: &Command) -> Result<Vec<String>, Refusal> {
     let mut rest = args.into_iter();
     let mut out = Vec::new();
-    // Options before the command are clap's own.
+    // Leave the options before the command to clap.
     let command = loop {
         let Some(arg) = rest.next() else {
             return Ok(out);
@@ -70,8 +73,8 @@ pub(crate) fn normalise(args: Vec<String>, root: &Command) -> Result<Vec<String>
     Ok(out)
 }
 
-/// Hadoop's balancer takes a list (`-exclude a,b`) or a file with one (`-exclude -f FILE`). The latter becomes
-/// `@FILE`.
+/// Hadoop's balancer accepts either a list (`-exclude a,b`) or a file that contains one
+/// (`-exclude -f FILE`). Rewrites the second form as `@FILE`.
 fn lists(args: Vec<String>) -> impl Iterator<Item = String> {
     let mut args = args.into_iter();
     let mut of_list = false;
@@ -86,7 +89,7 @@ fn lists(args: Vec<String>) -> impl Iterator<Item = String> {
     })
 }
 
-/// `-files` as `--files`; everything else as it is.
+/// Converts a long option such as `-files` to `--files`, and leaves other arguments unchanged.
 fn word(arg: String) -> String {
     let mut chars = arg.chars();
     let is_word = chars.next() == Some('-')
@@ -99,7 +102,7 @@ fn word(arg: String) -> String {
 fn group_verb(out: &mut Vec<String>, rest: Vec<String>, group: &Command) -> Result<(), Refusal> {
     let mut rest = rest.into_iter().peekable();
     let name = group.get_name();
-    // Generic options may precede the verb.
+    // Generic options may precede the subcommand.
     while let Some(arg) = rest.next_if(|arg| is_generic(arg) || name == "haadmin" && arg == "-ns") {
         if arg == "-ns" {
             let nameservice = rest.next().ok_or_else(|| {
@@ -126,7 +129,7 @@ fn group_verb(out: &mut Vec<String>, rest: Vec<String>, group: &Command) -> Resu
                 "{bare}: Unknown command\n`hadal {name} --help' lists the commands"
             )));
         }
-        // Without a command, `-help` is a usage error in Hadoop's HAAdmin.
+        // Hadoop's HAAdmin treats `-help` without a command as a usage error.
         if matches!(bare, "help" | "h") && name == "haadmin" && rest.peek().is_none() {
             return Err(Refusal(group.clone().render_help().to_string()));
         }
@@ -167,7 +170,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
     };
     out.push(asked);
     if matches!(verb.name, "help" | "usage") {
-        // The verb that help is asked for may have its dash.
+        // The command to show help for may be written with its leading dash.
         let bare = |arg: String| match arg.strip_prefix('-') {
             Some(name) if syntax::find(name).is_some() => name.to_owned(),
             _ => arg,
@@ -182,7 +185,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
     let mut operands = Vec::new();
     while let Some(arg) = rest.next() {
         let word = arg.strip_prefix('-').unwrap_or_default();
-        // As in FsShell, the first operand ends the options, with three exceptions.
+        // As in FsShell, option parsing stops at the first operand, with three exceptions.
         let is_option = !word.is_empty()
             && (operands.is_empty()
                 || verb.name == "find"
@@ -191,7 +194,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
         if arg == "--" {
             operands.extend(&mut rest);
         } else if arg.starts_with("--") || is_option && arg.starts_with("-D") {
-            // Hadal's own options, such as `--json`, may stand anywhere.
+            // Hadal's own options, such as `--json`, can appear anywhere.
             let valued = VALUED.contains(&arg.as_str());
             out.push(arg);
             if valued {
@@ -215,7 +218,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
         } else if is_cluster(verb, word) {
             out.push(arg);
         } else if verb.name == "chmod" {
-            // A mode such as `-w`.
+            // This is a mode such as `-w`, not an option.
             operands.push(arg);
         } else {
             return Err(Refusal(verb.usage_error(&format!("Illegal option {arg}"))));
@@ -231,13 +234,15 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The letters after `-p` of `cp`, as in `-ptop`, which say what to preserve. A bare `-p` is an ordinary flag.
+/// Returns the letters that follow `-p` in a `cp` option such as `-ptop`, which select the
+/// attributes to preserve. A bare `-p` is an ordinary flag.
 fn preserved<'a>(verb: &syntax::Verb, word: &'a str) -> Option<&'a str> {
     let letters = word.strip_prefix('p').filter(|_| verb.name == "cp")?;
     (!letters.is_empty() && letters.chars().all(|c| "topax".contains(c))).then_some(letters)
 }
 
-/// Several letters in one option (`-Rh`), or a letter with its value (`-t16`).
+/// Returns whether `word` combines several flags (`-Rh`), or a single-letter option and its value
+/// (`-t16`).
 fn is_cluster(verb: &syntax::Verb, word: &str) -> bool {
     let known = |letter: char, names: &[&str]| {
         let mut buffer = [0; 4];

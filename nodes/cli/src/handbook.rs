@@ -1,5 +1,7 @@
-//! Tests that hold the handbook in `docs` to the program: its commands can be parsed, its configurations loaded, and its list of
-//! commands is complete. `tests/harness/tests/clusters/handbook.rs` runs the commands that need no more than a development cluster.
+//! Tests that keep the handbook in sync with the program. They check that its commands parse, its
+//! configurations load, and its command list is complete.
+//! `tests/harness/tests/clusters/handbook.rs` runs the commands that need only a development
+//! cluster.
 
 use crate::cli::Cli;
 use crate::shell::syntax::VERBS;
@@ -18,13 +20,13 @@ const LIST_OF_COMMANDS: &str = "\
 `alias hdfs=hadal` runs Hadoop's command lines.
 ";
 
-/// A file by its path in this crate.
+/// Reads a file, given its path relative to this crate.
 pub(crate) fn read(path: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Name and text of all pages that people write.
+/// Returns the name and text of every handwritten page.
 fn pages() -> Vec<(String, String)> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../handbook");
     let entries = std::fs::read_dir(dir).expect("the handbook").flatten();
@@ -35,7 +37,7 @@ fn pages() -> Vec<(String, String)> {
         .collect()
 }
 
-/// Splits a page into its code blocks, each with its language, and the text around them.
+/// Splits a page into its code blocks, each with its language, and the surrounding prose.
 fn split(page: &str) -> (Vec<(String, String)>, String) {
     let (mut blocks, mut prose) = (Vec::new(), String::new());
     let mut open: Option<(String, String)> = None;
@@ -55,7 +57,8 @@ fn split(page: &str) -> (Vec<(String, String)>, String) {
     (blocks, prose)
 }
 
-/// The arguments of each `hadal` in a shell script, as far as the handbook's scripts go: separators stand between blanks.
+/// Extracts the arguments of each `hadal` invocation in a shell script. Handles only the syntax
+/// that the handbook uses, where separators are surrounded by spaces.
 fn calls(script: &str) -> Vec<Vec<String>> {
     let mut calls = Vec::new();
     for line in script.replace("\\\n", " ").lines() {
@@ -90,7 +93,7 @@ fn every_command_in_the_handbook_exists() {
         let (blocks, prose) = split(&page);
         let scripts = blocks.iter().filter(|(language, _)| language == "sh");
         let mut found: Vec<_> = scripts.flat_map(|(_, text)| calls(text)).collect();
-        // Code in the text is every second piece between backticks.
+        // Splitting at backticks makes every second piece inline code.
         let code = prose.split('`').skip(1).step_by(2);
         found.extend(code.filter(|it| it.starts_with("hadal ")).flat_map(calls));
         for arguments in found {
@@ -101,7 +104,7 @@ fn every_command_in_the_handbook_exists() {
             let line = std::iter::once("hadal").chain(arguments.iter().map(String::as_str));
             let exists = match crate::parse(line.map(OsString::from)) {
                 Ok(cli) => cli.is_supported(),
-                // It asks for help.
+                // Exit code 0 means that the command requested help.
                 Err(code) => code == 0,
             };
             if !exists {
@@ -140,7 +143,8 @@ fn the_handbook_shows_the_example_of_the_client_library() {
     }
 }
 
-/// The files of a cluster of three hosts fit each other, and the handbook shows the first one.
+/// The example configurations for a three-host cluster are consistent, and the handbook shows the
+/// first one.
 #[test]
 fn the_example_configurations_make_a_cluster() {
     let hosts = ["host1", "host2", "host3"].map(|host| {
@@ -201,7 +205,7 @@ fn about(command: &Command) -> String {
     about.unwrap_or_default()
 }
 
-/// A verb as people type it: in Hadoop's spelling, if there is one.
+/// Formats a subcommand as users type it, preferring Hadoop's spelling if there is one.
 fn words(command: &Command, verb: &Command) -> String {
     let mut aliases = verb.get_all_aliases();
     let hadoops = aliases.find(|name| name.contains(char::is_uppercase));
@@ -221,7 +225,8 @@ fn words(command: &Command, verb: &Command) -> String {
     format!("{dash}{name}{}", places.collect::<String>())
 }
 
-/// What stands for an argument's value: its name, or all that it can be.
+/// Returns the placeholder for an argument's value: the list of possible values if there is one,
+/// and otherwise its name.
 fn value(argument: &Arg) -> String {
     let possible = argument.get_possible_values();
     let shown = possible.iter().filter(|it| !it.is_hide_set());

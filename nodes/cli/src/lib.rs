@@ -34,10 +34,10 @@ pub fn run() -> i32 {
     }
 }
 
-/// The parsed command line. The exit code, if it asked for help or is invalid.
+/// Parses the command line. If it requests help or is invalid, returns the exit code as the error.
 fn parse(args: impl Iterator<Item = OsString>) -> Result<cli::Cli, i32> {
     let mut words = Vec::new();
-    // The program may be called `hdfs`: its name does not matter.
+    // Ignore the program name, which may be `hdfs`.
     for arg in args.skip(1) {
         match arg.into_string() {
             Ok(word) => words.push(word),
@@ -56,7 +56,8 @@ fn parse(args: impl Iterator<Item = OsString>) -> Result<cli::Cli, i32> {
     })?;
     let program = std::iter::once("hadal".to_owned());
     cli::Cli::try_parse_from(program.chain(words)).map_err(|error| {
-        // Help goes to standard output, errors to standard error. If that is closed, there is nobody to tell.
+        // Help goes to standard output, and errors go to standard error. If the stream is closed,
+        // there is nowhere to report the failure.
         drop(error.print());
         if error.use_stderr() { USAGE } else { 0 }
     })

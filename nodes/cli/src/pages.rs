@@ -1,4 +1,4 @@
-//! `hadal completions`, `hadal man`.
+//! `hadal completions` and `hadal man`.
 
 use crate::common::console::Console;
 use anyhow::{Context, Result};
@@ -18,7 +18,7 @@ pub(crate) fn completions(
     Ok(0)
 }
 
-/// Prints the manual page, or writes all of them into `dir`.
+/// Prints the main manual page, or writes all pages to `dir`.
 pub(crate) fn manual(console: &Console, root: Command, dir: Option<&Path>) -> Result<i32> {
     if let Some(dir) = dir {
         clap_mangen::generate_to(root, dir)

@@ -1,14 +1,14 @@
-//! The command line without a cluster: what it refuses, and what it can answer itself.
+//! Tests the command line without a cluster: usage errors, and commands that run locally.
 
 use assert_cmd::Command;
 use std::path::Path;
 
-/// The command in an empty directory, without any configuration.
+/// Runs `hadal` in an empty directory with no configuration.
 struct Shell {
     dir: tempfile::TempDir,
 }
 
-/// The output of a command.
+/// A command's exit code and output.
 struct Answer {
     code: i32,
     out: String,
@@ -45,7 +45,8 @@ impl Shell {
         }
     }
 
-    /// Runs `hadal dfs` with the local disk as the default file system. Words are split at spaces.
+    /// Runs `hadal dfs` with the local disk as the default file system. `line` is split into
+    /// arguments at spaces.
     fn local(&self, line: &str) -> Answer {
         let args = ["dfs", "-fs", "file:///"]
             .into_iter()
@@ -53,7 +54,7 @@ impl Shell {
         self.run(&args.collect::<Vec<_>>())
     }
 
-    /// Writes `hadal-dev/client.toml`, where the command finds it.
+    /// Writes `hadal-dev/client.toml`, which the command picks up automatically.
     fn configure(&self, text: &str) {
         std::fs::create_dir_all(self.dir.path().join("hadal-dev")).unwrap();
         std::fs::write(self.dir.path().join("hadal-dev/client.toml"), text).unwrap();
@@ -278,7 +279,7 @@ fn recursive_verbs_stay_inside_a_local_tree() {
     assert_eq!(shell.local("-ls -C -R tree").out, entries);
     assert_eq!(shell.local("-find tree").out, format!("tree\n{entries}"));
     assert_eq!(shell.local("-chmod -R 777 tree").code, 0);
-    // A copy follows links, except one that would never end.
+    // A copy follows symbolic links, except one that forms a cycle.
     let copied = shell.local("-cp tree copy");
     assert_eq!(
         copied.err,
@@ -321,7 +322,7 @@ fn what_is_not_there_says_so_by_name() {
     }
 }
 
-/// `computeMeta` and `verifyMeta` need no cluster, and have HDFS's exit codes.
+/// `computeMeta` and `verifyMeta` need no cluster and use the same exit codes as HDFS.
 #[test]
 fn files_of_a_data_directory_are_looked_at_without_a_cluster() {
     let shell = Shell::new();
@@ -391,8 +392,8 @@ fn help_is_given_on_standard_output() {
     assert_eq!(shell.run(&["dfs", "-help", "bogus"]).code, 255);
 }
 
-/// As with Hadoop's HAAdmin, `-help COMMAND` succeeds, and `-help` alone is a usage error. An unknown node is one,
-/// too (tested with a cluster in `tests/harness/tests/clusters/journal.rs`).
+/// As with Hadoop's HAAdmin, `-help COMMAND` succeeds, while `-help` alone is a usage error. So is
+/// an unknown node, which `tests/harness/tests/clusters/journal.rs` tests against a cluster.
 #[test]
 fn haadmin_helps_with_a_command() {
     let shell = Shell::new();
@@ -482,7 +483,8 @@ fn configuration_errors_name_the_key_and_the_nearest() {
     assert_eq!(answer.code, 1);
 }
 
-/// Host names are not resolved. A JournalNode that is configured by name instead of address is refused at once.
+/// Host names are not resolved, so a JournalNode that is configured by name instead of by address
+/// is rejected immediately.
 #[test]
 fn a_journalnode_without_an_address_is_refused_by_name() {
     let shell = Shell::new();
@@ -539,7 +541,7 @@ fn getconf_tells_values_and_where_they_came_from() {
     );
 }
 
-/// Another cluster is refused by its name alone, without asking anybody.
+/// A different cluster is rejected based on its name alone, without contacting any node.
 #[test]
 fn the_file_system_is_the_configured_cluster_or_none() {
     let shell = Shell::new();

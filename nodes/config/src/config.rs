@@ -1,4 +1,4 @@
-//! Every key of the configuration with its default, which is HDFS's unless the comment says otherwise.
+//! Every configuration key and its default. Defaults match HDFS unless the comment says otherwise.
 
 use crate::declare::{Form, SectionText, SettingText, choice, section, sections};
 use crate::units::{Duration, Network, Period, Size, Umask};
@@ -12,7 +12,7 @@ const MIB: u64 = 1 << 20;
 sections! {
     /// One host's configuration.
     pub struct Config {
-        /// Who belongs to the cluster.
+        /// Cluster membership and cluster-wide settings.
         pub cluster: Cluster,
         /// NameNodes on this host.
         pub namenode: Namenode,
@@ -20,17 +20,17 @@ sections! {
         pub journalnode: Journalnode,
         /// DataNodes on this host.
         pub datanode: Datanode,
-        /// Access for programs written for HDFS.
+        /// Access for Hadoop clients.
         pub hadoop: Hadoop,
-        /// The web page, metrics and health of the nodes.
+        /// Each node's web UI, metrics and health endpoint.
         pub console: Console,
         /// Clients on this host.
         pub client: Client,
-        /// The balancer, when it is run on this host.
+        /// The balancer, when it runs on this host.
         pub balancer: Balancer,
-        /// The audit log of NameNodes.
+        /// The NameNode audit log.
         pub audit: Audit,
-        /// Certificates.
+        /// TLS certificates.
         pub tls: Tls,
         /// High availability.
         pub ha: Ha,
@@ -39,81 +39,87 @@ sections! {
     }
 }
 
-/// One NameNode or JournalNode of the cluster.
+/// A NameNode or JournalNode in the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Member {
-    /// Node id, the name in its certificate.
+    /// The node ID, which is also the name in the node's certificate.
     pub id: String,
-    /// Its QUIC address.
+    /// The node's QUIC address.
     pub address: SocketAddr,
-    /// Its HTTP address.
+    /// The node's HTTP address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<SocketAddr>,
 }
 
-/// A further nameservice.
+/// An additional nameservice in a federated cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Nameservice {
-    /// Its name in URIs.
+    /// The name used in URIs.
     pub name: String,
-    /// Its NameNodes.
+    /// The NameNodes that serve this nameservice.
     pub namenodes: Vec<Member>,
-    /// Its JournalNodes. They may be those of other nameservices, with other ports.
+    /// The JournalNodes for this nameservice. They can be shared with other nameservices, on
+    /// different ports.
     #[serde(default)]
     pub journalnodes: Vec<Member>,
 }
 
-/// A service that may act for other users. In each list, `"*"` allows everything.
+/// A service that may impersonate other users. In each list, `"*"` allows everything.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProxyUser {
     /// The service's own user name.
     pub name: String,
-    /// The addresses, networks and host names from which it may connect.
+    /// The addresses, networks and host names that the service may connect from.
     pub hosts: Vec<String>,
-    /// The users that it may act for.
+    /// The users that the service may impersonate.
     #[serde(default)]
     pub users: Vec<String>,
-    /// The groups whose members it may act for.
+    /// The groups whose members the service may impersonate.
     #[serde(default)]
     pub groups: Vec<String>,
 }
 
 section! {
-    /// Who belongs to the cluster, the same on every host.
+    /// Cluster membership and cluster-wide settings. Must be the same on every host.
     pub struct Cluster {
-        /// The cluster's name in URIs, as in `hdfs://NAME/path` (`dfs.nameservices`). Empty: URIs name one of the
-        /// NameNodes.
+        /// The cluster's name in URIs, as in `hdfs://NAME/path` (`dfs.nameservices`). If empty,
+        /// URIs name one of the NameNodes instead.
         pub nameservice: String = String::new(),
         /// All NameNodes.
         pub namenodes: Vec<Member> = Vec::new(),
         /// All JournalNodes.
         pub journalnodes: Vec<Member> = Vec::new(),
-        /// Further nameservices whose blocks are on the same DataNodes (federation). Each has a `name`, and `namenodes` and
-        /// `journalnodes` like those above. A JournalNode may serve several of them, each on a port of its own.
+        /// Additional nameservices that store their blocks on the same DataNodes (federation). Each
+        /// has a `name` and its own `namenodes` and `journalnodes`, in the same format as above. A
+        /// JournalNode can serve several nameservices, each on a separate port.
         pub nameservices: Vec<Nameservice> = Vec::new(),
-        /// A directory that all NameNodes see, for the edits in place of JournalNodes (HDFS
-        /// `dfs.namenode.shared.edits.dir`); empty: JournalNodes. It needs a fencing command (`fence.command`) and
-        /// `ha.automatic = false`.
+        /// A directory shared by all NameNodes that stores the edit log instead of JournalNodes
+        /// (HDFS `dfs.namenode.shared.edits.dir`). Requires a fencing command (`fence.command`) and
+        /// `ha.automatic = false`. Leave empty to use JournalNodes.
         pub shared_edits_dir: PathBuf = PathBuf::new(),
-        /// The superuser, for whom permissions are not checked.
+        /// The superuser, who bypasses permission checks.
         pub superuser: String = "hdfs".into(),
-        /// Members of this group are superusers too.
+        /// Members of this group are also superusers.
         pub supergroup: String = "supergroup".into(),
-        /// File with lines `group: user, user`, read again when it changes; empty: the operating system's groups.
+        /// A file with lines of the form `group: user, user`, reloaded when it changes. If empty,
+        /// the operating system's groups are used.
         pub groups: PathBuf = PathBuf::new(),
-        /// DataNodes let clients read and write a block only with a token that a NameNode signed for them. Must be the same
-        /// on all hosts (`dfs.block.access.token.enable`; HDFS: off).
+        /// Whether DataNodes require clients to present a token signed by a NameNode to read or
+        /// write a block. Must be the same on all hosts (`dfs.block.access.token.enable`; off by
+        /// default in HDFS).
         pub block_tokens: bool = true,
-        /// Connections that one user may have open to a NameNode, or to each thread of a DataNode. Nodes may have any number.
+        /// Maximum number of connections that one user can have open to a NameNode or to each
+        /// DataNode thread. The limit does not apply to cluster nodes.
         pub user_connections: u32 = 10_000,
-        /// A connection on which nothing arrives for this long is lost. Idle connections send a keep-alive at a third of
-        /// it.
+        /// A connection is considered lost if nothing is received for this long. Idle connections
+        /// send a keepalive after a third of this time.
         pub connection_timeout: Duration = Duration(10_000),
-        /// UDP payload per datagram on every path, 1200 to 65507 bytes. 0: start with 1452, discover up to 8900, and use
-        /// 65000 between processes of one machine. A path that takes less gets less.
+        /// UDP payload size per datagram on every network path, from 1200 to 65507 bytes. If 0,
+        /// connections start at 1452 and probe up to 8900, or use 65000 between processes on the
+        /// same machine. The size is reduced on paths that cannot carry it.
         pub mtu: u16 = 0,
     }
 }
@@ -121,93 +127,106 @@ section! {
 section! {
     /// NameNode settings.
     pub struct Namenode {
-        /// Directory for identity and images.
+        /// Directory for the node's identity and fsimages.
         pub dir: PathBuf = "/var/lib/hadal/namenode".into(),
-        /// Threads: one for the namespace, and up to 15 more that accept clients and DataNodes for it. With 1, a single
-        /// thread does both and writes the journal, which has a thread of its own otherwise. With more, as many threads again help
-        /// with large block reports. With peers, the lease of the active role always has one. 0: one per processor that this
-        /// process may use, at most 8.
+        /// Number of threads: one for the namespace, and up to 15 more that handle client and
+        /// DataNode connections. If set to 1, a single thread does both jobs and also writes the
+        /// journal. With higher values, the journal gets a dedicated thread, and the same number of
+        /// extra threads helps process large block reports. If the NameNode has peers, the lease on
+        /// the active role always has a dedicated thread. 0 means one per CPU available to the
+        /// process, up to 8.
         pub shards: u16 = 0,
         /// Whether permissions are checked.
         pub permissions_enabled: bool = true,
-        /// Directories that not even the superuser can delete or rename while they have entries
-        /// (`fs.protected.directories`).
+        /// Directories that cannot be deleted or renamed unless they are empty, even by the
+        /// superuser (`fs.protected.directories`).
         pub protected_directories: Vec<String> = Vec::new(),
-        /// Also protect every directory below those (`dfs.protected.subdirectories.enable`).
+        /// Also protect every subdirectory of the protected directories
+        /// (`dfs.protected.subdirectories.enable`).
         pub protect_subdirectories: bool = false,
-        /// Most entries in one page of a listing. Other calls wait while a page is made (`dfs.ls.limit`).
+        /// Maximum number of entries per page of a directory listing. Other calls wait while a page
+        /// is being built (`dfs.ls.limit`).
         pub listing_limit: u32 = 1_000,
-        /// Opening a file updates its access time if that is older than this; 0: never
-        /// (`dfs.namenode.accesstime.precision`).
+        /// Opening a file updates its access time if the stored time is older than this. 0 disables
+        /// the updates (`dfs.namenode.accesstime.precision`).
         pub access_time_precision: Duration = Duration(3_600_000),
-        /// Default number of replicas of new files.
+        /// Default replication factor for new files.
         pub replication: u16 = 3,
-        /// Least replication that a file may ask for, and number of replicas that a block needs before its file can be
-        /// closed.
+        /// Minimum replication factor for a file. This is also the number of replicas that a block
+        /// needs before its file can be closed.
         pub min_replication: u16 = 1,
-        /// Highest replication that a file may ask for.
+        /// Maximum replication factor for a file.
         pub max_replication: u16 = 512,
-        /// Default bytes per block.
+        /// Default block size.
         pub block_size: Size = Size(128 * MIB),
-        /// Fewest bytes per block.
+        /// Minimum block size.
         pub min_block_size: Size = Size(MIB),
         /// Data bytes per checksum (Hadal: 4 KiB; HDFS: 512 B).
         pub bytes_per_checksum: Size = Size(4 * KIB),
-        /// The packet size that WebHDFS names among the server defaults. Writers use `client.packet_size`.
+        /// The packet size that WebHDFS reports in the server defaults. Writers use
+        /// `client.packet_size`.
         pub packet_size: Size = Size(64 * KIB),
-        /// Soft limit of a file's lease: after this long without a renewal, another client may take it over.
+        /// Soft limit for file leases. If a lease is not renewed for this long, another client can
+        /// take it over.
         pub lease_soft_limit: Duration = Duration(60_000),
-        /// Hard limit of a file's lease: after this long without a renewal, the NameNode closes the file.
+        /// Hard limit for file leases. If a lease is not renewed for this long, the NameNode closes
+        /// the file.
         pub lease_hard_limit: Duration = Duration(3_600_000),
-        /// How long outcomes stay in the retry cache. Clients do not repeat a call for longer than half of the default.
+        /// How long results stay in the retry cache. Clients never retry a call for longer than
+        /// half the default value.
         pub retry_cache: Duration = Duration(600_000),
-        /// A DataNode without a heartbeat for this long is stale.
+        /// A DataNode is marked stale after this long without a heartbeat.
         pub stale_interval: Duration = Duration(30_000),
-        /// A DataNode without a heartbeat for this long is dead.
+        /// A DataNode is marked dead after this long without a heartbeat.
         pub dead_interval: Duration = Duration(630_000),
-        /// Interval at which replication work is handed out.
+        /// How often replication work is scheduled.
         pub replication_interval: Duration = Duration(3_000),
-        /// Copies ordered in each interval, per live DataNode (`dfs.namenode.replication.work.multiplier.per.iteration`).
+        /// Number of block transfers scheduled in each interval, per live DataNode
+        /// (`dfs.namenode.replication.work.multiplier.per.iteration`).
         pub replication_work_multiplier: u32 = 2,
-        /// Copies that a DataNode sends at once.
+        /// Maximum number of concurrent outgoing block transfers per DataNode.
         pub max_transfers: u32 = 2,
-        /// A copy that is not reported after this long is ordered again.
+        /// A block transfer is rescheduled if the new replica is not reported within this time.
         pub pending_timeout: Duration = Duration(300_000),
-        /// Share of blocks reported before safe mode ends.
+        /// Fraction of blocks that must be reported before the NameNode leaves safe mode.
         pub safe_mode_threshold: f64 = 0.999,
-        /// Live DataNodes required before safe mode ends.
+        /// Number of live DataNodes required before the NameNode leaves safe mode.
         pub safe_mode_min_datanodes: u64 = 0,
-        /// How long safe mode continues after the threshold was reached.
+        /// How long the NameNode stays in safe mode after the threshold is reached.
         pub safe_mode_extension: Duration = Duration(30_000),
-        /// Full block reports admitted at a time.
+        /// Maximum number of concurrent full block reports.
         pub report_slots: usize = 6,
-        /// Batches of edits in flight to the JournalNodes.
+        /// Maximum number of edit batches in flight to the JournalNodes.
         pub batches_in_flight: usize = 4,
-        /// Images kept.
+        /// Number of fsimages to retain.
         pub images_retained: usize = 2,
-        /// Edits kept in the journal below the oldest kept image.
+        /// Number of extra edits to retain in the journal, counting back from the oldest retained
+        /// fsimage.
         pub extra_edits_retained: u64 = 1_000_000,
-        /// File of DataNodes that may register, one per line; all when empty (`dfs.hosts`).
+        /// File that lists the DataNodes allowed to register, one per line. If empty, any DataNode
+        /// can register (`dfs.hosts`).
         pub hosts: PathBuf = PathBuf::new(),
-        /// File of DataNodes to decommission (`dfs.hosts.exclude`). All three are read at start, when they change, and by
-        /// `-refreshNodes`.
+        /// File that lists the DataNodes to decommission (`dfs.hosts.exclude`). All three hosts
+        /// files are read at startup, whenever they change, and on `-refreshNodes`.
         pub hosts_exclude: PathBuf = PathBuf::new(),
-        /// File of DataNodes in maintenance: one per line, and behind it, if it is to end by itself, when, in milliseconds
-        /// since 1970 (`IN_MAINTENANCE` and `maintenanceExpireTimeInMS` of HDFS's hosts file).
+        /// File that lists the DataNodes in maintenance, one per line. Each entry can be followed
+        /// by an expiration time in milliseconds since the Unix epoch (`IN_MAINTENANCE` and
+        /// `maintenanceExpireTimeInMS` in the HDFS hosts file).
         pub hosts_maintenance: PathBuf = PathBuf::new(),
-        /// Replicas that a block must have on other DataNodes during maintenance
+        /// Minimum number of replicas that a block must have on other DataNodes during maintenance
         /// (`dfs.namenode.maintenance.replication.min`).
         pub maintenance_min_replication: u16 = 1,
-        /// A standby writes an image after this many edits.
+        /// A standby writes a checkpoint after this many edits.
         pub checkpoint_txns: u64 = 1_000_000,
-        /// A standby writes an image after this long, if there were any edits.
+        /// A standby writes a checkpoint after this long, if there have been any edits.
         pub checkpoint_period: Duration = Duration(3_600_000),
-        /// Interval at which a standby checks whether an image is due.
+        /// How often a standby checks whether it needs to write a checkpoint.
         pub checkpoint_check_period: Duration = Duration(60_000),
-        /// Most bytes per second of one image that a standby writes or a node sends to another; 0 for no limit
-        /// (`dfs.image.transfer.bandwidthPerSec`).
+        /// Maximum rate, in bytes per second, at which a standby writes an fsimage or a node sends
+        /// one to another node. 0 means no limit (`dfs.image.transfer.bandwidthPerSec`).
         pub image_transfer_rate: Size = Size(64 << 20),
-        /// A client's call that takes longer is logged, with where the time went; 0: none is.
+        /// Client calls that take longer than this are logged with a timing breakdown. 0 disables
+        /// this logging.
         pub slow_call: Duration = Duration(1_000),
     }
 }
@@ -223,112 +242,128 @@ section! {
 section! {
     /// DataNode settings.
     pub struct Datanode {
-        /// Data directories, one storage each.
+        /// Data directories. Each one is a separate volume.
         pub dirs: Vec<PathBuf> = vec!["/var/lib/hadal/datanode".into()],
-        /// Where a DataNode remembers its volumes, so that it notices a disk that is not mounted. Must not be on one of
-        /// the disks in `dirs`; several DataNodes may share it. Empty: the volumes remember each other.
+        /// Directory where a DataNode records its list of volumes, so that it can detect an
+        /// unmounted disk. Must not be on any of the disks in `dirs`, and can be shared by several
+        /// DataNodes. If empty, the list is stored on the volumes themselves.
         pub state_dir: PathBuf = "/var/lib/hadal/state".into(),
-        /// QUIC address of the first shard. Shard k listens k ports above it.
+        /// QUIC address of the first shard. Shard k listens on this port plus k.
         pub address: SocketAddr = ([127, 0, 0, 1], 9866).into(),
         /// HTTP address.
         pub http: SocketAddr = ([127, 0, 0, 1], 9864).into(),
-        /// Threads, each with a UDP port of its own and a share of the blocks. 0: one per processor that this process may
-        /// use, at most 16. Changing the number moves no data.
+        /// Number of threads, each with its own UDP port and its own share of the blocks. 0 means
+        /// one per CPU available to the process, up to 16. Changing this setting does not move any
+        /// data.
         pub shards: u16 = 0,
-        /// Pin each shard to a processor of its own. Leave it off where other programs keep the processors busy.
+        /// Pin each shard to its own CPU. Leave this off if other programs keep the CPUs busy.
         pub pin_shards: bool = false,
-        /// Rack.
+        /// The rack that this DataNode is in.
         pub rack: String = "/default-rack".into(),
         /// Interval between heartbeats.
         pub heartbeat_interval: Duration = Duration(3_000),
         /// Interval between block reports.
         pub report_interval: Duration = Duration(6 * 3_600_000),
-        /// The first block report is sent at a random time within this.
+        /// The first block report is delayed by a random time up to this value.
         pub report_initial_delay: Duration = Duration(0),
         /// Deleted replicas are reported at least this often.
         pub delete_report_interval: Duration = Duration(300_000),
-        /// Block reports are digests. Full reports are sent only where a NameNode asks for them.
+        /// Send block reports as digests. Full reports are sent only when a NameNode requests them.
         pub digest_reports: bool = true,
-        /// Clients on this DataNode's host get read-only descriptors of finished replicas over a Unix socket, and read
-        /// the files themselves (HDFS `dfs.client.read.shortcircuit`). Small replicas have no files of their own.
+        /// Let clients on the same host read finalized replicas directly, using read-only file
+        /// descriptors passed over a Unix socket (HDFS `dfs.client.read.shortcircuit`). Small
+        /// replicas do not have their own files.
         pub local_reads: bool = true,
-        /// Pause between two attempts of the handshake.
+        /// Delay between handshake attempts.
         pub handshake_retry: Duration = Duration(5_000),
-        /// Volumes that may fail before the DataNode stops.
+        /// Number of volumes that can fail before the DataNode shuts down.
         pub failed_volumes_tolerated: u32 = 0,
-        /// A block stream without progress for this long has failed.
+        /// A block stream fails if it makes no progress for this long.
         pub stream_timeout: Duration = Duration(60_000),
-        /// Open block streams at once.
+        /// Maximum number of concurrent block streams.
         pub streams_max: u32 = 4096,
-        /// Memory for the buffers of all block streams. 0: 1 MiB for each of `streams_max`, but at most a quarter of the
-        /// machine's memory and at least 256 MiB. It is allocated as needed. A stream that gets no buffer in time is
-        /// refused.
+        /// Total buffer memory for block streams, allocated on demand. 0 means 1 MiB times
+        /// `streams_max`, but no more than a quarter of the machine's memory and no less than 256
+        /// MiB. A stream is rejected if it cannot get a buffer in time.
         pub buffer_pool: Size = Size(0),
-        /// After a restart for an upgrade that took no longer than this, writers continue with their open replicas (HDFS
-        /// `dfs.datanode.restart.replica.expiration`).
+        /// If an upgrade restart finishes within this time, writers can resume writing to their
+        /// open replicas (HDFS `dfs.datanode.restart.replica.expiration`).
         pub restart_replica_expiration: Duration = Duration(50_000),
-        /// If a write or flush of this node's disk takes longer, the node reports itself as slow to its writers. They
-        /// replace it when this happens often. 0: never.
+        /// If a disk write or flush takes longer than this, the DataNode tells its writers that it
+        /// is slow. Writers replace a DataNode that does so often. 0 disables the check.
         pub slow_write: Duration = Duration(0),
-        /// Bytes per second for balancing, sent and received together. `dfsadmin -setBalancerBandwidth` changes it at run
-        /// time (`dfs.datanode.balance.bandwidthPerSec`).
+        /// Bandwidth limit for balancing, in bytes per second, for sending and receiving combined.
+        /// Use `dfsadmin -setBalancerBandwidth` to change it at runtime
+        /// (`dfs.datanode.balance.bandwidthPerSec`).
         pub balance_bandwidth: Size = Size(100 * MIB),
-        /// Copies for the balancer at once (`dfs.datanode.balance.max.concurrent.moves`).
+        /// Maximum number of concurrent block moves for the balancer
+        /// (`dfs.datanode.balance.max.concurrent.moves`).
         pub balance_moves_max: u32 = 100,
-        /// While clients use this DataNode, copies of lost replicas, copies for the balancer and scans get this percentage of
-        /// each volume's time, all together. 100: no limit.
+        /// Percentage of each volume's time that re-replication, balancing and scanning can use in
+        /// total while clients are using this DataNode. 100 means no limit.
         pub background_share: u16 = 25,
-        /// Bytes of each volume that are left free for other uses.
+        /// Space to leave free on each volume for other uses.
         pub reserved: Size = Size(0),
-        /// Most bytes used of each volume, for several DataNodes on one disk; 0: no limit.
+        /// Maximum space to use on each volume, which is useful when several DataNodes share a
+        /// disk. 0 means no limit.
         pub volume_capacity: Size = Size(0),
         /// Replicas up to this size share extent files.
         pub small_replica: Size = Size(MIB),
-        /// Every replica is read against its checksums once in this time (`dfs.datanode.scan.period.hours`).
+        /// Every replica is verified against its checksums once per period
+        /// (`dfs.datanode.scan.period.hours`).
         pub scan_period: Duration = Duration(21 * 24 * 3_600_000),
-        /// Bytes per second and volume the block scanner reads; 0: only replicas that gave trouble
-        /// (`dfs.block.scanner.volume.bytes.per.second`).
+        /// Block scanner read rate, in bytes per second per volume. If 0, only suspect replicas are
+        /// scanned (`dfs.block.scanner.volume.bytes.per.second`).
         pub scan_rate: Size = Size(MIB),
-        /// Interval at which the block scanner saves its position (`dfs.block.scanner.cursor.save.interval.ms`).
+        /// How often the block scanner saves its position
+        /// (`dfs.block.scanner.cursor.save.interval.ms`).
         pub scan_cursor_interval: Duration = Duration(600_000),
-        /// How often directories are compared with the replicas in memory; 0: never
-        /// (`dfs.datanode.directoryscan.interval`).
+        /// How often the data directories are compared with the in-memory list of replicas. 0
+        /// disables the scan (`dfs.datanode.directoryscan.interval`).
         pub directory_scan_interval: Duration = Duration(6 * 3_600_000),
     }
 }
 
 section! {
-    /// Access for programs written for HDFS.
+    /// Access for Hadoop clients.
     pub struct Hadoop {
-        /// NameNodes and DataNodes also speak Hadoop's own protocols: `hdfs://` on the TCP port with the node's port
-        /// number, and WebHDFS on the port of its HTTP address. Clients are believed to be the user they name, as in HDFS
-        /// without Kerberos.
+        /// Whether NameNodes and DataNodes also serve the Hadoop protocols: `hdfs://` over TCP on
+        /// the node's port number, and WebHDFS on its HTTP port. As in HDFS without Kerberos, the
+        /// user name that a client sends is trusted.
         pub enabled: bool = true,
-        /// The address on which both listen. For clients on other hosts: `0.0.0.0`, or an address that they can reach.
+        /// The address that both protocols listen on. To accept clients from other hosts, use
+        /// `0.0.0.0` or an address that they can reach.
         pub listen: IpAddr = [127, 0, 0, 1].into(),
-        /// Networks from which clients may connect, as in `10.1.0.0/16`; empty: any.
+        /// Networks that clients can connect from, such as `10.1.0.0/16`. If empty, all networks
+        /// are allowed.
         pub networks: Vec<Network> = Vec::new(),
-        /// Further names of this host, as for an alias or a proxy. Browsers must call it by a name that it knows, because a
-        /// web site can let its own name point here. Addresses, `localhost` and the system's host name are always known.
+        /// Additional names for this host, such as an alias or a proxy's name. Browsers must use a
+        /// known name, because any website could point its own name at this host. IP addresses,
+        /// `localhost` and the system's host name are always accepted.
         pub host_names: Vec<String> = Vec::new(),
-        /// Users that clients may act as; empty: any.
+        /// Users that clients can act as. If empty, all users are allowed.
         pub users: Vec<String> = Vec::new(),
-        /// Clients on other hosts may act as the superuser.
+        /// Whether clients on other hosts can act as the superuser.
         pub remote_superuser: bool = false,
-        /// Services that may act for other users, such as Hive (`hadoop.proxyuser.*`). Each has a `name`, the `hosts`
-        /// (addresses, networks or names) from which it connects, and the `users` or `groups` that it may act for, as in
-        /// `[{ name = "hive", hosts = ["10.1.0.0/16"], groups = ["*"] }]`. NameNodes read this when they start.
+        /// Services, such as Hive, that can impersonate other users (`hadoop.proxyuser.*`). Each
+        /// entry has a `name`, the `hosts` (addresses, networks or names) that it connects from,
+        /// and the `users` or `groups` that it can impersonate, for example
+        /// `[{ name = "hive", hosts = ["10.1.0.0/16"], groups = ["*"] }]`. NameNodes read this
+        /// setting at startup.
         pub proxy_users: Vec<ProxyUser> = Vec::new(),
-        /// WebHDFS on NameNodes transfers the data itself, for clients that cannot reach DataNodes (HttpFS).
+        /// Whether NameNodes proxy WebHDFS file data, for clients that cannot reach the DataNodes
+        /// (HttpFS).
         pub proxy: bool = false,
-        /// The Unix socket on which a DataNode hands replicas to Hadoop's clients on its host (short-circuit reads; HDFS
-        /// `dfs.domain.socket.path`). `_PORT` stands for the DataNode's port. Empty: those clients read over TCP.
+        /// The Unix socket that a DataNode uses for short-circuit reads by Hadoop clients on the
+        /// same host (HDFS `dfs.domain.socket.path`). `_PORT` is replaced with the DataNode's port.
+        /// If empty, those clients read over TCP.
         pub domain_socket: String = "/run/hadal/dn._PORT".into(),
     }
 }
 
 impl Hadoop {
-    /// The socket for short-circuit reads of the DataNode with this port, unless they are turned off.
+    /// Returns the short-circuit read socket for the DataNode on `port`, or `None` if short-circuit
+    /// reads are disabled.
     #[must_use]
     pub fn domain_socket_at(&self, port: u16) -> Option<PathBuf> {
         let path = self.domain_socket.replace("_PORT", &port.to_string());
@@ -337,10 +372,11 @@ impl Hadoop {
 }
 
 section! {
-    /// The web page of each node, its metrics and its health.
+    /// Each node's web UI, metrics and health endpoint.
     pub struct Console {
-        /// Served on the port of the node's HTTP address, like WebHDFS. `hadoop.listen` and `hadoop.networks` apply here,
-        /// too, even if `hadoop.enabled` is off.
+        /// Whether to serve the console on the node's HTTP port, which it shares with WebHDFS.
+        /// `hadoop.listen` and `hadoop.networks` apply to the console even if `hadoop.enabled` is
+        /// off.
         pub enabled: bool = true,
     }
 }
@@ -350,48 +386,53 @@ section! {
     pub struct Client {
         /// Failed calls are retried for this long.
         pub retry_window: Duration = Duration(15_000),
-        /// Which NameNodes answer reads of the namespace: `active`, `observer` (observers, if there are any) or `standby`
-        /// (observers and standbys). Reads never show an older state than this client has already seen.
+        /// Which NameNodes serve namespace reads: `active`, `observer` (observers, if there are
+        /// any) or `standby` (observers and standbys). A read never returns older state than the
+        /// client has already seen.
         pub read_from: ReadFrom = ReadFrom::Active,
-        /// For reads from observers and standbys: how old the last msync may be when a read begins. `never`: only one
-        /// msync, before the first read; `0`: one before each read (HDFS
-        /// `dfs.client.failover.observer.auto-msync-period`).
+        /// Maximum age of the last msync when a read from an observer or standby starts. With
+        /// `never`, the client calls msync only once, before its first read. With `0`, it calls
+        /// msync before every read (HDFS `dfs.client.failover.observer.auto-msync-period`).
         pub auto_msync_period: Period = Period::Never,
-        /// Data bytes per packet of bulk streams.
+        /// Data bytes per packet on bulk streams.
         pub packet_size: Size = Size(MIB),
-        /// Unacknowledged bytes that a block stream may have.
+        /// Maximum number of unacknowledged bytes per block stream.
         pub write_window: Size = Size(8 * MIB),
-        /// A block stream without an acknowledgement for this long has failed.
+        /// A block stream fails if it receives no acknowledgment for this long.
         pub stream_timeout: Duration = Duration(60_000),
-        /// How long a client waits for a DataNode that announced its restart, if it is the only one of its pipeline or on
-        /// this host (HDFS `dfs.client.datanode-restart.timeout`).
+        /// How long a client waits for a DataNode that has announced a restart. Applies only if the
+        /// DataNode is on this host or is the only one in the pipeline (HDFS
+        /// `dfs.client.datanode-restart.timeout`).
         pub datanode_restart_timeout: Duration = Duration(30_000),
-        /// How long closing a file waits until its last block's replicas are reported.
+        /// How long to wait for the last block's replicas to be reported when closing a file.
         pub close_timeout: Duration = Duration(60_000),
-        /// A finished block must be on the disks of all its DataNodes before its end is acknowledged (Hadal: on; HDFS:
-        /// off).
+        /// Require all DataNodes in the pipeline to sync a finished block to disk before its last
+        /// packet is acknowledged (Hadal: on; HDFS: off).
         pub sync_on_close: bool = true,
-        /// When a failed node of a pipeline is replaced: `never`, `default` or `always`. `default`: with three replicas
-        /// or more, if at most half of the nodes are left, or if readers may rely on the bytes already (HDFS
+        /// When to replace a failed DataNode in a pipeline: `never`, `default` or `always`. With
+        /// `default`, a node is replaced if the replication factor is at least three, and either
+        /// half or fewer of the nodes remain or readers may already depend on the data (HDFS
         /// `dfs.client.block.write.replace-datanode-on-failure.policy`).
         pub replace_datanode_policy: ReplaceDatanode = ReplaceDatanode::Default,
-        /// If no replacement is available, continue with the remaining nodes instead of failing the write.
+        /// If no replacement is available, continue with the remaining nodes instead of failing the
+        /// write.
         pub replace_datanode_best_effort: bool = false,
-        /// Read blocks on this host from their files, if the DataNode allows it (`datanode.local_reads`).
+        /// Read local blocks directly from their files if the DataNode allows it
+        /// (`datanode.local_reads`).
         pub local_reads: bool = true,
-        /// Replication of new files; 0: the cluster's default.
+        /// Replication factor for new files. 0 uses the cluster default.
         pub replication: u16 = 0,
-        /// Bytes per block of new files; 0: the cluster's default.
+        /// Block size for new files. 0 uses the cluster default.
         pub block_size: Size = Size(0),
-        /// Permission bits taken away from new files and directories, octal.
+        /// Permission bits to clear on new files and directories, in octal.
         pub umask: Umask = Umask(0o022),
     }
 }
 
 choice! {
-    /// Which NameNodes answer reads of the namespace.
+    /// Which NameNodes serve namespace reads.
     pub enum ReadFrom {
-        /// The active one.
+        /// Only the active NameNode.
         Active = "active",
         /// Observers, if there are any.
         Observer = "observer",
@@ -401,68 +442,73 @@ choice! {
 }
 
 choice! {
-    /// When a failed node of a pipeline is replaced.
+    /// When to replace a failed DataNode in a pipeline.
     pub enum ReplaceDatanode {
-        /// Never.
+        /// Never replace a failed node.
         Never = "never",
-        /// If few nodes are left, or readers may rely on the bytes.
+        /// Replace it if few nodes remain or readers may depend on the data.
         Default = "default",
-        /// Always.
+        /// Always replace a failed node.
         Always = "always",
     }
 }
 
 section! {
-    /// Settings of `hadal balancer`.
+    /// Settings for `hadal balancer`.
     pub struct Balancer {
-        /// Smaller blocks are not moved (`dfs.balancer.getBlocks.min-block-size`).
+        /// Blocks smaller than this are not moved (`dfs.balancer.getBlocks.min-block-size`).
         pub min_block_size: Size = Size(10 * MIB),
-        /// Most bytes moved from or to one DataNode in one iteration (`dfs.balancer.max-size-to-move`).
+        /// Maximum number of bytes moved to or from one DataNode per iteration
+        /// (`dfs.balancer.max-size-to-move`).
         pub max_size_to_move: Size = Size(10 << 30),
-        /// Copies from or to one DataNode at once (`dfs.datanode.balance.max.concurrent.moves`).
+        /// Maximum number of concurrent moves to or from one DataNode
+        /// (`dfs.datanode.balance.max.concurrent.moves`).
         pub moves_per_datanode: usize = 50,
-        /// Copies at once in all (`dfs.balancer.moverThreads`).
+        /// Maximum total number of concurrent moves (`dfs.balancer.moverThreads`).
         pub moves_max: usize = 1000,
-        /// After this long, an iteration starts no more copies (`dfs.balancer.max-iteration-time`).
+        /// An iteration stops starting new moves after this long
+        /// (`dfs.balancer.max-iteration-time`).
         pub max_iteration_time: Duration = Duration(20 * 60_000),
     }
 }
 
 section! {
-    /// The audit log of NameNodes: one line for each operation of a user, in HDFS's format.
+    /// The NameNode audit log, which has one line per user operation in the HDFS format.
     pub struct Audit {
-        /// Whether there is one.
+        /// Whether to write an audit log.
         pub enabled: bool = true,
-        /// Its directory. The NameNode `nn1` writes `nn1-audit.log`. Other programs may rename or remove the file at any
-        /// time.
+        /// Directory for the audit log. A NameNode named `nn1` writes to `nn1-audit.log`. Other
+        /// programs can safely rename or remove the file at any time.
         pub dir: PathBuf = "/var/log/hadal".into(),
-        /// With more bytes, a new file begins (`hdfs.audit.log.maxfilesize`).
+        /// The log is rotated when it exceeds this size (`hdfs.audit.log.maxfilesize`).
         pub max_size: Size = Size(256 * MIB),
-        /// Older files that are kept, at least one (`hdfs.audit.log.maxbackupindex`).
+        /// Number of rotated files to keep, at least one (`hdfs.audit.log.maxbackupindex`).
         pub old_files: u32 = 20,
-        /// While the log is written more slowly than calls come: `wait`, new calls wait (as HDFS's do); or `drop`, lines are
-        /// left out, and the next one says how many.
+        /// What to do when the audit log cannot keep up with incoming calls. With `wait`, new calls
+        /// block, as in HDFS. With `drop`, lines are dropped, and the next line written reports how
+        /// many.
         pub on_full: OnFull = OnFull::Wait,
     }
 }
 
 choice! {
-    /// What happens while the audit log is written more slowly than calls come.
+    /// What to do when the audit log cannot keep up with incoming calls.
     pub enum OnFull {
-        /// New calls wait.
+        /// Block new calls.
         Wait = "wait",
-        /// Lines are left out.
+        /// Drop log lines.
         Drop = "drop",
     }
 }
 
 section! {
-    /// Certificates.
+    /// TLS certificates.
     pub struct Tls {
-        /// Directory with `ca.pem`, `NAME.pem`, `NAME-key.pem`, and `crl.pem` once certificates were revoked. Nodes notice
-        /// changes.
+        /// Directory that contains `ca.pem`, `NAME.pem`, `NAME-key.pem` and, if any certificates
+        /// have been revoked, `crl.pem`. Nodes pick up changes automatically.
         pub dir: PathBuf = "/etc/hadal/tls".into(),
-        /// Name of the certificate that clients use. A daemon uses the one of its node id.
+        /// Name of the certificate that clients use. A daemon uses the certificate named after its
+        /// node ID.
         pub name: String = "client".into(),
     }
 }
@@ -470,28 +516,33 @@ section! {
 section! {
     /// High availability.
     pub struct Ha {
-        /// NameNodes elect the active one themselves. Off: only `haadmin` changes the active role.
+        /// Whether the NameNodes elect the active automatically. If off, only `haadmin` changes
+        /// which NameNode is active.
         pub automatic: bool = true,
-        /// How long a JournalNode grants the lease of the active role. Must be the same on all hosts.
+        /// Duration of the lease that a JournalNode grants on the active role. Must be the same on
+        /// all hosts.
         pub lease_ttl: Duration = Duration(250),
-        /// Interval between renewals of the lease.
+        /// Interval between lease renewals.
         pub renew_interval: Duration = Duration(50),
-        /// A NameNode in safe mode does not become active: it does not ask for the lease, and orders to become active are
-        /// refused (`dfs.ha.nn.not-become-active-in-safemode`).
+        /// Prevent a NameNode in safe mode from becoming active. It does not request the lease, and
+        /// it rejects commands to become active (`dfs.ha.nn.not-become-active-in-safemode`).
         pub not_become_active_in_safe_mode: bool = false,
     }
 }
 
 section! {
-    /// Fencing of a NameNode that may still be active, by `haadmin -failover`. With JournalNodes it is not needed for
-    /// safety: lease and epochs keep the old active from serving and writing.
+    /// How `haadmin -failover` fences a NameNode that may still be active. With JournalNodes,
+    /// fencing is not needed for safety, because the lease and epochs stop the old active from
+    /// serving and writing.
     pub struct Fence {
-        /// Nobody is promoted unless the old active has given up the role, or a fencing command has succeeded.
+        /// Do not promote a NameNode unless the old active has stepped down or a fencing command
+        /// has succeeded.
         pub required: bool = false,
-        /// Run by `sh -c` with `HADAL_TARGET_ID`, `HADAL_TARGET_HOST` and `HADAL_TARGET_PORT` in its environment. Exit
-        /// code 0 means that the target is fenced. Empty: none.
+        /// The fencing command, run with `sh -c` and with `HADAL_TARGET_ID`, `HADAL_TARGET_HOST`
+        /// and `HADAL_TARGET_PORT` in its environment. Exit code 0 means that the target is fenced.
+        /// Leave empty for no fencing command.
         pub command: String = String::new(),
-        /// A fencing command that runs longer is killed and counts as failed.
+        /// A fencing command that runs longer than this is killed and treated as failed.
         pub timeout: Duration = Duration(30_000),
     }
 }

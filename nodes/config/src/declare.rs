@@ -1,12 +1,13 @@
-//! How the configuration is declared: each setting once, with its type, its default and its meaning. The parser, `getconf`,
-//! the list of settings in the handbook and the example file follow from that.
+//! Macros for declaring the configuration. Each setting is declared once, with its type, default
+//! and description. The parser, `getconf`, the handbook's settings reference and the example file
+//! are all derived from that declaration.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-/// How people write a value of this type.
+/// Describes the format of a value of this type, for documentation.
 pub(crate) trait Form {
-    /// To be read behind "it is".
+    /// A phrase that completes the sentence "The value is ...".
     const FORM: &'static str;
 }
 
@@ -31,14 +32,14 @@ impl<T> Form for Vec<T> {
     const FORM: &'static str = "a list";
 }
 
-/// What the declaration of a section says. Texts have the lines of the comments in the source.
+/// The documentation for a section. The text keeps the line breaks of the source comments.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SectionText {
     pub(crate) about: &'static str,
     pub(crate) settings: &'static [SettingText],
 }
 
-/// What the declaration of a setting says.
+/// The name, value format and documentation for a setting.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SettingText {
     pub(crate) name: &'static str,
@@ -46,7 +47,7 @@ pub(crate) struct SettingText {
     pub(crate) about: &'static str,
 }
 
-/// Declares a section of the configuration.
+/// Declares a configuration section.
 macro_rules! section {
     (
         $(#[doc = $about:literal])+
@@ -80,7 +81,7 @@ macro_rules! section {
     };
 }
 
-/// Declares the sections of the configuration.
+/// Declares the top-level struct that holds all sections.
 macro_rules! sections {
     (
         $(#[doc = $about:literal])+
@@ -96,11 +97,11 @@ macro_rules! sections {
         }
 
         impl $Config {
-            /// Name and text of each section.
+            /// The name and documentation of each section.
             pub(crate) const SECTIONS: &[(&str, SectionText)] =
                 &[$((stringify!($name), <$Section>::TEXT)),+];
 
-            /// Sets a section; one that is unknown is ignored.
+            /// Sets a section's values. Unknown sections are ignored.
             pub(crate) fn set_section(
                 &mut self,
                 section: &str,
@@ -116,7 +117,7 @@ macro_rules! sections {
     };
 }
 
-/// Declares the values of a setting that has a fixed set of them.
+/// Declares an enum for a setting that has a fixed set of values.
 macro_rules! choice {
     (
         $(#[doc = $about:literal])+

@@ -1,4 +1,5 @@
-//! Several nameservices in one configuration. Their NameNodes and journals have nothing in common; their blocks are on the same DataNodes.
+//! Support for several nameservices in one configuration. The nameservices have separate NameNodes
+//! and journals but store their blocks on the same DataNodes.
 
 use crate::config::{Cluster, Config, Member};
 use std::collections::BTreeSet;
@@ -6,11 +7,12 @@ use std::mem::swap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// Where nodes keep what belongs to further nameservices, below their directories.
+/// The subdirectory in which a node stores data for additional nameservices.
 const SUBDIR: &str = "nameservices";
 
 impl Cluster {
-    /// The names of all nameservices, the first one first. It is empty if there is only one and it has no name.
+    /// Returns the names of all nameservices, starting with the primary one. The list is empty if
+    /// there is only one nameservice and it is unnamed.
     #[must_use]
     pub fn nameservice_names(&self) -> Vec<&str> {
         let further = self.nameservices.iter().map(|further| &*further.name);
@@ -18,8 +20,9 @@ impl Cluster {
         first.into_iter().chain(further).collect()
     }
 
-    /// The cluster as each nameservice sees it: `nameservice`, `namenodes` and `journalnodes` are its own, and `nameservices` has the
-    /// others. The first one comes first.
+    /// Returns each nameservice's view of the cluster, starting with the primary one. In each view,
+    /// `nameservice`, `namenodes` and `journalnodes` describe that nameservice, and `nameservices`
+    /// lists the others.
     #[must_use]
     pub fn of_each_nameservice(&self) -> Vec<Self> {
         let further = (0..self.nameservices.len()).map(|index| {
@@ -28,15 +31,15 @@ impl Cluster {
             swap(&mut seen.nameservice, &mut other.name);
             swap(&mut seen.namenodes, &mut other.namenodes);
             swap(&mut seen.journalnodes, &mut other.journalnodes);
-            // Only the first one can have its edits there.
+            // Only the primary nameservice can use a shared edits directory.
             seen.shared_edits_dir = PathBuf::new();
             seen
         });
         std::iter::once(self.clone()).chain(further).collect()
     }
 
-    /// The directory for what belongs to a nameservice, in a node's directory for all of them. The first nameservice uses that itself: so
-    /// a cluster that gets a second one moves no data.
+    /// Returns the directory for a nameservice's data within the node directory `dir`. The primary
+    /// nameservice uses `dir` itself, so adding a second nameservice does not move any data.
     #[must_use]
     pub fn dir_of(&self, nameservice: &str, dir: &Path) -> PathBuf {
         if nameservice == self.nameservice {
@@ -46,7 +49,8 @@ impl Cluster {
         }
     }
 
-    /// What is in a node's directory and belongs to no nameservice of this configuration: one was taken away, or renamed by mistake.
+    /// Returns the nameservice directories in `dir` that match no configured nameservice. These are
+    /// left behind when a nameservice is removed or accidentally renamed.
     #[must_use]
     pub fn strangers_in(&self, dir: &Path) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(dir.join(SUBDIR));
@@ -66,13 +70,14 @@ impl Cluster {
         self.namenodes.iter().chain(further)
     }
 
-    /// The JournalNodes of all nameservices. One that has several journals is there several times, with different addresses.
+    /// The JournalNodes of all nameservices. A JournalNode appears once per journal that it hosts,
+    /// each time with a different address.
     pub fn all_journalnodes(&self) -> impl Iterator<Item = &Member> {
         let further = self.nameservices.iter().flat_map(|it| &it.journalnodes);
         self.journalnodes.iter().chain(further)
     }
 
-    /// Refuses nameservices that could be taken for each other.
+    /// Rejects nameservices that could be confused with each other.
     pub(crate) fn check(&self) -> Result<(), String> {
         if self.nameservices.is_empty() {
             return Ok(());
@@ -82,7 +87,7 @@ impl Cluster {
         }
         let mut names = BTreeSet::new();
         for name in self.nameservice_names() {
-            // It is part of URIs and of directories.
+            // The name is used in URIs and directory names.
             let is_good = name.starts_with(|c: char| c.is_ascii_alphanumeric())
                 && name
                     .chars()
@@ -107,7 +112,7 @@ impl Cluster {
                 ));
             }
         }
-        // Nodes speak QUIC over UDP, and pages come over TCP: equal numbers are different ports.
+        // QUIC uses UDP and HTTP uses TCP, so the two can share a port number.
         let mut addresses: BTreeSet<(bool, SocketAddr)> = BTreeSet::new();
         for member in self.all_journalnodes() {
             let page = member.http.map(|http| (true, http));
@@ -125,7 +130,8 @@ impl Cluster {
 }
 
 impl Config {
-    /// This configuration as each nameservice sees it ([`Cluster::of_each_nameservice`]).
+    /// Returns each nameservice's view of this configuration (see
+    /// [`Cluster::of_each_nameservice`]).
     #[must_use]
     pub fn of_each_nameservice(&self) -> Vec<Self> {
         let clusters = self.cluster.of_each_nameservice().into_iter();
@@ -136,7 +142,8 @@ impl Config {
         seen.collect()
     }
 
-    /// This configuration as the nameservice of this NameNode sees it; unchanged if there is no such NameNode.
+    /// Returns this configuration as seen by the nameservice that NameNode `id` belongs to, or
+    /// unchanged if there is no such NameNode.
     #[must_use]
     pub fn seen_by_namenode(self, id: &str) -> Self {
         let mut all = self.cluster.of_each_nameservice().into_iter();

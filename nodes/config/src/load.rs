@@ -1,4 +1,5 @@
-//! Reading the configuration: file, then environment, then flags; later ones win.
+//! Loads the configuration from the file, then the environment, then flags. Later sources override
+//! earlier ones.
 
 use crate::config::Config;
 use std::collections::BTreeMap;
@@ -7,39 +8,39 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use toml::{Table, Value};
 
-/// Environment variables that override keys: `HADAL_SECTION__KEY`.
+/// Prefix for environment variables that override keys, as in `HADAL_SECTION__KEY`.
 const ENV_PREFIX: &str = "HADAL_";
 
-/// The configuration cannot be used.
+/// An error loading the configuration.
 #[derive(Debug, Error)]
 pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read configuration {path}: {source}")]
     Read {
-        /// Which file.
+        /// Path to the configuration file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The file is not TOML.
+    /// The file is not valid TOML.
     #[error("configuration {path} is not valid TOML: {message}")]
     Syntax {
-        /// Which file.
+        /// Path to the configuration file.
         path: PathBuf,
-        /// Where and why.
+        /// The parser's message, including the position of the error.
         message: String,
     },
-    /// No such key.
+    /// A key does not match any setting.
     #[error("unknown key `{key}' in {origin}{}", .nearest.as_ref().map_or(String::new(), |nearest| format!("; did you mean `{nearest}'?")))]
     UnknownKey {
         /// The key as written.
         key: String,
-        /// The nearest key there is.
+        /// The most similar valid key, if any.
         nearest: Option<String>,
-        /// Where it stands.
+        /// Where the key was set.
         origin: Origin,
     },
-    /// A value does not fit its key.
+    /// A value is not valid for its key.
     #[error("{0}")]
     Value(String),
 }
@@ -47,7 +48,7 @@ pub enum ConfigError {
 /// Where a value came from.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Origin {
-    /// Built in.
+    /// The built-in default.
     Default,
     /// The configuration file.
     File(PathBuf),
@@ -71,14 +72,15 @@ impl fmt::Display for Origin {
 /// A configuration and where its values came from.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// The values in force.
+    /// The effective configuration.
     pub config: Config,
-    /// Origin of every key that is not a default, by `section.key`.
+    /// The origin of every explicitly set key, indexed by `section.key`.
     pub origins: BTreeMap<String, Origin>,
 }
 
 impl Loaded {
-    /// The value in force of `section.key` as text, and its origin; `None` when there is no such key.
+    /// Returns the effective value of `section.key` as text, along with its origin, or `None` if
+    /// there is no such key.
     #[must_use]
     pub fn value(&self, key: &str) -> Option<(String, Origin)> {
         let table = Table::try_from(&self.config).ok()?;
@@ -94,10 +96,11 @@ impl Loaded {
     }
 }
 
-/// Loads `file` (none: defaults only), the environment variables `environment` and `flags` (`section.key`, value).
+/// Loads the configuration from `file` (if given), the variables in `environment`, and `flags`,
+/// which are pairs of `section.key` and value.
 ///
 /// # Errors
-/// [`ConfigError`], naming key, value and place.
+/// Returns a [`ConfigError`] that names the key, the value and where it was set.
 pub fn load(
     file: Option<&Path>,
     environment: impl IntoIterator<Item = (String, String)>,
@@ -143,7 +146,7 @@ pub fn load(
     for (key, value) in flags {
         set(&mut table, key, value, Origin::Flag, &mut origins)?;
     }
-    // Section by section, so that the message can name the key and where it was set.
+    // Deserialize one section at a time, so that an error can name the key and where it was set.
     let mut config = Config::default();
     for (section, values) in table {
         config
@@ -160,7 +163,7 @@ fn describe(
     origins: &BTreeMap<String, Origin>,
     error: &toml::de::Error,
 ) -> ConfigError {
-    // The deserialiser does not say which key failed, so each is tried alone.
+    // The deserializer does not report which key failed, so try each key on its own.
     let culprit = values
         .as_table()
         .into_iter()
@@ -210,7 +213,7 @@ fn check_keys(table: &Table, origin: &Origin) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// The candidate most similar to `key`, if its similarity (0 to 1) is at least `likeness`.
+/// Returns the candidate most similar to `key`, if its similarity (0 to 1) is at least `likeness`.
 #[must_use]
 pub fn nearest<'a>(
     key: &str,

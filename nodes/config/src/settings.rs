@@ -1,46 +1,46 @@
-//! The configuration as a list, for people.
+//! Human-readable listings of the configuration.
 
 use crate::config::Config;
 use crate::declare::SectionText;
 use toml::Table;
 
-/// One key of the configuration and its value.
+/// A configuration key and its value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Setting {
-    /// `section.key`.
+    /// The full key, as `section.key`.
     pub key: String,
     /// The value as text.
     pub value: String,
-    /// The value is the default.
+    /// Whether the value equals the default.
     pub is_default: bool,
 }
 
-/// What there is to know about a setting, whatever its value is.
+/// Reference documentation for a setting, independent of its current value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SettingInfo {
-    /// `section.key`.
+    /// The full key, as `section.key`.
     pub key: String,
-    /// How its value is written, as in "a path".
+    /// The format of the value, such as "a path".
     pub form: &'static str,
-    /// Its default, as it would stand in a configuration file.
+    /// The default value, as it would appear in a configuration file.
     pub default: String,
-    /// What it means, as one line of Markdown.
+    /// The description, as one line of Markdown.
     pub about: String,
 }
 
-/// A section of the configuration.
+/// Reference documentation for a configuration section.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SectionInfo {
-    /// Its name.
+    /// The section's name in the configuration file.
     pub name: &'static str,
-    /// What it is about, as one line of Markdown.
+    /// The description, as one line of Markdown.
     pub about: String,
-    /// Its settings.
+    /// The section's settings, in declaration order.
     pub settings: Vec<SettingInfo>,
 }
 
 impl Config {
-    /// Everything that can be configured, whatever is in force.
+    /// Returns the reference documentation for every setting.
     #[must_use]
     pub fn reference() -> Vec<SectionInfo> {
         let defaults = Table::try_from(Self::default()).unwrap_or_default();
@@ -65,7 +65,8 @@ impl Config {
         Self::SECTIONS.iter().map(section).collect()
     }
 
-    /// A configuration file with every setting and its meaning. Settings are commented out, with their defaults.
+    /// Returns a configuration file that lists every setting with its description. Each setting is
+    /// commented out and shows its default.
     #[must_use]
     pub fn template() -> String {
         let defaults = Table::try_from(Self::default()).unwrap_or_default();
@@ -93,11 +94,11 @@ fn default_of(defaults: &Table, section: &str, name: &str) -> String {
     value.map(ToString::to_string).unwrap_or_default()
 }
 
-/// Keys whose values are not shown, because shell commands may contain passwords.
+/// Keys whose values are hidden because shell commands may contain passwords.
 const HIDDEN: &[&str] = &["fence.command"];
 
 impl Config {
-    /// All keys with their values in force. Values that may contain a secret are not shown.
+    /// Returns all keys with their effective values. Values that may contain secrets are hidden.
     #[must_use]
     pub fn settings(&self) -> Vec<Setting> {
         let table = |config: &Self| Table::try_from(config).unwrap_or_default();

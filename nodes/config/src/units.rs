@@ -1,4 +1,4 @@
-//! Durations, sizes and other values as people write them in the configuration.
+//! Parsing and formatting for durations, sizes and other human-readable configuration values.
 
 use crate::declare::Form;
 use ipnet::IpNet;
@@ -8,28 +8,28 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// A length of time in milliseconds, written `"250ms"`, `"3s"`, `"10m"`, `"6h"` or `"0"`.
+/// A duration in milliseconds, written as `"250ms"`, `"3s"`, `"10m"`, `"6h"` or `"0"`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Duration(pub u64);
 
-/// A number of bytes, written `"512"`, `"64KiB"`, `"128MiB"`, `"1GiB"`, `"2TiB"`.
+/// A size in bytes, written as `"512"`, `"64KiB"`, `"128MiB"`, `"1GiB"` or `"2TiB"`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Size(pub u64);
 
-/// How often something happens, written as a [`Duration`], or `"never"`.
+/// How often something happens, written as a [`Duration`] or `"never"`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Period {
-    /// It does not happen.
+    /// Disabled.
     Never,
-    /// Each time that so much time has passed.
+    /// Once per interval.
     Every(Duration),
 }
 
-/// Permission bits that are taken away from new files, written as an octal number: `"022"`.
+/// Permission bits to clear on new files, written as an octal number such as `"022"`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Umask(pub u16);
 
-/// A range of addresses, written `"10.1.0.0/16"`, or a single one, written `"10.1.2.3"`.
+/// An address range such as `"10.1.0.0/16"`, or a single address such as `"10.1.2.3"`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Network(pub IpNet);
 

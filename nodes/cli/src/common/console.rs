@@ -1,27 +1,28 @@
-//! The output of a command: results on standard output, errors on standard error.
+//! Command output. Results go to standard output, and errors go to standard error.
 
 use std::borrow::Cow;
 use std::io::{BufWriter, ErrorKind, IsTerminal, Stdout, Write, stderr, stdout};
 use std::sync::{Mutex, PoisonError};
 
-/// Bytes of output collected before they are written.
+/// Size of the output buffer, in bytes.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// The terminal or pipes of a command.
+/// A command's output streams, which may be a terminal or pipes.
 pub(crate) struct Console {
-    /// Results as JSON.
+    /// Whether to print results as JSON.
     pub(crate) json: bool,
-    /// No progress, no remarks.
+    /// Whether to suppress progress bars and informational messages.
     pub(crate) quiet: bool,
-    /// Colours may be used.
+    /// Whether colored output is allowed.
     pub(crate) color: bool,
-    /// Standard output is a terminal, which would interpret control characters in file names.
+    /// Whether standard output is a terminal, which would interpret control characters in file
+    /// names.
     terminal: bool,
     out: Mutex<BufWriter<Stdout>>,
 }
 
 impl Console {
-    /// On this process's standard output and error.
+    /// Creates a console for this process's standard output and standard error.
     pub(crate) fn new(json: bool, quiet: bool, no_color: bool) -> Self {
         let terminal = stdout().is_terminal();
         Self {
@@ -33,7 +34,7 @@ impl Console {
         }
     }
 
-    /// Whether to draw progress: only if a person is watching.
+    /// Returns whether to draw progress bars, which are only for interactive use.
     pub(crate) fn shows_progress(&self) -> bool {
         !self.quiet && !self.json && stderr().is_terminal()
     }
@@ -54,13 +55,13 @@ impl Console {
         }
     }
 
-    /// Prints text without a newline; on a terminal, as [`Console::line`] does.
+    /// Like [`Console::line`], but without the trailing newline.
     pub(crate) fn text(&self, text: &str) {
         self.bytes(self.shown(text).as_bytes());
     }
 
-    /// Prints an entry of a listing. On a terminal it is a single line, whatever is in a name. Programs get the names
-    /// unchanged.
+    /// Prints one entry of a listing. On a terminal, the entry always takes a single line, whatever
+    /// characters its name contains. Other programs receive names unchanged.
     pub(crate) fn entry(&self, text: &str) {
         if self.terminal {
             self.line(masked(text, &['\t']));
@@ -69,7 +70,7 @@ impl Console {
         }
     }
 
-    /// A name as it is displayed within other text.
+    /// Returns a name in a form that is safe to display within other text.
     pub(crate) fn name<'a>(&self, name: &'a str) -> Cow<'a, str> {
         if self.terminal {
             printable(name)
@@ -78,38 +79,38 @@ impl Console {
         }
     }
 
-    /// Prints bytes of results.
+    /// Writes raw bytes to standard output.
     pub(crate) fn bytes(&self, bytes: &[u8]) {
         let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
         exit_on_write_error(out.write_all(bytes));
     }
 
-    /// Prints a JSON value, indented, on lines of its own.
+    /// Pretty-prints a JSON value, followed by a newline.
     pub(crate) fn json(&self, value: &serde_json::Value) {
         self.line(format!("{value:#}"));
     }
 
-    /// Writes all output collected so far.
+    /// Flushes all buffered output.
     pub(crate) fn flush(&self) {
         let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
         exit_on_write_error(out.flush());
     }
 
-    /// Prints an error. The results so far are written first.
+    /// Prints an error, flushing any buffered results first.
     pub(crate) fn error(&self, text: impl AsRef<str>) {
         self.flush();
         complain(text.as_ref());
     }
 
-    /// Prints a remark, unless `--quiet` is set.
+    /// Prints an informational message unless `--quiet` is set.
     pub(crate) fn remark(&self, text: impl AsRef<str>) {
         if !self.quiet {
             self.error(text);
         }
     }
 
-    /// Prints a line whose first word is coloured, if colours may be used. `sgr` is the colour code, such as 31 for
-    /// red.
+    /// Prints a line with its first word in color, if color is allowed. `sgr` is the color code,
+    /// such as 31 for red.
     pub(crate) fn painted(&self, sgr: u8, word: &str, rest: &str) {
         if self.color {
             self.bytes(format!("\x1b[{sgr}m{word}\x1b[0m").as_bytes());
@@ -120,23 +121,23 @@ impl Console {
     }
 }
 
-/// Prints an error to standard error, without characters that could disturb a terminal.
+/// Prints a message to standard error, masking characters that could disrupt a terminal.
 pub(crate) fn complain(text: &str) {
     let text = if stderr().is_terminal() {
         masked(text, &['\n', '\t'])
     } else {
         Cow::Borrowed(text)
     };
-    // If standard error is closed, there is nobody to tell.
+    // If standard error is closed, there is nowhere to report the failure.
     drop(writeln!(stderr(), "{text}"));
 }
 
-/// `text` with `?` for each character that cannot be printed, as `ls` shows names.
+/// Replaces each unprintable character in `text` with `?`, as `ls` does.
 pub(crate) fn printable(text: &str) -> Cow<'_, str> {
     masked(text, &[])
 }
 
-/// As [`printable`], except for the characters in `kept`.
+/// Like [`printable`], but preserves the characters in `kept`.
 fn masked<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
     let is_masked = |c: char| is_unprintable(c) && !kept.contains(&c);
     if text.contains(is_masked) {
@@ -146,12 +147,13 @@ fn masked<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
     }
 }
 
-/// Control characters, line separators, and what makes a terminal write from right to left.
+/// Returns true for control characters, line separators and bidirectional text controls.
 fn is_unprintable(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Ends the process if standard output cannot be written. That is quiet if its reader is gone, as with `head`.
+/// Exits the process if writing to standard output failed. Exits silently if the reader has closed
+/// the pipe, as `head` does.
 fn exit_on_write_error(outcome: std::io::Result<()>) {
     match outcome {
         Ok(()) => {}

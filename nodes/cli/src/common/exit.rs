@@ -1,12 +1,12 @@
 //! Exit codes, and how a command reports that it failed.
 
-/// Exit code of an invalid command line (Hadoop's).
+/// Exit code for an invalid command line, as in Hadoop.
 pub(crate) const USAGE: i32 = 255;
 
-/// Exit code of a command that failed.
+/// Exit code for a failed command.
 pub(crate) const FAILED: i32 = 1;
 
-/// An error with its causes. A cause that the text already contains is left out.
+/// Formats an error with its chain of causes, omitting any cause that the text already contains.
 pub(crate) fn told(error: &anyhow::Error) -> String {
     error
         .chain()

@@ -10,42 +10,46 @@ use hadal_launcher::NodeArgs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Options of every command.
+/// Options shared by all commands.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Global {
-    /// Configuration file [otherwise HADAL_CONFIG, ./hadal-dev/client.toml, ~/.config/hadal/client.toml, /etc/hadal/client.toml, /etc/hadal/hadal.toml; a node: HADAL_CONFIG, /etc/hadal/hadal.toml]
+    /// Configuration file [default for clients: HADAL_CONFIG, ./hadal-dev/client.toml,
+    /// ~/.config/hadal/client.toml, /etc/hadal/client.toml, /etc/hadal/hadal.toml; for nodes:
+    /// HADAL_CONFIG, /etc/hadal/hadal.toml]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Set a configuration key for this command, as in -D client.replication=2
+    /// Override a setting for this command, for example -D client.replication=2
     #[arg(short = 'D', global = true, value_name = "KEY=VALUE")]
     pub(crate) set: Vec<String>,
-    /// The default file system: a nameservice or NameNode of the configured cluster, or file:/// for `dfs`
+    /// Default file system: a nameservice or NameNode in the configured cluster, or file:/// for
+    /// `dfs`
     #[arg(long, global = true, value_name = "URI")]
     pub(crate) fs: Option<String>,
     /// Print results as JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// No progress bars, no remarks
+    /// Suppress progress bars and informational messages
     #[arg(long, global = true)]
     pub(crate) quiet: bool,
-    /// No colours
+    /// Disable colored output
     #[arg(long, global = true)]
     pub(crate) no_color: bool,
 }
 
 impl Global {
-    /// The configuration keys set on the command line.
+    /// Parses the settings given on the command line.
     pub(crate) fn settings(&self) -> Result<Settings> {
         Settings::read(&self.set, self.fs.as_deref())
     }
 
-    /// The configuration of a client command, including the keys set on the command line.
+    /// Loads the configuration for a client command, including the settings given on the command
+    /// line.
     pub(crate) fn load(&self, console: &Console) -> Result<Loaded> {
         self.load_with(&self.settings()?, console)
     }
 
-    /// As [`Global::load`], but the default file system may be the local disk. Also returns its
-    /// URI, if the command line names one.
+    /// Like [`Global::load`], but allows the local disk as the default file system. Also returns
+    /// the default file system's URI if the command line specifies one.
     pub(crate) fn load_for_files(&self, console: &Console) -> Result<(Config, Option<String>)> {
         let settings = self.settings()?;
         let default = settings.default_fs().map(str::to_owned);

@@ -1,4 +1,4 @@
-//! Numbers, times and tables as Hadoop prints them.
+//! Formats numbers, times and tables the way Hadoop does.
 
 use chrono::{DateTime, Local, Utc};
 
@@ -11,7 +11,8 @@ const UNITS: [(char, u32); 6] = [
     ('E', 60),
 ];
 
-/// A number with a binary prefix, Hadoop's `TraditionalBinaryPrefix.long2String`: `512`, `1 K`, `1.5 K`.
+/// Formats a number with a binary prefix, like Hadoop's `TraditionalBinaryPrefix.long2String`:
+/// `512`, `1 K`, `1.5 K`.
 pub(crate) fn binary(number: u64, unit: &str, decimals: usize) -> String {
     let Some(mut at) = UNITS.iter().rposition(|(_, shift)| number >= 1u64 << shift) else {
         return match unit {
@@ -35,7 +36,7 @@ pub(crate) fn binary(number: u64, unit: &str, decimals: usize) -> String {
     format!("{text} {}{unit}", UNITS[at].0)
 }
 
-/// A size in a listing: bytes, or `1.5 K` with `-h`.
+/// Formats a size for a listing, either in bytes or, with `-h`, as `1.5 K`.
 pub(crate) fn size(bytes: u64, human: bool) -> String {
     if human {
         binary(bytes, "", 1)
@@ -44,12 +45,12 @@ pub(crate) fn size(bytes: u64, human: bool) -> String {
     }
 }
 
-/// A size in a report: `1536 (1.50 KB)`.
+/// Formats a size for a report: `1536 (1.50 KB)`.
 pub(crate) fn described(bytes: u64) -> String {
     format!("{bytes} ({})", binary(bytes, "B", 2))
 }
 
-/// `part` of `whole` in per cent with two decimals. 0 if `whole` is 0.
+/// Formats `part` as a percentage of `whole` with two decimal places. The result is 0 if `whole` is 0.
 pub(crate) fn percent(part: u64, whole: u64) -> String {
     match whole {
         0 => "0.00%".into(),
@@ -57,15 +58,15 @@ pub(crate) fn percent(part: u64, whole: u64) -> String {
     }
 }
 
-/// Local time of a listing: `2026-11-21 00:04`.
+/// Formats a local time for a listing: `2026-11-21 00:04`.
 pub(crate) fn listing_time(ms: u64) -> String {
     local(ms).format("%Y-%m-%d %H:%M").to_string()
 }
 
-/// Local time of a report: `Sat Nov 21 00:04:05 UTC 2026`.
+/// Formats a local time for a report: `Sat Nov 21 00:04:05 UTC 2026`.
 pub(crate) fn report_time(ms: u64) -> String {
     let time = local(ms);
-    // Java's names for zones without one.
+    // Use the format that Java uses for unnamed time zones.
     let zone = match time.offset().local_minus_utc() {
         0 => "UTC".to_owned(),
         _ => time.format("GMT%:z").to_string(),
@@ -74,7 +75,7 @@ pub(crate) fn report_time(ms: u64) -> String {
         .to_string()
 }
 
-/// UTC of `-stat %y`: `2026-11-21 00:04:05`.
+/// Formats a UTC time for `-stat %y`: `2026-11-21 00:04:05`.
 pub(crate) fn stat_time(ms: u64) -> String {
     utc(ms).format("%Y-%m-%d %H:%M:%S").to_string()
 }
@@ -90,12 +91,12 @@ fn local(ms: u64) -> DateTime<Local> {
     utc(ms).with_timezone(&Local)
 }
 
-/// Milliseconds since 1970 now.
+/// Returns the current time in milliseconds since the Unix epoch.
 pub(crate) fn now_ms() -> u64 {
     u64::try_from(Utc::now().timestamp_millis()).unwrap_or(0)
 }
 
-/// Permission bits as `rwxr-xr-t`.
+/// Formats permission bits, such as `rwxr-xr-t`.
 pub(crate) fn permission(bits: u16) -> String {
     let mut text: String = (0..9)
         .map(|at| match bits & (0o400 >> at) {
@@ -110,14 +111,15 @@ pub(crate) fn permission(bits: u16) -> String {
     text
 }
 
-/// Rows of text in columns two blanks apart, Hadoop's `TableBuilder`.
+/// A text table with two spaces between columns, like Hadoop's `TableBuilder`.
 pub(crate) struct Table {
     rows: Vec<Vec<String>>,
     right: Vec<bool>,
 }
 
 impl Table {
-    /// Creates a table. Each value says whether that column is aligned right (`true`) or left.
+    /// Creates a table with one column per entry in `right`. A column is right-aligned if its entry
+    /// is `true`, and left-aligned otherwise.
     pub(crate) fn new(right: &[bool]) -> Self {
         Self {
             rows: Vec::new(),
@@ -125,12 +127,12 @@ impl Table {
         }
     }
 
-    /// Adds a row of as many cells as there are columns.
+    /// Adds a row, which must have one cell per column.
     pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         self.rows.push(cells.into_iter().collect());
     }
 
-    /// Its lines.
+    /// Renders the table as lines of text.
     pub(crate) fn lines(&self) -> Vec<String> {
         let width = |column: usize| {
             let cells = self.rows.iter().map(|row| row[column].chars().count());

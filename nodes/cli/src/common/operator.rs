@@ -20,16 +20,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// An operator with a connection.
+/// An operator's session with the cluster.
 pub(crate) struct Operator {
     pub(crate) dfs: Dfs,
     pub(crate) config: Config,
-    /// The user of the certificate.
+    /// The user named in the client certificate.
     pub(crate) user: String,
     pub(crate) console: Arc<Console>,
 }
 
-/// Runs `work` with a connection.
+/// Connects to the cluster and runs `work`.
 pub(crate) fn run<F, W>(global: &Global, console: Arc<Console>, work: W) -> Result<i32>
 where
     F: Future<Output = Result<i32>>,
@@ -38,7 +38,7 @@ where
     run_on(global, console, None, work)
 }
 
-/// As [`run`], on the nameservice that `path` names if it is a URI.
+/// Like [`run`], but if `path` is a URI, connects to the nameservice that it names.
 pub(crate) fn run_on<F, W>(
     global: &Global,
     console: Arc<Console>,
@@ -71,7 +71,7 @@ where
     code.map_err(name_unsupported)
 }
 
-/// Makes the refusal of an unsupported feature name Hadoop's exception.
+/// Adds Hadoop's exception name to an error about an unsupported feature.
 pub(crate) fn name_unsupported(error: anyhow::Error) -> anyhow::Error {
     match error.downcast_ref::<ClientError>() {
         Some(fault) if fault.class() == Some(FaultClass::Unsupported) => {
@@ -82,24 +82,25 @@ pub(crate) fn name_unsupported(error: anyhow::Error) -> anyhow::Error {
 }
 
 impl Operator {
-    /// The absolute path that `written` means. It may be relative to the user's home, or a URI of this cluster.
+    /// Resolves `written` to an absolute path. It may be relative to the user's home directory, or
+    /// a URI for this cluster.
     pub(crate) fn path(&self, written: &str) -> Result<String> {
         anyhow::ensure!(!written.is_empty(), EMPTY_PATH);
         let path = uri::path_of(written, &self.config.cluster).map_err(anyhow::Error::msg)?;
         Ok(normalize(&home_of(&self.user), path))
     }
 
-    /// The NameNode with that id. An empty id means the only NameNode.
+    /// Returns the NameNode with the given ID.
     pub(crate) fn namenode(&self, id: &str) -> Result<&Member> {
         member("NameNode", &self.config.cluster.namenodes, id)
     }
 
-    /// The JournalNode of that id.
+    /// Returns the JournalNode with the given ID.
     pub(crate) fn journalnode(&self, id: &str) -> Result<&Member> {
         member("JournalNode", &self.config.cluster.journalnodes, id)
     }
 
-    /// Asks one node.
+    /// Sends a request to one node.
     pub(crate) async fn ask(
         &self,
         role: Role,
@@ -111,7 +112,7 @@ impl Operator {
         self.dfs.admin(address, &expect, request).await
     }
 
-    /// Asks a NameNode.
+    /// Sends a request to a NameNode.
     pub(crate) async fn ask_namenode(
         &self,
         member: &Member,
@@ -121,7 +122,7 @@ impl Operator {
             .await
     }
 
-    /// Status of a NameNode.
+    /// Fetches a NameNode's status.
     pub(crate) async fn status<'a>(
         &self,
         member: &'a Member,
@@ -135,14 +136,14 @@ impl Operator {
         (member, status)
     }
 
-    /// Status of every NameNode, in the order of the configuration.
+    /// Fetches the status of every NameNode, in configuration order.
     pub(crate) async fn statuses(&self) -> Vec<(&Member, Result<NodeStatus, String>)> {
         let members = &self.config.cluster.namenodes;
         join_all(members.iter().map(|member| self.status(member))).await
     }
 
-    /// The active NameNode: the first that says so, without waiting for the others. A single NameNode is not even
-    /// asked.
+    /// Returns the first NameNode that reports being active, without waiting for the others. If
+    /// there is only one NameNode, returns it without querying it.
     pub(crate) async fn active(&self) -> Result<&Member> {
         let members = &self.config.cluster.namenodes;
         if let [only] = &members[..] {
@@ -162,13 +163,13 @@ impl Operator {
         bail!("no NameNode is active: {}", told.join("; "))
     }
 
-    /// Asks the active NameNode.
+    /// Sends a request to the active NameNode.
     pub(crate) async fn ask_active(&self, request: &Request) -> Result<Response> {
         let active = self.active().await?;
         Ok(self.ask_namenode(active, request).await?)
     }
 
-    /// All DataNodes as the active NameNode sees them.
+    /// Fetches the active NameNode's view of all DataNodes.
     pub(crate) async fn datanodes(&self) -> Result<(FsStats, Vec<DatanodeStatus>)> {
         match self.ask_active(&Request::DatanodeReport).await? {
             Response::Datanodes { stats, nodes } => Ok((stats, nodes)),
@@ -176,7 +177,7 @@ impl Operator {
         }
     }
 
-    /// Name and address of the DataNode with that id or at that address.
+    /// Looks up a DataNode by ID or address, and returns its name and address.
     pub(crate) async fn datanode(&self, id: &str) -> Result<(String, SocketAddr)> {
         let (_, nodes) = self.datanodes().await?;
         let at: Option<SocketAddr> = id.parse().ok();
@@ -214,7 +215,7 @@ fn listed(names: &[&str]) -> String {
     }
 }
 
-/// An answer that does not fit the question.
+/// Builds the error for a response that does not match the request.
 pub(crate) fn unexpected(response: &Response) -> anyhow::Error {
     anyhow::anyhow!(
         "unexpected answer {}: the node runs another version",
@@ -225,7 +226,8 @@ pub(crate) fn unexpected(response: &Response) -> anyhow::Error {
 /// The pause between two polls of a NameNode.
 pub(crate) const WAIT: Duration = Duration::from_millis(250);
 
-/// Asks the active NameNode again while it cannot do it yet, as when it has just started.
+/// Sends a request to the active NameNode, retrying while the NameNode is not ready, such as just
+/// after startup.
 pub(crate) async fn when_ready(operator: &Operator, request: &Request) -> Result<Response> {
     let began = Instant::now();
     let window = operator.config.client.retry_window.0;

@@ -1,11 +1,11 @@
 //! Path arithmetic on strings, following the rules of Hadoop's `Path`.
 
-/// Last component of a normalized path; empty for the root.
+/// Returns the last component of a normalized path, which is empty for the root.
 pub(crate) fn name_of(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()
 }
 
-/// The directory above a normalized path; `None` for the root.
+/// Returns the parent of a normalized path, or `None` for the root.
 pub(crate) fn parent_of(path: &str) -> Option<&str> {
     match path.rsplit_once('/')? {
         ("", "") => None,
@@ -14,7 +14,7 @@ pub(crate) fn parent_of(path: &str) -> Option<&str> {
     }
 }
 
-/// `name` below a normalized directory.
+/// Appends `name` to a normalized directory path.
 pub(crate) fn join(directory: &str, name: &str) -> String {
     match directory {
         "/" => format!("/{name}"),
@@ -22,12 +22,12 @@ pub(crate) fn join(directory: &str, name: &str) -> String {
     }
 }
 
-/// The home directory of a user, where relative paths start.
+/// Returns a user's home directory, which is the base for relative paths.
 pub(crate) fn home_of(user: &str) -> String {
     format!("/user/{user}")
 }
 
-/// Makes `path` absolute from `base`, and removes `//`, `.`, `..` and a trailing `/`.
+/// Resolves `path` against `base`, and removes `//`, `.`, `..` and any trailing `/`.
 pub(crate) fn normalize(base: &str, path: &str) -> String {
     let mut names: Vec<&str> = Vec::new();
     let base = if path.starts_with('/') { "" } else { base };

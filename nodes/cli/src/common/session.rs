@@ -1,19 +1,21 @@
-//! What every client command needs: configuration, certificate, connection.
+//! Common setup for client commands: configuration, certificate and connection.
 
 use anyhow::{Context, Result, bail};
 use hadal_client::{ClientOptions, CreateOptions, Dfs, Identity};
 use hadal_config::{Config, Loaded};
 use std::path::{Path, PathBuf};
 
-/// Most threads of a client's runtime, which run QUIC, packets and their encryption.
+/// Maximum number of worker threads in a client's runtime. They handle QUIC, packets and
+/// encryption.
 const WORKERS_MAX: usize = 4;
-/// Most threads for local files.
+/// Maximum number of threads for local file I/O.
 pub(crate) const BLOCKING_THREADS_MAX: usize = 128;
 
-/// The configuration of a host's nodes. Clients on that host may use it, too.
+/// The configuration file for a host's nodes. Clients on the same host can use it too.
 const HOST_CONFIG: &str = "/etc/hadal/hadal.toml";
 
-/// Where a client looks for its configuration without `--config` and `HADAL_CONFIG`. The first file found is used.
+/// Returns the paths that a client searches for its configuration when neither `--config` nor
+/// `HADAL_CONFIG` is set. The first file found wins.
 fn places() -> Vec<PathBuf> {
     let mut places = vec![PathBuf::from("hadal-dev/client.toml")];
     if let Some(home) = std::env::home_dir() {
@@ -24,7 +26,8 @@ fn places() -> Vec<PathBuf> {
     places
 }
 
-/// The configuration file of a daemon: `explicit`, else `HADAL_CONFIG`, else the host's, if there is one.
+/// Returns a daemon's configuration file. Tries `explicit`, then `HADAL_CONFIG`, and then the
+/// host's file if it exists.
 pub(crate) fn daemon_config_path(explicit: Option<&Path>) -> Option<PathBuf> {
     let host = || Some(PathBuf::from(HOST_CONFIG)).filter(|path| path.is_file());
     named(explicit).or_else(host)
@@ -36,17 +39,18 @@ fn named(explicit: Option<&Path>) -> Option<PathBuf> {
         .or_else(|| std::env::var_os("HADAL_CONFIG").map(PathBuf::from))
 }
 
-/// The configuration file to use: `explicit`, else `HADAL_CONFIG`, else the first of the usual places.
+/// Returns a client's configuration file. Tries `explicit`, then `HADAL_CONFIG`, and then the
+/// default search paths.
 pub(crate) fn config_path(explicit: Option<&Path>) -> Option<PathBuf> {
     named(explicit).or_else(|| places().into_iter().find(|place| place.is_file()))
 }
 
-/// Loads the configuration file, with the overrides of the environment.
+/// Loads the configuration file and applies overrides from the environment.
 pub(crate) fn load_config(explicit: Option<&Path>) -> Result<Loaded> {
     load_config_with(explicit, &[])
 }
 
-/// As [`load_config`], with `flags` (`section.key`, value) on top.
+/// Like [`load_config`], but also applies `flags`, which are (`section.key`, value) pairs.
 pub(crate) fn load_config_with(
     explicit: Option<&Path>,
     flags: &[(String, String)],
@@ -59,7 +63,7 @@ pub(crate) fn load_config_with(
     Ok(hadal_config::load(path.as_deref(), environment, flags)?)
 }
 
-/// The certificate of the user of `config`: `tls.dir/ca.pem`, `tls.dir/NAME.pem`, `tls.dir/NAME-key.pem`.
+/// Loads the user's identity from `tls.dir/ca.pem`, `tls.dir/NAME.pem` and `tls.dir/NAME-key.pem`.
 pub(crate) fn identity(config: &Config) -> Result<Identity> {
     let (dir, name) = (&config.tls.dir, &config.tls.name);
     Identity::load(
@@ -75,7 +79,7 @@ pub(crate) fn identity(config: &Config) -> Result<Identity> {
     })
 }
 
-/// The runtime of client commands.
+/// Builds the runtime for client commands.
 pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
     let processors = std::thread::available_parallelism().map_or(2, usize::from);
     tokio::runtime::Builder::new_multi_thread()
@@ -86,12 +90,12 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
         .context("cannot start the client's threads; check `ulimit -u' and `ulimit -n'")
 }
 
-/// A file system with the settings of `config`. Call it inside a [`runtime`].
+/// Connects to the file system described by `config`. Must be called inside a [`runtime`].
 pub(crate) fn connect(config: &Config) -> Result<Dfs> {
     Ok(hadal_client::connect(options(config)?, &identity(config)?)?)
 }
 
-/// As [`connect`], and returns the name of the user in the certificate.
+/// Like [`connect`], but also returns the user name from the certificate.
 pub(crate) fn connect_as(config: &Config) -> Result<(Dfs, String)> {
     let options = options(config)?;
     let identity = identity(config)?;
@@ -113,7 +117,8 @@ fn options(config: &Config) -> Result<ClientOptions> {
     hadal_launcher::client_options(config)
 }
 
-/// How new files are created: `permission` before the umask is applied, and the client's replication and block size.
+/// Returns the options for creating a file with the replication factor and block size configured
+/// for the client. The caller must already have applied the umask to `permission`.
 pub(crate) fn create_options(config: &Config, permission: u16) -> CreateOptions {
     let client = &config.client;
     CreateOptions {

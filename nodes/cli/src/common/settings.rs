@@ -1,11 +1,12 @@
-//! Settings of a single command, from `-D KEY=VALUE` and `-fs URI`, with Hadal's key names or Hadoop's.
+//! Per-command settings from `-D KEY=VALUE` and `-fs URI`. Keys can use either Hadal's names or
+//! Hadoop's.
 
 use super::console::Console;
 use super::uri;
 use anyhow::{Result, anyhow, bail};
 use hadal_config::config::Cluster;
 
-/// Hadoop's names of settings that Hadal has, too.
+/// Maps Hadoop setting names to their Hadal equivalents.
 const HADOOP_KEYS: [(&str, &str); 11] = [
     ("dfs.replication", "client.replication"),
     ("dfs.blocksize", "client.block_size"),
@@ -19,9 +20,9 @@ const HADOOP_KEYS: [(&str, &str); 11] = [
     ("dfs.journalnode.edits.dir", "journalnode.dir"),
     ("dfs.heartbeat.interval", "datanode.heartbeat_interval"),
 ];
-/// Hadoop's keys for the default file system, which here is the configured cluster.
+/// Hadoop's keys for the default file system, which in Hadal is the configured cluster.
 const DEFAULT_FS: [&str; 2] = ["fs.defaultFS", "fs.default.name"];
-/// Prefixes of Hadoop's keys. Scripts pass such keys for MapReduce and for Hadoop's own client.
+/// Prefixes of Hadoop keys. Scripts pass these keys for MapReduce and for Hadoop's own client.
 const HADOOP_PREFIXES: [&str; 24] = [
     "dfs.",
     "file.",
@@ -48,33 +49,33 @@ const HADOOP_PREFIXES: [&str; 24] = [
     "tfile.",
     "yarn.",
 ];
-/// Similarity (0 to 1) from which an unknown key counts as a misspelt known one.
+/// Minimum similarity (0 to 1) at which an unknown key is treated as a misspelling of a known one.
 const MISSPELT: f64 = 0.9;
 
-/// Hadal's name of a key that may be Hadoop's.
+/// Translates a Hadoop key to its Hadal name. Other keys are returned unchanged.
 pub(crate) fn own_key(key: &str) -> &str {
     let found = HADOOP_KEYS.iter().find(|(hadoop, _)| *hadoop == key);
     found.map_or(key, |(_, own)| own)
 }
 
-/// Whether the key sets the default file system.
+/// Returns whether the key sets the default file system.
 pub(crate) fn is_default_fs(key: &str) -> bool {
     DEFAULT_FS.contains(&key)
 }
 
-/// The settings of one command.
+/// The settings for one command.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Settings {
-    /// Hadal's keys (`section.key`) and their values.
+    /// Hadal keys (`section.key`) and their values.
     pub(crate) own: Vec<(String, String)>,
-    /// URIs of the file systems that the command asks for. They must mean the configured cluster.
+    /// The file system URIs given on the command line. They must refer to the configured cluster.
     file_systems: Vec<String>,
-    /// Hadoop's keys that have no effect here.
+    /// Hadoop keys that have no effect in Hadal.
     without_meaning: Vec<String>,
 }
 
 impl Settings {
-    /// Reads `KEY=VALUE` settings, and what `-fs` says.
+    /// Parses the `KEY=VALUE` settings and the `-fs` argument.
     pub(crate) fn read(settings: &[String], file_system: Option<&str>) -> Result<Self> {
         let mut read = Self::default();
         for setting in settings {
@@ -96,7 +97,7 @@ impl Settings {
         Ok(read)
     }
 
-    /// Prints the settings that have no effect, in one line.
+    /// Prints a single line that lists the ignored settings.
     pub(crate) fn tell(&self, console: &Console) {
         if let Some(line) = self.remark() {
             console.remark(line);
@@ -116,7 +117,7 @@ impl Settings {
             .then(|| format!("ignored, without meaning in Hadal: {}", keys.join(", ")))
     }
 
-    /// The URI of the default file system, if the command line names one. The last one wins.
+    /// Returns the default file system's URI, if the command line specifies one. The last one wins.
     pub(crate) fn default_fs(&self) -> Option<&str> {
         self.file_systems.last().map(String::as_str)
     }
@@ -127,12 +128,12 @@ impl Settings {
         self
     }
 
-    /// The cluster as the nameservice that the command asks for sees it.
+    /// Returns the cluster configuration for the nameservice that the command line selects, if any.
     pub(crate) fn chosen(&self, cluster: &Cluster) -> Option<Cluster> {
         uri::nameservice_of(self.default_fs()?, cluster)
     }
 
-    /// Refuses any file system other than the configured cluster.
+    /// Rejects any file system other than the configured cluster.
     pub(crate) fn check_file_systems(&self, cluster: &Cluster) -> Result<()> {
         for uri in &self.file_systems {
             if !uri.contains(":/") {
@@ -144,8 +145,8 @@ impl Settings {
     }
 }
 
-/// Under Hadal's key names, 0 means the cluster's default. Under Hadoop's it is a number like any other, and not a
-/// valid one.
+/// Rejects 0 for Hadoop's replication and block size keys. With Hadal's key names, 0 selects the
+/// cluster default, but in Hadoop it is simply an invalid value.
 fn check(key: &str, value: &str) -> Result<()> {
     let counts = matches!(own_key(key), "client.replication" | "client.block_size");
     if counts && value.trim().parse::<u64>() == Ok(0) {

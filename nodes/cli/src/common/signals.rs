@@ -1,18 +1,18 @@
-//! The signals that end a command: Ctrl-C, `kill`, a closed terminal.
+//! Handles the signals that terminate a command: Ctrl-C, `kill` and terminal hangup.
 
 use anyhow::{Context, Result};
 use futures_util::future::select_all;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Base of the exit code after a signal: the signal's number is added, as shells do.
+/// After a signal, the exit code is this value plus the signal number, as in a shell.
 const SIGNALLED: i32 = 128;
 
-/// The signals being watched. While this exists, they no longer end the process by themselves. A closed terminal is
-/// ignored if `nohup` started the command.
+/// A set of installed signal handlers. While it exists, these signals do not terminate the process
+/// on their own. A hangup is ignored if the command was started with `nohup`.
 pub(crate) struct Signals(Vec<(i32, Signal)>);
 
 impl Signals {
-    /// Starts watching. Call it inside a runtime.
+    /// Installs the handlers. Must be called inside a runtime.
     pub(crate) fn listen() -> Result<Self> {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let mut kinds = vec![SignalKind::interrupt(), SignalKind::terminate()];
@@ -26,7 +26,7 @@ impl Signals {
         Ok(Self(listened.context("cannot listen to signals")?))
     }
 
-    /// Waits for the next signal and returns the exit code for it.
+    /// Waits for the next signal and returns the corresponding exit code.
     pub(crate) async fn next(&mut self) -> i32 {
         let next = self.0.iter_mut().map(|(number, signal)| {
             Box::pin(async move {
@@ -38,11 +38,11 @@ impl Signals {
     }
 }
 
-/// Whether the process with this `/proc/PID/status` ignores a signal.
+/// Returns whether a process ignores `signal`, given the contents of its `/proc/PID/status`.
 fn is_ignored(status: &str, signal: SignalKind) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    // The mask has one bit for each signal, starting with signal 1.
+    // The mask has one bit per signal, starting with signal 1.
     mask.is_some_and(|mask| mask >> (signal.as_raw_value() - 1) & 1 == 1)
 }
 

@@ -2,7 +2,7 @@
 
 use super::console::Console;
 
-/// Hadoop's verbs of `dfsadmin` that Hadal does not support.
+/// Hadoop `dfsadmin` commands that Hadal does not support.
 const DFSADMIN_MISSING: &[&str] = &[
     "allowSnapshot",
     "clrQuota",
@@ -22,10 +22,10 @@ const DFSADMIN_MISSING: &[&str] = &[
     "upgrade",
 ];
 
-/// Hadoop's verbs of `debug` that Hadal does not support.
+/// Hadoop `debug` commands that Hadal does not support.
 const DEBUG_MISSING: &[&str] = &["verifyEC"];
 
-/// Whether `verb` is one of Hadoop's that Hadal does not support.
+/// Returns whether `verb` is a Hadoop command that Hadal does not support.
 pub(crate) fn is_missing(group: &str, verb: &str) -> bool {
     let verbs = match group {
         "dfsadmin" => DFSADMIN_MISSING,
@@ -35,7 +35,7 @@ pub(crate) fn is_missing(group: &str, verb: &str) -> bool {
     verbs.contains(&verb)
 }
 
-/// Says that something of Hadoop's is not supported, and returns the exit code.
+/// Reports that a Hadoop feature is not supported, and returns the exit code.
 pub(crate) fn missing(console: &Console, what: &str) -> i32 {
     console.error(format!(
         "{what}: UnsupportedOperationException: {what} is not supported in this version"

@@ -1,24 +1,25 @@
-//! URIs of files, `hdfs://AUTHORITY/path`: which ones mean the cluster of this configuration.
+//! Parses file URIs (`hdfs://AUTHORITY/path`) and determines which ones refer to the configured
+//! cluster.
 //!
-//! A URI that names another cluster is refused, because its path must never be read or removed here. The cluster is
-//! identified by its nameservices and by the addresses of their NameNodes. `file:` URIs name the
-//! local disk.
+//! A URI for a different cluster is rejected, so that its path is never read or deleted in this
+//! one. The cluster is identified by its nameservices and their NameNodes' addresses. `file:` URIs
+//! refer to the local disk.
 
 use hadal_config::config::{Cluster, Member};
 use std::net::{SocketAddr, ToSocketAddrs};
 
-/// Port of a NameNode if the URI names none (Hadoop's default).
+/// The NameNode port to use if the URI has none. This is Hadoop's default.
 const NAMENODE_PORT: u16 = 8020;
-/// Schemes of this file system.
+/// URI schemes that refer to this file system.
 const SCHEMES: [&str; 2] = ["hdfs", "hadal"];
 
-/// The parts of a path as it was written.
+/// The components of a path, as the user wrote it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Parts<'a> {
     scheme: Option<&'a str>,
-    /// Between `//` and the next `/`; empty when there is none.
+    /// The text between `//` and the next `/`, or empty if there is none.
     authority: &'a str,
-    /// Where the path begins, in bytes.
+    /// Byte offset at which the path starts.
     path_at: usize,
 }
 
@@ -51,27 +52,27 @@ fn parts(written: &str) -> Parts<'_> {
     }
 }
 
-/// Whether a path says on which cluster it is.
+/// Returns whether a path has an authority that identifies its cluster.
 pub(crate) fn has_authority(written: &str) -> bool {
     !parts(written).authority.is_empty()
 }
 
-/// Whether it is a `file:` URI.
+/// Returns whether `written` is a `file:` URI.
 pub(crate) fn is_local(written: &str) -> bool {
     parts(written).scheme == Some("file")
 }
 
-/// Whether it is an `hdfs:` or `hadal:` URI.
+/// Returns whether `written` is an `hdfs:` or `hadal:` URI.
 pub(crate) fn is_cluster(written: &str) -> bool {
     parts(written)
         .scheme
         .is_some_and(|it| SCHEMES.contains(&it))
 }
 
-/// The path of a `file:` URI. A plain path is returned as it is.
+/// Extracts the path from a `file:` URI. A plain path is returned unchanged.
 ///
 /// # Errors
-/// Hadoop's message, if the URI names another host.
+/// Returns Hadoop's error message if the URI refers to another host.
 pub(crate) fn local_path_of(written: &str) -> Result<&str, String> {
     let Parts {
         authority, path_at, ..
@@ -83,7 +84,7 @@ pub(crate) fn local_path_of(written: &str) -> Result<&str, String> {
     }
 }
 
-/// The NameNode whose address is the authority of this URI.
+/// Returns the NameNode whose address matches the URI's authority.
 pub(crate) fn namenode_of<'a>(written: &str, cluster: &'a Cluster) -> Option<&'a Member> {
     let authority = parts(written).authority;
     if authority.is_empty() || authority.eq_ignore_ascii_case(&cluster.nameservice) {
@@ -94,15 +95,16 @@ pub(crate) fn namenode_of<'a>(written: &str, cluster: &'a Cluster) -> Option<&'a
     namenodes.find(|member| addresses.contains(&member.address))
 }
 
-/// Where the path begins in what a user wrote, in bytes: behind scheme and authority, if there are any.
+/// Returns the byte offset at which the path starts in `written`, after any scheme and authority.
 pub(crate) fn path_start(written: &str) -> usize {
     parts(written).path_at
 }
 
-/// Removes scheme and authority: `hdfs://nameservice/a` and `hadal:///a` become `/a`.
+/// Strips the scheme and authority, so that `hdfs://nameservice/a` and `hadal:///a` both become
+/// `/a`.
 ///
 /// # Errors
-/// A message, if the URI means another file system or another cluster.
+/// Returns a message if the URI refers to a different file system or cluster.
 pub(crate) fn path_of<'a>(written: &'a str, cluster: &Cluster) -> Result<&'a str, String> {
     let Parts {
         scheme,
@@ -137,8 +139,8 @@ pub(crate) fn path_of<'a>(written: &'a str, cluster: &Cluster) -> Result<&'a str
     })
 }
 
-/// The cluster as the nameservice that a URI names sees it. `None` if that is none of the configuration, or if this is not a URI with an
-/// authority.
+/// Returns the cluster configuration for the nameservice that a URI refers to. Returns `None` if
+/// that nameservice is not configured, or if `written` is not a URI with an authority.
 pub(crate) fn nameservice_of(written: &str, cluster: &Cluster) -> Option<Cluster> {
     let Parts {
         scheme, authority, ..
@@ -150,7 +152,8 @@ pub(crate) fn nameservice_of(written: &str, cluster: &Cluster) -> Option<Cluster
     all.find(|seen| is_authority(authority, seen))
 }
 
-/// The cluster as another nameservice sees it, if the first URI among these arguments names another one.
+/// If the first URI among `arguments` refers to a different nameservice, returns the cluster
+/// configuration for that nameservice.
 pub(crate) fn elsewhere<'a>(
     arguments: impl IntoIterator<Item = &'a str>,
     cluster: &Cluster,
@@ -163,7 +166,8 @@ pub(crate) fn elsewhere<'a>(
     (named.nameservice != cluster.nameservice).then_some(named)
 }
 
-/// The URI of the cluster: Hadoop's `fs.defaultFS`. `None` when no NameNode is configured.
+/// Returns the cluster's URI, equivalent to Hadoop's `fs.defaultFS`, or `None` if no NameNode is
+/// configured.
 pub(crate) fn default_fs(cluster: &Cluster) -> Option<String> {
     match cluster.nameservice.as_str() {
         "" => {
@@ -174,7 +178,7 @@ pub(crate) fn default_fs(cluster: &Cluster) -> Option<String> {
     }
 }
 
-/// The names by which URIs may call the cluster, for messages.
+/// Lists the URIs that refer to the cluster, for use in error messages.
 fn known(cluster: &Cluster) -> String {
     let nameservice = Some(&cluster.nameservice).filter(|name| !name.is_empty());
     let nameservice = nameservice.map(|name| format!("hdfs://{name}"));
@@ -196,7 +200,7 @@ fn is_authority(authority: &str, cluster: &Cluster) -> bool {
     namenodes.any(|member| addresses.contains(&member.address))
 }
 
-/// The addresses of `HOST:PORT` or `HOST`. Names are resolved by the system.
+/// Resolves `HOST:PORT` or `HOST` to socket addresses, using the system resolver.
 fn addresses(authority: &str) -> Vec<SocketAddr> {
     let with_port = match authority.parse::<SocketAddr>() {
         Ok(address) => return vec![address],
@@ -205,7 +209,7 @@ fn addresses(authority: &str) -> Vec<SocketAddr> {
             _ => format!("{authority}:{NAMENODE_PORT}"),
         },
     };
-    // An unknown name has no address.
+    // A name that does not resolve has no addresses.
     with_port
         .to_socket_addrs()
         .map_or_else(|_| Vec::new(), Iterator::collect)
@@ -275,7 +279,7 @@ mod tests {
                 "{error}"
             );
         }
-        // Without a configured nameservice no name matches, not even the empty one.
+        // If no nameservice is configured, no name matches, not even an empty one.
         let nameless = Cluster {
             nameservice: String::new(),
             ..cluster()

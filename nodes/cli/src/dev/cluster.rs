@@ -1,4 +1,4 @@
-//! Starting and stopping the development cluster as a whole.
+//! Starts and stops the whole development cluster.
 
 use super::layout::Layout;
 use super::process::{log_tail, pid_of, signal_and_wait, spawn};
@@ -12,11 +12,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Time limit for the cluster to become ready.
+/// How long to wait for the cluster to become ready.
 const READY_WAIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 
-/// A cluster that is stopped when this is dropped.
+/// A running cluster, which is stopped on drop.
 pub(crate) struct Cluster {
     pub(crate) layout: Layout,
 }
@@ -39,14 +39,14 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Kills every daemon with SIGKILL and starts all again.
+    /// Kills every daemon with SIGKILL, then restarts them all.
     pub(crate) fn crash_and_restart(&self) -> Result<()> {
         stop_all(&self.layout, Signal::SIGKILL)?;
         launch(&self.layout)?;
         wait_ready(&self.layout)
     }
 
-    /// Starts one node again.
+    /// Restarts one node.
     pub(crate) fn start_node(&self, id: &str) -> Result<()> {
         spawn(&self.layout, &self.layout.node(id)?).map(|_| ())
     }
@@ -74,7 +74,8 @@ pub(crate) fn up(args: &UpArgs) -> Result<i32> {
     }
     let layout = Layout::prepare(args)?;
     if let Err(error) = launch(&layout).and_then(|()| wait_ready(&layout)) {
-        // Keep the nodes that work: they may be all that somebody needs, and they help to find the cause.
+        // Leave the healthy nodes running. They may be all that the user needs, and they help with
+        // diagnosing the failure.
         return match running_nodes(&layout) {
             ids if ids.is_empty() => Err(error),
             ids => Err(anyhow!(
@@ -99,7 +100,7 @@ pub(crate) fn up(args: &UpArgs) -> Result<i32> {
     Ok(0)
 }
 
-/// The nodes that have a process.
+/// Returns the IDs of the nodes that are running.
 fn running_nodes(layout: &Layout) -> Vec<String> {
     let ids = layout.nodes().into_iter().map(|node| node.id);
     ids.filter(|id| pid_of(layout, id).is_some()).collect()
@@ -120,8 +121,8 @@ fn wait_for_interrupt() -> Result<()> {
     Ok(())
 }
 
-/// Starts every node that does not run. The first NameNode of a new nameservice formats it. The others copy its identity
-/// and newest image.
+/// Starts every node that is not already running. In a new nameservice, the first NameNode formats
+/// the namespace, and the others copy its identity and latest image.
 fn launch(layout: &Layout) -> Result<()> {
     let nodes = layout.nodes();
     for node in nodes.iter().filter(|node| node.role == Role::Journalnode) {
@@ -154,8 +155,8 @@ fn is_formatted(layout: &Layout, id: &str) -> bool {
     dir.join("VERSION").exists()
 }
 
-/// Runs `namenode -format` or `-bootstrapStandby` in a process of its own, because a shard needs a thread without
-/// another runtime.
+/// Runs `namenode -format` or `-bootstrapStandby` in a separate process, because a shard needs a
+/// thread with no other runtime on it.
 fn prepare_namenode(layout: &Layout, id: &str, verb: &str) -> Result<()> {
     let output = Command::new(std::env::current_exe()?)
         .args(["namenode", verb, "-nonInteractive", "--id", id, "--config"])
@@ -170,7 +171,8 @@ fn prepare_namenode(layout: &Layout, id: &str, verb: &str) -> Result<()> {
     Ok(())
 }
 
-/// Waits until one NameNode of each nameservice is active and out of safe mode with all DataNodes registered, and the others stand by.
+/// Waits until each nameservice has an active NameNode that is out of safe mode and has all
+/// DataNodes registered, with the other NameNodes in standby.
 fn wait_ready(layout: &Layout) -> Result<()> {
     let config = session::load_config(Some(&layout.client_config()))?.config;
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -1,4 +1,4 @@
-//! Node ids, ports, configuration and certificates of the development cluster.
+//! Node IDs, ports, configuration and certificates for the development cluster.
 
 use super::shape::{Shape, UpArgs, write_whole};
 use anyhow::{Context, Result, bail};
@@ -9,15 +9,16 @@ use hadal_types::Role;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-/// Days the development certificates are valid.
+/// Validity period of the development certificates, in days.
 const VALIDITY_DAYS: u32 = 3650;
-/// Number of ports of one cluster, starting at its base.
+/// Number of ports that a cluster uses, starting at its base port.
 const PORTS: u16 = 100;
-/// First HTTP port, relative to the base.
+/// Offset of the first HTTP port from the base port.
 const HTTP_OFFSET: u16 = 70;
-/// The longest path of a Unix socket, in bytes.
+/// Maximum length of a Unix socket path, in bytes.
 const SOCKET_PATH_MAX: usize = 107;
-/// Most shards of a DataNode. There are enough ports for them as long as there are few DataNodes.
+/// Maximum number of shards per DataNode. There are enough ports for this many only if the cluster
+/// has few DataNodes.
 const SHARDS_MAX: u16 = 4;
 
 /// One node of the development cluster.
@@ -27,7 +28,7 @@ pub(crate) struct NodeId {
     pub(crate) role: Role,
 }
 
-/// Directory and shape of a cluster.
+/// A cluster's directory and shape.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     pub(crate) dir: PathBuf,
@@ -35,14 +36,14 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// The layout in `dir`; `None` when there is none.
+    /// Reads the layout from `dir`. Returns `None` if there is no cluster there.
     pub(crate) fn read(dir: &Path) -> Result<Option<Self>> {
         let shape = Shape::read(dir)?;
         let dir = std::path::absolute(dir)?;
         Ok(shape.map(|shape| Self { dir, shape }))
     }
 
-    /// As [`Layout::read`], but without a cluster it is an error.
+    /// Like [`Layout::read`], but returns an error if there is no cluster.
     pub(crate) fn require(dir: &Path) -> Result<Self> {
         Self::read(dir)?.with_context(|| {
             format!(
@@ -52,8 +53,9 @@ impl Layout {
         })
     }
 
-    /// Creates directories, certificates and configuration for a new cluster, or what is missing of them for an
-    /// existing one. Existing files stay unchanged, because somebody may have edited them.
+    /// Creates the directories, certificates and configuration for a new cluster, or any missing
+    /// ones for an existing cluster. Existing files are left unchanged, because the user may have
+    /// edited them.
     pub(crate) fn prepare(args: &UpArgs) -> Result<Self> {
         if args.fresh {
             remove(&args.dir)?;
@@ -109,8 +111,8 @@ impl Layout {
         layout.follow_move()
     }
 
-    /// Writes what is missing. If the directory was moved, its old configuration still names the old place, where
-    /// nodes would use or create data. So the configuration is adapted.
+    /// Writes any missing files. If the directory has been moved, also updates the configuration,
+    /// which would otherwise make the nodes use or create data at the old path.
     fn follow_move(mut self) -> Result<Self> {
         let was = std::mem::replace(&mut self.shape.dir, self.dir.clone());
         if was != self.dir {
@@ -123,14 +125,15 @@ impl Layout {
                 write_whole(file, &text.replace(&quoted(&was), &quoted(&self.dir)))?;
             }
         }
-        // Written first. If this is interrupted, ports and the rest still fit what is written later.
+        // Write the shape first, so that if we are interrupted, the files written on the next run
+        // use the same ports and node counts.
         self.shape.write(&self.dir)?;
         self.write_certificates()?;
         self.write_configuration()?;
         Ok(self)
     }
 
-    /// All nodes in the order in which they are started.
+    /// Returns all nodes in startup order.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
         let some = |role, prefix: &str, count: u16| {
             (1..=count)
@@ -146,12 +149,12 @@ impl Layout {
         nodes
     }
 
-    /// The number of all NameNodes.
+    /// Total number of NameNodes across all nameservices.
     fn namenodes(&self) -> u16 {
         self.shape.namenodes.saturating_mul(self.shape.nameservices)
     }
 
-    /// The NameNodes of each nameservice.
+    /// Returns the NameNodes, grouped by nameservice.
     pub(crate) fn nameservices(&self) -> Vec<Vec<NodeId>> {
         let mut namenodes = self.nodes();
         namenodes.retain(|node| node.role == Role::Namenode);
@@ -159,7 +162,7 @@ impl Layout {
         each.map(<[NodeId]>::to_vec).collect()
     }
 
-    /// The node of that id.
+    /// Returns the node with the given ID.
     pub(crate) fn node(&self, id: &str) -> Result<NodeId> {
         let nodes = self.nodes();
         let known: Vec<String> = nodes.iter().map(|node| node.id.clone()).collect();
@@ -183,20 +186,21 @@ impl Layout {
         u16::try_from(at).expect("fewer nodes than ports")
     }
 
-    /// Number of QUIC ports that come before those of the DataNodes: one for each NameNode, and one for each journal of each
-    /// JournalNode.
+    /// Number of QUIC ports that precede the DataNodes' ports: one per NameNode, plus one per
+    /// journal on each JournalNode.
     fn before_datanodes(&self) -> u16 {
         let journals = self.shape.journalnodes;
         let journals = journals.saturating_mul(self.shape.nameservices);
         journals.saturating_add(self.namenodes())
     }
 
-    /// Number of DataNodes whose shards have ports of their own.
+    /// Number of DataNodes that can have dedicated ports for their shards.
     fn columns(&self) -> u16 {
         (HTTP_OFFSET.saturating_sub(self.before_datanodes()) / SHARDS_MAX).max(1)
     }
 
-    /// The QUIC address of a JournalNode for the journal of a nameservice, which are numbered from 0 on.
+    /// Returns a JournalNode's QUIC address for the given nameservice. Nameservices are numbered
+    /// from 0.
     fn journal_address(&self, id: &str, nameservice: u16) -> SocketAddr {
         let others = self.shape.journalnodes + self.namenodes();
         let offset = match nameservice.checked_sub(1) {
@@ -206,8 +210,8 @@ impl Layout {
         (Ipv4Addr::LOCALHOST, self.shape.port_base + offset).into()
     }
 
-    /// The QUIC address of a node. Between the DataNodes there is room for the ports of their shards, which
-    /// additional DataNodes use.
+    /// Returns a node's QUIC address. DataNode ports are spaced out to leave room for their shards,
+    /// and any additional DataNodes fill those gaps.
     pub(crate) fn address(&self, id: &str) -> SocketAddr {
         let at = self.position(id);
         let others = self.shape.journalnodes + self.namenodes();
@@ -221,9 +225,9 @@ impl Layout {
         (Ipv4Addr::LOCALHOST, self.shape.port_base + offset).into()
     }
 
-    /// The HTTP address of a node.
+    /// Returns a node's HTTP address.
     pub(crate) fn http(&self, id: &str) -> SocketAddr {
-        // NameNodes come first, so that the cluster's web page is at base + 70.
+        // NameNodes come first, so that the cluster's web UI is at base + 70.
         let at = match self.node(id).map(|node| node.role) {
             Ok(Role::Namenode) => self.position(id) - self.shape.journalnodes,
             Ok(Role::Journalnode) => self.position(id) + self.namenodes(),
@@ -236,22 +240,22 @@ impl Layout {
             .into()
     }
 
-    /// The log file of a node.
+    /// Path of a node's log file.
     pub(crate) fn log(&self, id: &str) -> PathBuf {
         self.dir.join("logs").join(format!("{id}.log"))
     }
 
-    /// The file with a node's process id.
+    /// Path of a node's PID file.
     pub(crate) fn pid_file(&self, id: &str) -> PathBuf {
         self.dir.join("run").join(format!("{id}.pid"))
     }
 
-    /// A node's configuration.
+    /// Path of a node's configuration file.
     pub(crate) fn config(&self, id: &str) -> PathBuf {
         self.dir.join("conf").join(format!("{id}.toml"))
     }
 
-    /// The clients' configuration.
+    /// Path of the client configuration file.
     pub(crate) fn client_config(&self) -> PathBuf {
         self.dir.join("client.toml")
     }
@@ -284,7 +288,7 @@ impl Layout {
         Ok(())
     }
 
-    /// Writes the configuration of every node and of the clients, unless the file exists.
+    /// Writes the configuration files for the nodes and clients, skipping any that already exist.
     fn write_configuration(&self) -> Result<()> {
         let namenode = |node: NodeId| Member {
             address: self.address(&node.id),
@@ -296,7 +300,7 @@ impl Layout {
             nodes.retain(|node| node.role == Role::Journalnode);
             let member = |node: NodeId| Member {
                 address: self.journal_address(&node.id, nameservice),
-                // The page shows the journal of the first one.
+                // The web UI shows only the first nameservice's journal.
                 http: (nameservice == 0).then(|| self.http(&node.id)),
                 id: node.id,
             };
@@ -328,9 +332,9 @@ impl Layout {
         } else {
             String::new()
         };
-        // A development cluster notices a dead node in seconds and takes small blocks.
+        // A development cluster detects a dead node within seconds and allows small blocks.
         common.cluster.connection_timeout = Duration(3_000);
-        // Many nodes share the machine.
+        // Many nodes share this machine.
         common.namenode.shards = 1;
         common.datanode.shards = self.shape.shards;
         common.datanode.heartbeat_interval = Duration(500);
@@ -345,7 +349,7 @@ impl Layout {
         common.namenode.min_block_size = Size(1 << 10);
         common.datanode.stream_timeout = Duration(10_000);
         common.client.stream_timeout = Duration(20_000);
-        // With so few nodes there may be no replacement for one that died.
+        // With so few nodes, there may be no replacement for one that fails.
         common.client.replace_datanode_best_effort = true;
         common.namenode.replication = self.shape.datanodes.clamp(1, 3);
         for node in self.nodes() {
@@ -373,13 +377,13 @@ impl Layout {
     }
 }
 
-/// Whether nodes of a development cluster have data in this directory.
+/// Returns whether this directory contains node data from a development cluster.
 fn holds_data(dir: &Path) -> bool {
     let entries = std::fs::read_dir(dir.join("data"));
     dir.join("conf").exists() && entries.is_ok_and(|mut entries| entries.next().is_some())
 }
 
-/// Removes a development cluster, and nothing else: `--dir` may name the wrong directory by mistake.
+/// Removes a development cluster. Refuses to remove any other directory, in case `--dir` is wrong.
 fn remove(dir: &Path) -> Result<()> {
     if !dir.exists() {
         return Ok(());
@@ -394,7 +398,7 @@ fn remove(dir: &Path) -> Result<()> {
     std::fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))
 }
 
-/// The user who runs the cluster and is its superuser.
+/// Returns the name of the current user, who becomes the cluster's superuser.
 fn user_name() -> String {
     nix::unistd::User::from_uid(nix::unistd::getuid())
         .ok()

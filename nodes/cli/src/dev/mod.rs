@@ -1,4 +1,5 @@
-//! `hadal dev`: a cluster of real processes on this machine, with its own certificates and configuration.
+//! `hadal dev`: a cluster of real processes on this machine, with its own certificates and
+//! configuration.
 
 mod cluster;
 pub(crate) mod demo;

@@ -1,4 +1,4 @@
-//! Starting, signalling and finding the processes of a development cluster.
+//! Starts, signals and finds the processes of a development cluster.
 
 use super::layout::{Layout, NodeId};
 use anyhow::{Context, Result};
@@ -9,35 +9,38 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Time limit for a process to end after SIGTERM.
+/// How long to wait for a process to exit after SIGTERM.
 const STOP_WAIT: Duration = Duration::from_secs(10);
-/// Time limit after SIGKILL. A slow disk may hold a process in the kernel.
+/// How long to wait after SIGKILL. A slow disk can keep a process stuck in the kernel.
 const KILL_WAIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(10);
 
-/// Flag in `/proc/PID/stat`: the process is exiting.
+/// The flag in `/proc/PID/stat` that marks a process as exiting.
 const PF_EXITING: u64 = 4;
 
-/// The state of a process according to the kernel.
+/// A process's state, as reported by the kernel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ProcessState {
-    /// It runs, or is suspended by a signal.
+    /// Running, or suspended by a signal.
     Running,
-    /// It was killed, or is exiting. It has no command line any more, but may still hold its sockets and locks.
+    /// Killed or exiting. The process no longer has a command line, but may still hold its sockets
+    /// and locks.
     Exiting,
-    /// Only its exit code is left.
+    /// Exited. At most its exit code remains.
     Gone,
 }
 
 impl ProcessState {
-    /// Reads it from the texts of `/proc/PID/stat` and `/proc/PID/status`.
+    /// Parses the state from the contents of `/proc/PID/stat` and `/proc/PID/status`.
     fn read(stat: &str, status: &str) -> Self {
-        // Skip the name, which may contain anything. What follows starts with field 3 of proc(5).
+        // Skip the process name, which can contain any characters. The rest starts at field 3 in
+        // proc(5).
         let fields = stat.rsplit(')').next().unwrap_or_default();
         let field = |number: usize| fields.split_whitespace().nth(number - 3);
         let number = |of: usize| field(of).and_then(|text| text.parse::<u64>().ok());
         let (state, flags, threads) = (field(3), number(9), number(20));
-        // The first thread may be dead while others are held up in the kernel and keep everything open.
+        // The main thread can be dead while other threads are stuck in the kernel and keep
+        // everything open.
         if matches!(state, None | Some("Z" | "X")) && threads.is_none_or(|threads| threads <= 1) {
             return Self::Gone;
         }
@@ -52,7 +55,7 @@ impl ProcessState {
     }
 }
 
-/// The process of a node and its state, if the pid file names a process of this node.
+/// Returns a node's PID and state, if its PID file refers to a process that belongs to this node.
 fn process_of(layout: &Layout, id: &str) -> Option<(Pid, ProcessState)> {
     let text = std::fs::read_to_string(layout.pid_file(id)).ok()?;
     let pid: i32 = text.trim().parse().ok()?;
@@ -63,7 +66,7 @@ fn process_of(layout: &Layout, id: &str) -> Option<(Pid, ProcessState)> {
         &String::from_utf8_lossy(&stat),
         &String::from_utf8_lossy(&status),
     );
-    // The pid may belong to another process by now.
+    // The PID may have been reused by another process.
     let names_node = || {
         let mut words = arguments.split(|byte| *byte == 0);
         words.any(|word| word == id.as_bytes())
@@ -76,16 +79,17 @@ fn process_of(layout: &Layout, id: &str) -> Option<(Pid, ProcessState)> {
     is_it.then(|| (Pid::from_raw(pid), state))
 }
 
-/// The process of a node. An exiting process counts until it can no longer disturb its successor.
+/// Returns a node's PID. An exiting process is included until it can no longer interfere with its
+/// replacement.
 pub(super) fn pid_of(layout: &Layout, id: &str) -> Option<Pid> {
     process_of(layout, id).map(|(pid, _)| pid)
 }
 
-/// Starts a node's daemon in a session of its own, logging to its file.
+/// Starts a node's daemon in its own process group, with output going to its log file.
 pub(super) fn spawn(layout: &Layout, node: &NodeId) -> Result<Pid> {
     match process_of(layout, &node.id) {
         Some((pid, ProcessState::Running)) => return Ok(pid),
-        // It was just killed, and its port is not free yet.
+        // The previous process was just killed and has not released its port yet.
         Some(_) => await_end(layout, &node.id)?,
         None => {}
     }
@@ -112,7 +116,8 @@ pub(super) fn spawn(layout: &Layout, node: &NodeId) -> Result<Pid> {
         .with_context(|| format!("cannot start {}", node.id))?;
     let pid = i32::try_from(child.id()).context("process id out of range")?;
     std::fs::write(layout.pid_file(&node.id), pid.to_string())?;
-    // Wait for the process in the background. Otherwise it would remain as a zombie, which looks alive.
+    // Reap the process in the background. Otherwise it would linger as a zombie and appear to be
+    // alive.
     std::thread::spawn(move || {
         let mut child = child;
         drop(child.wait());
@@ -120,7 +125,7 @@ pub(super) fn spawn(layout: &Layout, node: &NodeId) -> Result<Pid> {
     Ok(Pid::from_raw(pid))
 }
 
-/// Sends a signal and waits for the process to end. Returns `false` if it was not running.
+/// Sends a signal and waits for the process to exit. Returns `false` if it was not running.
 pub(super) fn signal_and_wait(layout: &Layout, id: &str, signal: Signal) -> Result<bool> {
     let Some(pid) = pid_of(layout, id) else {
         return Ok(false);
@@ -139,7 +144,7 @@ pub(super) fn signal_and_wait(layout: &Layout, id: &str, signal: Signal) -> Resu
     Ok(true)
 }
 
-/// Waits at most `limit` until nothing is left of a node's process. Returns whether that is so.
+/// Waits up to `limit` for a node's process to exit completely, and returns whether it did.
 fn has_ended(layout: &Layout, id: &str, limit: Duration) -> bool {
     let deadline = Instant::now() + limit;
     while pid_of(layout, id).is_some() {
@@ -151,7 +156,7 @@ fn has_ended(layout: &Layout, id: &str, limit: Duration) -> bool {
     true
 }
 
-/// Waits for the end of a process that was killed.
+/// Waits for a killed process to exit.
 fn await_end(layout: &Layout, id: &str) -> Result<()> {
     if has_ended(layout, id, KILL_WAIT) {
         Ok(())
@@ -160,7 +165,7 @@ fn await_end(layout: &Layout, id: &str) -> Result<()> {
     }
 }
 
-/// The end of a node's log, for messages.
+/// Returns the last lines of a node's log, for use in error messages.
 pub(super) fn log_tail(layout: &Layout, id: &str) -> String {
     let text = std::fs::read_to_string(layout.log(id)).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
@@ -171,8 +176,8 @@ pub(super) fn log_tail(layout: &Layout, id: &str) -> String {
 mod tests {
     use super::*;
 
-    /// A process called `a) Z b` with this state, these flags, these threads, and these signals pending for the whole
-    /// process.
+    /// Parses a fake process named `a) Z b` with the given state, flags, thread count and
+    /// process-wide pending signals.
     fn process_state(state: &str, flags: u64, threads: u64, pending: &str) -> ProcessState {
         let between = "0 ".repeat(10);
         let stat = format!("17 (a) Z b) {state} 1 17 17 0 -1 {flags} {between}{threads} 0 99 1\n");
@@ -194,12 +199,13 @@ mod tests {
             process_state("S", 0x40_0100, 3, sigkill),
             ProcessState::Exiting
         );
-        // It has lost its memory, and so its command line, but its sockets are still open.
+        // The process has released its memory, including its command line, but its sockets are
+        // still open.
         assert_eq!(
             process_state("R", 0x40_0104, 1, none),
             ProcessState::Exiting
         );
-        // The first thread is dead, another is in the kernel.
+        // The main thread is dead, but another thread is still in the kernel.
         assert_eq!(
             process_state("Z", 0x40_0104, 2, sigkill),
             ProcessState::Exiting

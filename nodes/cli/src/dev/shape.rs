@@ -1,26 +1,27 @@
-//! The number of nodes of a development cluster and its ports, remembered in its directory, so that it restarts as it
-//! was.
+//! A development cluster's node counts and ports. They are saved in its directory, so that it
+//! restarts with the same shape.
 
 use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// Options of `dev`. What is not given stays as it was, or is the default of a new cluster.
+/// Options for `dev`. An omitted option keeps its saved value, or takes the default in a new
+/// cluster.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UpArgs {
-    /// Where everything is kept.
+    /// The directory that holds all of the cluster's files.
     pub(crate) dir: PathBuf,
-    /// Nameservices.
+    /// Number of nameservices.
     pub(crate) nameservices: Option<u16>,
-    /// NameNodes of each nameservice.
+    /// Number of NameNodes per nameservice.
     pub(crate) namenodes: Option<u16>,
-    /// JournalNodes.
+    /// Number of JournalNodes.
     pub(crate) journalnodes: Option<u16>,
-    /// DataNodes. With more than there are, the cluster grows.
+    /// Number of DataNodes. A value above the current count grows the cluster.
     pub(crate) datanodes: Option<u16>,
-    /// Threads of each DataNode.
+    /// Number of threads per DataNode.
     pub(crate) shards: Option<u16>,
-    /// First port.
+    /// The lowest port that the cluster uses.
     pub(crate) port_base: Option<u16>,
     /// Delete the existing cluster.
     pub(crate) fresh: bool,
@@ -28,29 +29,30 @@ pub(crate) struct UpArgs {
     pub(crate) detach: bool,
 }
 
-/// What is remembered of a cluster between commands.
+/// The cluster parameters that are saved between commands.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Shape {
     #[serde(default = "one")]
     pub(crate) nameservices: u16,
-    /// NameNodes of each nameservice.
+    /// Number of NameNodes per nameservice.
     pub(crate) namenodes: u16,
     pub(crate) journalnodes: u16,
     pub(crate) datanodes: u16,
-    /// Threads of each DataNode.
+    /// Number of threads per DataNode.
     pub(crate) shards: u16,
     pub(crate) port_base: u16,
-    /// The directory that the configuration names: where the cluster was when it was written.
+    /// The cluster's directory at the time the configuration was written. Paths in the
+    /// configuration refer to it.
     pub(crate) dir: PathBuf,
 }
 
-/// Clusters had one nameservice before the number was remembered.
+/// The default for older clusters, which did not save this count and always had one nameservice.
 fn one() -> u16 {
     1
 }
 
 impl Shape {
-    /// A new cluster in `dir`.
+    /// Returns the shape of a new cluster in `dir`.
     pub(crate) fn new(args: &UpArgs, dir: &Path) -> Self {
         Self {
             nameservices: args.nameservices.unwrap_or(1),
@@ -63,7 +65,7 @@ impl Shape {
         }
     }
 
-    /// What is remembered in `dir`; `None` when there is nothing.
+    /// Reads the shape saved in `dir`, or returns `None` if there is none.
     pub(crate) fn read(dir: &Path) -> Result<Option<Self>> {
         let path = file(dir);
         if !path.exists() {
@@ -80,8 +82,9 @@ impl Shape {
         write_whole(&file(dir), &serde_json::to_string_pretty(self)?)
     }
 
-    /// The cluster with these options applied. DataNodes may be added. Options that contradict the existing cluster
-    /// are refused: data would not be found, or two clusters would mix.
+    /// Returns this shape with the given options applied. DataNodes can be added. Options that
+    /// conflict with the existing cluster are rejected, because nodes would not find their data or
+    /// two clusters would get mixed up.
     pub(crate) fn adjusted(&self, args: &UpArgs) -> Result<Self> {
         let dir = args.dir.display();
         for (name, given, known, what) in [
@@ -130,7 +133,7 @@ fn file(dir: &Path) -> PathBuf {
     dir.join("cluster.json")
 }
 
-/// Writes a file atomically: it is there completely or not at all.
+/// Writes a file atomically, so that it is never left partially written.
 pub(crate) fn write_whole(path: &Path, text: &str) -> Result<()> {
     let new = path.with_extension("new");
     std::fs::write(&new, text)

@@ -1,4 +1,4 @@
-//! The state of the nodes of a development cluster.
+//! Reports the state of a development cluster's nodes.
 
 use super::layout::{Layout, NodeId};
 use super::process::pid_of;
@@ -13,7 +13,7 @@ use serde::Serialize;
 use std::path::Path;
 use std::time::Duration;
 
-/// A node that does not answer for this long is `up` but without a known state.
+/// A node that does not respond within this time is shown as `up`, with no further state.
 const ANSWER_WAIT: Duration = Duration::from_millis(1500);
 
 #[derive(Serialize)]
@@ -43,7 +43,7 @@ pub(crate) fn status(dir: &Path, json: bool) -> Result<i32> {
         .build()?;
     let processes = runtime.block_on(async {
         let dfs = session::connect(&config)?;
-        // Ask all at once, so that a node that hangs does not delay the others.
+        // Query all nodes concurrently, so that a hung node does not delay the others.
         let processes = join_all(layout.nodes().into_iter().map(async |node| {
             let pid = pid_of(&layout, &node.id);
             let state = match pid {
@@ -63,7 +63,7 @@ pub(crate) fn status(dir: &Path, json: bool) -> Result<i32> {
         dfs.close().await;
         anyhow::Ok(processes)
     })?;
-    // Every NameNode has the web page; the active one shows the most.
+    // Every NameNode serves the web UI, but the active one has the most to show.
     let mut active = processes.iter().filter(|node| node.state == "active");
     let page = active.next().map_or("nn1", |node| &node.id);
     let status = Status {
@@ -110,8 +110,9 @@ async fn state(dfs: &Dfs, layout: &Layout, node: &NodeId) -> String {
     }
 }
 
-/// `Ok` if a NameNode of each nameservice is active and out of safe mode, all others answer, and all DataNodes are registered.
-/// Otherwise the error says what is missing.
+/// Returns `Ok` if each nameservice has an active NameNode that is out of safe mode, all other
+/// NameNodes respond, and all DataNodes are registered. Otherwise, the error describes what is
+/// missing.
 pub(super) async fn readiness(dfs: &Dfs, layout: &Layout) -> Result<(), String> {
     for namenodes in layout.nameservices() {
         is_ready(dfs, layout, &namenodes).await?;
@@ -119,7 +120,7 @@ pub(super) async fn readiness(dfs: &Dfs, layout: &Layout) -> Result<(), String> 
     Ok(())
 }
 
-/// [`readiness`] of the nameservice that has these NameNodes.
+/// Checks [`readiness`] for the nameservice that these NameNodes belong to.
 async fn is_ready(dfs: &Dfs, layout: &Layout, namenodes: &[NodeId]) -> Result<(), String> {
     let answers = join_all(namenodes.iter().map(async |node| {
         let answer = ask(dfs, layout, node, &Request::NamenodeStats).await;
@@ -162,7 +163,7 @@ async fn is_ready(dfs: &Dfs, layout: &Layout, namenodes: &[NodeId]) -> Result<()
     Ok(())
 }
 
-/// The DataNodes that the active NameNode does not know to be live.
+/// Returns the DataNodes that the active NameNode does not list as live.
 async fn missing_datanodes(dfs: &Dfs, layout: &Layout, active: &NodeId) -> Vec<String> {
     let known = match ask(dfs, layout, active, &Request::DatanodeReport).await {
         Some(Response::Datanodes { nodes, .. }) => nodes,

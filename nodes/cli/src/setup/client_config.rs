@@ -1,4 +1,5 @@
-//! `hadal client-config --hadoop`: what programs written for HDFS need to know of this cluster.
+//! `hadal client-config --hadoop`: generates the configuration that Hadoop clients need for this
+//! cluster.
 
 use crate::common::console::Console;
 use crate::common::global::Global;
@@ -10,21 +11,23 @@ use hadal_config::config::{Cluster, Config};
 use std::fmt::Write;
 use std::path::PathBuf;
 
-/// Options of the command.
+/// Options for `client-config`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ClientConfigArgs {
-    /// For Hadoop's clients; there is no other kind
+    /// Generate configuration for Hadoop clients (the only supported kind)
     #[arg(long, required = true)]
     hadoop: bool,
-    /// Write core-site.xml and hdfs-site.xml into this directory, for HADOOP_CONF_DIR, instead of printing all in one
+    /// Write core-site.xml and hdfs-site.xml to this directory for use as HADOOP_CONF_DIR, instead
+    /// of printing a single combined file
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Let short-circuit readers cache replicas until the DataNode invalidates them. Their libhadoop.so must match their jars
+    /// Let short-circuit readers cache replicas until the DataNode invalidates them. Each client's
+    /// libhadoop.so must match its JARs
     #[arg(long)]
     shared_memory: bool,
 }
 
-/// Names and values of one file.
+/// The property names and values in one file.
 type Properties = Vec<(String, String)>;
 
 /// Runs the command.
@@ -71,7 +74,8 @@ fn hdfs_site(config: &Config) -> Properties {
     let names = cluster.nameservice_names().join(",");
     properties.extend([
         ("dfs.nameservices".into(), names),
-        // Another NameNode takes over within a second. Hadoop's default pauses of up to 15 s are far too long.
+        // Failover takes less than a second, so Hadoop's default backoff of up to 15 s is far too
+        // long.
         ("dfs.client.failover.sleep.base.millis".into(), "50".into()),
         ("dfs.client.failover.sleep.max.millis".into(), "1000".into()),
     ]);
@@ -91,9 +95,10 @@ fn short_circuit(config: &Config, uses_shared_memory: bool) -> Properties {
         ("dfs.domain.socket.path", socket),
     ];
     if !uses_shared_memory {
-        // Shared memory crashes a JVM whose jars are newer than the host's libhadoop.so. Without
-        // it a client cannot learn that a replica has changed, so it must reopen replicas soon:
-        // until then its reads of a changed one fail over or are retried, for at least 9 s.
+        // Shared memory crashes a JVM whose JARs are newer than the host's libhadoop.so. Without
+        // shared memory, a client cannot learn that a replica has changed, so it must reopen
+        // replicas frequently. Until it does, reads of a changed replica fail over or are retried,
+        // and the client keeps retrying for at least 9 s.
         properties.extend([
             (
                 "dfs.short.circuit.shared.memory.watcher.interrupt.check.ms",
@@ -109,7 +114,7 @@ fn short_circuit(config: &Config, uses_shared_memory: bool) -> Properties {
     properties.into_iter().map(owned).collect()
 }
 
-/// How clients reach the NameNodes of one nameservice.
+/// Returns the properties that clients need to reach one nameservice's NameNodes.
 fn nameservice(cluster: &Cluster) -> Properties {
     let name = &cluster.nameservice;
     let ids: Vec<&str> = cluster.namenodes.iter().map(|it| it.id.as_str()).collect();

@@ -1,4 +1,4 @@
-//! `hadal getconf`: the configuration in force, and where every value came from.
+//! `hadal getconf`: prints the effective configuration and the source of each value.
 
 use crate::common::console::Console;
 use crate::common::global::Global;
@@ -13,22 +13,22 @@ use serde_json::json;
 #[derive(Args, Clone, Debug)]
 #[group(multiple = false)]
 pub(crate) struct GetconfArgs {
-    /// The value of one key: section.key, or Hadoop's name of it
+    /// Print the value of one setting, given as section.key or by its Hadoop name
     #[arg(long = "confKey", alias = "conf-key", value_name = "KEY")]
     conf_key: Option<String>,
-    /// Hosts of the NameNodes
+    /// Print the addresses of the NameNodes
     #[arg(long = "namenodes", alias = "nnRpcAddresses")]
     namenodes: bool,
-    /// Hosts of the JournalNodes
+    /// Print the addresses of the JournalNodes
     #[arg(long = "journalNodes", alias = "journalnodes")]
     journalnodes: bool,
-    /// A configuration file with every setting, its default and its meaning
+    /// Print a configuration file that lists every setting with its default value and description
     #[arg(long = "defaults")]
     defaults: bool,
 }
 
-/// Keys whose Hadoop names mean the client's setting on a command line, and the cluster's default when asked for
-/// here.
+/// Hadoop keys that refer to a client setting when set on the command line, but to the cluster
+/// default when queried here.
 const ASKED_OF_NAMENODE: [(&str, &str); 3] = [
     ("dfs.replication", "namenode.replication"),
     ("dfs.blocksize", "namenode.block_size"),
@@ -60,7 +60,7 @@ fn one(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
     let hadoop = ASKED_OF_NAMENODE.iter().find(|(name, _)| *name == asked);
     let key = hadoop.map_or_else(|| settings::own_key(asked), |(_, own)| own);
     let Some((value, origin)) = loaded.value(key) else {
-        // Trying to set the key yields an error that names the nearest one.
+        // Try to set the key, because the resulting error suggests the closest match.
         let nearest = hadal_config::load(None, [], &[(key.to_owned(), String::new())]);
         let hint = nearest.err().map_or_else(String::new, |error| {
             let text = error.to_string();
@@ -78,7 +78,7 @@ fn one(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
     Ok(())
 }
 
-/// This key is not stored. It follows from the members of the cluster.
+/// Prints the default file system, which is not stored but derived from the cluster's members.
 fn default_fs(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
     let cluster = &loaded.config.cluster;
     let uri = uri::default_fs(cluster).with_context(|| {
@@ -99,7 +99,7 @@ fn default_fs(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
     Ok(())
 }
 
-/// Hadoop has all names under one key.
+/// Prints all nameservices, which Hadoop lists under a single key.
 fn nameservices(console: &Console, loaded: &Loaded, asked: &str) -> Result<()> {
     let names = loaded.config.cluster.nameservice_names().join(",");
     let origin = loaded.value("cluster.nameservices");

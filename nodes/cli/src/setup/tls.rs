@@ -1,4 +1,4 @@
-//! `hadal tls`: the cluster's certificate authority and its certificates.
+//! `hadal tls`: manages the cluster's certificate authority and certificates.
 
 use crate::common::console::Console;
 use anyhow::{Context, Result, bail};
@@ -8,60 +8,61 @@ use hadal_types::Role;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-/// Verbs of `tls`.
+/// Subcommands of `tls`.
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum Tls {
-    /// Make a certificate authority: ca.pem for everyone, ca-key.pem to be kept away from the nodes
+    /// Create a certificate authority. Distribute ca.pem to all hosts, and keep ca-key.pem off the
+    /// nodes
     #[command(name = "init-ca")]
     InitCa {
-        /// Where to put it
+        /// Directory to create the certificate authority in
         dir: PathBuf,
-        /// Name of the cluster, for people
+        /// Human-readable name of the cluster
         #[arg(long, default_value = "hadal")]
         cluster: String,
     },
-    /// Issue a certificate: NAME.pem and NAME-key.pem
+    /// Issue a certificate, written to NAME.pem and NAME-key.pem
     Issue {
-        /// What its holder is: namenode, journalnode, datanode, client or admin
+        /// Role of the holder: namenode, journalnode, datanode, client or admin
         #[arg(long, value_parser = parse_role)]
         role: Role,
-        /// Node id, or the user's name
+        /// Node ID or user name
         #[arg(long)]
         name: String,
         /// Directory of the certificate authority
         dir: PathBuf,
-        /// Where to put the certificate instead of the authority's directory
+        /// Write the certificate to this directory instead of the authority's
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
-        /// How long it is valid
+        /// Validity period, in days
         #[arg(long, default_value_t = pki::CERTIFICATE_VALIDITY_DAYS, value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: u32,
-        /// Further DNS names or addresses in it
+        /// Additional DNS names or addresses to include in the certificate
         #[arg(long = "san", value_name = "NAME")]
         sans: Vec<String>,
     },
-    /// Issue certificates again, with new keys, in the place of the old ones; running nodes notice within a minute
+    /// Reissue certificates in place with new keys; running nodes pick them up within a minute
     Renew {
         /// Directory of the certificate authority
         dir: PathBuf,
-        /// Whose [default: all that are there and were not revoked]
+        /// Names of the certificates to renew [default: all that have not been revoked]
         #[arg(long = "name", value_name = "NAME")]
         names: Vec<String>,
-        /// Where the certificates are, if not in the authority's directory
+        /// Directory that holds the certificates, if not the authority's
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
-        /// How long they are valid [default: as long as the old ones]
+        /// Validity period, in days [default: same as the old certificates]
         #[arg(long, value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: Option<u32>,
     },
-    /// Revoke certificates: crl.pem is for every host, beside ca.pem
+    /// Revoke certificates. Copy the resulting crl.pem to every host, next to ca.pem
     Revoke {
         /// Directory of the certificate authority
         dir: PathBuf,
-        /// Files of the certificates
+        /// Certificate files to revoke
         #[arg(value_name = "CERTIFICATE", required_unless_present = "serials")]
         certificates: Vec<PathBuf>,
-        /// Serial number of a certificate whose file is lost, in hexadecimal
+        /// Hexadecimal serial number of a certificate whose file has been lost
         #[arg(long = "serial", value_name = "NUMBER", value_parser = parse_serial)]
         serials: Vec<Serial>,
     },
@@ -71,7 +72,7 @@ pub(crate) enum Tls {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Serial(Vec<u8>);
 
-/// Hexadecimal digits, as openssl prints them: with or without colons.
+/// Parses hexadecimal digits as openssl prints them, with or without colons.
 fn parse_serial(word: &str) -> Result<Serial, String> {
     let digits: Option<Vec<u8>> = word
         .chars()
@@ -105,7 +106,7 @@ fn authority(dir: &Path) -> Result<ClusterCa> {
     })
 }
 
-/// Renews the certificates in `out` of these names, or all.
+/// Renews the named certificates in `out`, or all of them if `names` is empty.
 fn renew(
     console: &Console,
     dir: &Path,
@@ -148,7 +149,7 @@ fn renew(
     Ok(())
 }
 
-/// Runs a verb.
+/// Runs a `tls` subcommand.
 pub(crate) fn run(console: &Console, verb: &Tls) -> Result<i32> {
     match verb {
         Tls::InitCa { dir, cluster } => {

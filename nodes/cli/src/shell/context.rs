@@ -1,14 +1,14 @@
-//! What every verb uses: the file systems, its arguments, and its output.
+//! The context that every file command uses: file systems, arguments and output.
 //!
-//! # What an argument stands for
+//! # Argument expansion
 //!
-//! As in Hadoop's FsShell, a path is a pattern, on the cluster and in a `file:` URI alike: `*`, `?`,
-//! `[a-c]`, `{one,two}`, and `\` before a character to take literally. A source stands for all
-//! matches, and a destination for its only match. A path without a pattern stands for itself,
-//! whether or not it exists.
+//! As in Hadoop's FsShell, a path is a glob pattern, both in the cluster and in a `file:` URI. It
+//! may use `*`, `?`, `[a-c]`, `{one,two}`, and `\` to escape a character. A source expands to all
+//! of its matches, while a destination must have exactly one. A path without a pattern expands to
+//! itself, whether or not it exists.
 //!
-//! Two kinds of argument are always literal: the file of `head` and `tail`, and every `<localsrc>`
-//! and `<localdst>`, which the user's shell has already expanded.
+//! Two kinds of arguments are always literal: the file given to `head` or `tail`, and any
+//! `<localsrc>` or `<localdst>`, which the user's shell has already expanded.
 
 use super::failure::Failure;
 use super::fs::FileSystems;
@@ -26,19 +26,19 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Files processed at once, without `-t`.
+/// Default number of files to process concurrently when `-t` is not given.
 const THREADS: usize = 16;
-/// Most files processed at once.
+/// Maximum number of files to process concurrently.
 const THREADS_MAX: usize = 1024;
 
-/// A running verb. Its tasks share it.
+/// The state of a running command, shared by all of its tasks.
 pub(crate) struct Shell {
     pub(crate) file_systems: FileSystems,
     pub(crate) console: Arc<Console>,
     pub(crate) args: VerbArgs,
     exit_code: AtomicI32,
     fatal: AtomicBool,
-    /// Whether a signal has ended the verb.
+    /// Tracks whether a signal has interrupted the command.
     pub(crate) interrupt: Interrupt,
     rows: Mutex<Vec<Value>>,
 }
@@ -56,15 +56,15 @@ impl Shell {
         }
     }
 
-    /// The running verb.
+    /// The command that is running.
     pub(crate) fn verb(&self) -> &'static Verb {
         self.args.verb
     }
 
-    /// Prints an error, and records it in the exit code.
+    /// Prints an error and updates the exit code.
     pub(crate) fn complain(&self, failure: &Failure) {
         self.fail();
-        // An error that concerns all paths is printed only once.
+        // Print an error that affects all paths only once.
         if failure.is_fatal() && self.fatal.swap(true, Ordering::Relaxed) {
             return;
         }
@@ -86,8 +86,8 @@ impl Shell {
         self.console.remark(format!("{}: {text}", self.verb().name));
     }
 
-    /// Parses a numeric argument. FsShell prints `expected` as a warning, and then reports Java's
-    /// `NumberFormatException` as a usage error.
+    /// Parses a numeric argument. Like FsShell, handles invalid input by printing `expected` as a
+    /// warning and then reporting the text of Java's `NumberFormatException` as a usage error.
     pub(crate) fn number<T: FromStr>(&self, text: &str, expected: &str) -> Result<T, Failure> {
         text.parse().map_err(|_| {
             self.console
@@ -96,7 +96,8 @@ impl Shell {
         })
     }
 
-    /// Fails if one of these options was given. Hadoop has them for features that Hadal lacks.
+    /// Fails if any of these options was given. They select Hadoop features that Hadal does not
+    /// support.
     pub(crate) fn refuse_options(&self, options: &[&str]) -> Result<(), Failure> {
         match options.iter().find(|option| self.args.has(option)) {
             Some(option) => Err(Failure::unsupported(&format!(
@@ -107,29 +108,30 @@ impl Shell {
         }
     }
 
-    /// Prints the error, if `outcome` is one.
+    /// Prints the error if `outcome` is a failure.
     pub(crate) fn report_error(&self, outcome: Result<(), Failure>) {
         if let Err(failure) = outcome {
             self.complain(&failure);
         }
     }
 
-    /// Whether it is pointless to continue.
+    /// Returns whether the command should stop because of a fatal error or a signal.
     pub(crate) fn is_over(&self) -> bool {
         self.fatal.load(Ordering::Relaxed) || self.interrupt.is_stopped()
     }
 
-    /// Sets the exit code to 1 without a message.
+    /// Sets the exit code to 1 without printing a message.
     pub(crate) fn fail(&self) {
         self.exit_code.fetch_max(1, Ordering::Relaxed);
     }
 
-    /// 0, 1 if anything failed, or 255 after a usage error.
+    /// Returns 0 on success, 1 if anything failed, or 255 after a usage error.
     pub(crate) fn exit_code(&self) -> i32 {
         self.exit_code.load(Ordering::Relaxed)
     }
 
-    /// Prints a line of results. It is a single line on a terminal, whatever is in a name.
+    /// Prints one line of results. On a terminal, it always takes a single line, whatever
+    /// characters a name contains.
     pub(crate) fn line(&self, text: impl AsRef<str>) {
         self.console.entry(text.as_ref());
     }
@@ -146,7 +148,7 @@ impl Shell {
         Value::Array(std::mem::take(&mut *rows))
     }
 
-    /// Number of files to process at once: `-t`, or the default.
+    /// Returns the number of files to process concurrently, from `-t` or the default.
     pub(crate) fn threads(&self) -> Result<usize, Failure> {
         let Some(text) = self.args.value("t") else {
             return Ok(THREADS);
@@ -155,7 +157,7 @@ impl Shell {
         Ok(count.max(1).unsigned_abs().min(THREADS_MAX))
     }
 
-    /// The paths given, or `default` if there are none.
+    /// Returns the path arguments, or `default` if there are none.
     pub(crate) fn paths_or(&self, default: &str) -> Vec<String> {
         match &self.args.args[..] {
             [] => vec![default.into()],
@@ -163,15 +165,15 @@ impl Shell {
         }
     }
 
-    /// Looks up a path exactly as written, including pattern characters and backslashes.
+    /// Looks up a path exactly as written, treating pattern characters and backslashes literally.
     pub(crate) async fn literally(&self, written: &str) -> Result<PathData, Failure> {
         self.file_systems.resolve(written)?.refresh().await
     }
 
-    /// The paths that an argument stands for: the matches of a pattern in order, or the path itself, whether it
-    /// exists or not.
+    /// Expands an argument. A pattern yields its matches in sorted order. Any other path yields
+    /// itself, whether or not it exists.
     pub(crate) async fn expand(&self, written: &str) -> Result<Vec<PathData>, Failure> {
-        // The brackets of an IPv6 address are not a pattern.
+        // The brackets around an IPv6 address are not a pattern.
         let (uri, path) = written.split_at(uri::path_start(written));
         if !glob::is_pattern(path) {
             let named = self
@@ -197,7 +199,7 @@ impl Shell {
             .collect()
     }
 
-    /// As [`Shell::expand`], for an argument that must stand for a single path.
+    /// Like [`Shell::expand`], but fails unless the argument expands to exactly one path.
     pub(crate) async fn expand_one(&self, written: &str) -> Result<PathData, Failure> {
         let mut found = self.expand(written).await?;
         match found.len() {
@@ -206,9 +208,9 @@ impl Shell {
         }
     }
 
-    /// `uri` is the part before the pattern: scheme and authority, if any.
+    /// Finds the matches of `pattern`. `uri` is the scheme and authority that precede it, if any.
     async fn expand_pattern(&self, uri: &str, pattern: &str) -> Result<Vec<PathData>, Failure> {
-        // Everything before the first component with a pattern is taken literally.
+        // Treat everything before the first component that contains a pattern as literal.
         let first = pattern
             .split_inclusive('/')
             .take_while(|component| !glob::is_pattern(component))
@@ -261,7 +263,7 @@ impl Shell {
         Ok(level)
     }
 
-    /// The entries of a directory in name order. A file has none.
+    /// Returns a directory's entries, sorted by name. A file has no entries.
     pub(crate) async fn children(&self, directory: &PathData) -> Result<Vec<PathData>, Failure> {
         let listing = directory.list().await?;
         for name in &listing.invalid {
@@ -270,7 +272,7 @@ impl Shell {
         Ok(listing.entries)
     }
 
-    /// All paths that the arguments stand for. Errors are printed.
+    /// Expands all arguments, printing any errors.
     pub(crate) async fn expand_all(&self, arguments: &[String]) -> Vec<PathData> {
         let mut all = Vec::new();
         for argument in arguments {
@@ -285,7 +287,7 @@ impl Shell {
         all
     }
 
-    /// As [`Shell::expand_all`], but a path that does not exist is also an error.
+    /// Like [`Shell::expand_all`], but also treats a nonexistent path as an error.
     pub(crate) async fn existing(&self, arguments: &[String]) -> Vec<PathData> {
         let mut all = self.expand_all(arguments).await;
         all.retain(|path| match path.require() {
@@ -299,19 +301,20 @@ impl Shell {
     }
 }
 
-/// Walks through paths and everything below them: parents first, in name order.
+/// Walks paths recursively in name order, visiting parents before their children.
 struct Walk {
     left: Vec<PathData>,
 }
 
 impl Walk {
-    /// The next path. A directory is listed before it is returned. Errors of listings are printed.
+    /// Returns the next path. A directory is listed before it is returned, and any listing error is
+    /// printed.
     async fn next(&mut self, shell: &Shell) -> Option<PathData> {
         if shell.is_over() {
             return None;
         }
         let path = self.left.pop()?;
-        // A symbolic link could lead out of the tree, or back into it.
+        // Do not follow a symbolic link, which could lead out of the tree or form a cycle.
         if path.is_link() {
             return Some(path);
         }
@@ -323,7 +326,7 @@ impl Walk {
     }
 }
 
-/// Walks through `tops`, and with `recursive` through everything below them.
+/// Yields the paths in `tops`, and if `recursive` is set, everything under them.
 pub(crate) fn paths(
     shell: &Shell,
     tops: Vec<PathData>,

@@ -1,28 +1,29 @@
-//! Errors of the verbs, with FsShell's messages.
+//! Errors from file commands, with the same messages as FsShell.
 
 use crate::common::paths::{EMPTY_PATH, name_of};
 use hadal_client::{ClientError, FaultClass};
 use std::io::{self, ErrorKind};
 
-/// Why a verb failed, for one path or altogether. Paths are as the user wrote them.
+/// A command failure, either for one path or for the whole command. Paths appear as the user wrote
+/// them.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The command line is invalid: exit code 255 and the usage line.
+    /// The command line is invalid. The command prints its usage line and exits with code 255.
     Usage(String),
     /// No path can be processed, for example because there is no certificate.
     Fatal(String),
-    /// A message, printed as it is.
+    /// A message to print verbatim.
     Told(String),
-    /// A signal ended the command. Nothing is printed.
+    /// A signal interrupted the command. Nothing is printed.
     Stopped,
     NotFound(String),
     Exists(String),
     NotEmpty(String),
-    /// Any other error of the cluster. Its message is passed on.
+    /// Any other error from the cluster. Its message is passed through.
     Client(ClientError),
 }
 
-/// The format of FsShell's `PathIOException`.
+/// Formats a message like FsShell's `PathIOException`.
 fn about(path: &str, problem: &str) -> String {
     format!("`{path}': {problem}")
 }
@@ -56,7 +57,7 @@ impl Failure {
         Self::Usage(EMPTY_PATH.into())
     }
 
-    /// An error of the local disk.
+    /// Converts an I/O error from the local disk.
     pub(crate) fn local(path: &str, error: &io::Error) -> Self {
         match error.kind() {
             ErrorKind::NotFound => Self::not_found(path),
@@ -69,20 +70,20 @@ impl Failure {
         }
     }
 
-    /// A local name that is not UTF-8.
+    /// Builds the error for a local name that is not valid UTF-8.
     pub(crate) fn not_utf8(path: &str) -> Self {
         let problem = "the name is not valid UTF-8, which Hadal requires; rename the file";
         Self::path(path, problem)
     }
 
-    /// A feature of Hadoop that Hadal does not support.
+    /// Builds the error for a Hadoop feature that Hadal does not support.
     pub(crate) fn unsupported(what: &str) -> Self {
         Self::Told(format!(
             "UnsupportedOperationException: {what} is not supported in this version"
         ))
     }
 
-    /// Whether other paths would fail for the same reason.
+    /// Returns whether all other paths would fail for the same reason.
     pub(crate) fn is_fatal(&self) -> bool {
         matches!(
             self,
@@ -92,7 +93,7 @@ impl Failure {
         )
     }
 
-    /// Prefixes the message with what was being done.
+    /// Prefixes the message with the operation that failed.
     pub(crate) fn context(self, doing: &str) -> Self {
         if self.is_fatal() {
             return self;
@@ -100,7 +101,7 @@ impl Failure {
         Self::Told(format!("{doing}: {}", self.message()))
     }
 
-    /// Replaces the temporary name that was operated on with the one that the user gave.
+    /// Replaces the temporary name in the message with the name that the user gave.
     pub(crate) fn renamed(self, temporary: &str, path: &str) -> Self {
         if self.is_fatal() || !matches!(self, Self::Client(_)) {
             return self;
@@ -109,7 +110,7 @@ impl Failure {
         Self::Told(text.replace(name_of(temporary), name_of(path)))
     }
 
-    /// The message that follows the verb's name.
+    /// Returns the message to print after the command's name.
     pub(crate) fn message(&self) -> String {
         match self {
             Self::Usage(text) | Self::Fatal(text) | Self::Told(text) => text.clone(),
@@ -131,9 +132,9 @@ impl Failure {
     }
 }
 
-/// Adds the path on which an operation failed.
+/// Attaches the affected path to an error.
 pub(crate) trait At<T> {
-    /// `path` is as the user wrote it.
+    /// Converts the error, showing `path` as the user wrote it.
     fn at(self, path: &str) -> Result<T, Failure>;
 }
 

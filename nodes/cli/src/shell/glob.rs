@@ -1,6 +1,7 @@
-//! Glob patterns as Hadoop's: `*`, `?`, `[a-c]`, `[^x]`, `{one,two}` and `\` before a literal character.
+//! Hadoop-style glob patterns: `*`, `?`, `[a-c]`, `[^x]`, `{one,two}`, and `\` to escape a
+//! character.
 
-/// Whether a path contains a pattern.
+/// Returns whether a path contains a pattern.
 pub(crate) fn is_pattern(path: &str) -> bool {
     let mut escaped = false;
     path.chars().any(|c| {
@@ -9,14 +10,14 @@ pub(crate) fn is_pattern(path: &str) -> bool {
     })
 }
 
-/// Whether `c` is escaped by a backslash. `escaped` is the state for the next character.
+/// Returns whether `c` is escaped by a backslash, and updates `escaped` for the next character.
 fn is_escaped(escaped: &mut bool, c: char) -> bool {
     let was = *escaped;
     *escaped = c == '\\' && !was;
     was
 }
 
-/// A path without the backslashes that escape pattern characters.
+/// Removes the backslash escapes from a path.
 pub(crate) fn unescape(path: &str) -> String {
     let mut out = String::with_capacity(path.len());
     let mut chars = path.chars();
@@ -29,8 +30,8 @@ pub(crate) fn unescape(path: &str) -> String {
     out
 }
 
-/// Expands braces that contain a `/`. Braces within one component are left to [`Pattern`], so that their matches come
-/// in the directory's order.
+/// Expands the brace groups that contain a `/`. Groups within a single component are left to
+/// [`Pattern`], so that their matches come back in directory order.
 pub(crate) fn spell_out(path: &str) -> Result<Vec<String>, String> {
     let mut from = 0;
     while let Some((open, close)) = braces(path, from)? {
@@ -52,7 +53,7 @@ pub(crate) fn spell_out(path: &str) -> Result<Vec<String>, String> {
     Ok(vec![path.to_owned()])
 }
 
-/// The next outermost pair of braces from `from` on.
+/// Finds the next outermost pair of braces, starting at `from`.
 fn braces(path: &str, from: usize) -> Result<Option<(usize, usize)>, String> {
     let (mut depth, mut open, mut escaped) = (0, 0, false);
     for (at, c) in path.char_indices() {
@@ -84,7 +85,7 @@ fn braces(path: &str, from: usize) -> Result<Option<(usize, usize)>, String> {
     }
 }
 
-/// Splits the text between braces at its own commas, not at those of inner braces.
+/// Splits the text inside a pair of braces at its top-level commas.
 fn choices(inside: &str) -> Vec<&str> {
     let (mut depth, mut start, mut escaped) = (0, 0, false);
     let mut all = Vec::new();
@@ -117,14 +118,14 @@ enum Token {
     },
 }
 
-/// A pattern for one component of a path.
+/// A pattern for a single path component.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Pattern {
     alternatives: Vec<Vec<Token>>,
 }
 
 impl Pattern {
-    /// Compiles a component.
+    /// Compiles the pattern for one component.
     pub(crate) fn new(component: &str) -> Result<Self, String> {
         let mut plain = vec![component.to_owned()];
         let mut alternatives = Vec::new();
@@ -145,7 +146,7 @@ impl Pattern {
         Ok(Self { alternatives })
     }
 
-    /// Whether a name fits.
+    /// Returns whether `name` matches the pattern.
     pub(crate) fn matches(&self, name: &str) -> bool {
         let name: Vec<char> = name.chars().collect();
         self.alternatives.iter().any(|tokens| fits(tokens, &name))
@@ -188,7 +189,8 @@ fn tokens(pattern: &str) -> Result<Vec<Token>, String> {
     Ok(tokens)
 }
 
-/// Greedy matching with a single point to backtrack to: linear in practice, and never exponential.
+/// Matches greedily with a single backtrack point. This is linear in practice and never
+/// exponential.
 fn fits(tokens: &[Token], name: &[char]) -> bool {
     let (mut t, mut n) = (0, 0);
     let mut back: Option<(usize, usize)> = None;

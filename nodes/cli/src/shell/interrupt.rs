@@ -1,4 +1,5 @@
-//! How a signal ends a verb: it stops working, and removes what it did not finish.
+//! Signal handling for file commands. On a signal, a command stops working and removes anything it
+//! left unfinished.
 
 use super::failure::Failure;
 use std::future::Future;
@@ -7,31 +8,33 @@ use tokio::sync::watch;
 #[derive(Clone, Copy, Default, Debug)]
 struct State {
     stopped: bool,
-    /// Number of operations whose results must not be left as they are.
+    /// Number of operations that still need to be finished or cleaned up.
     unfinished: usize,
 }
 
-/// Whether a signal has ended the command, and what it still has to clean up. Clones share it.
+/// Tracks whether a signal has interrupted the command, and what remains to be cleaned up. Clones
+/// share the same state.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Interrupt(watch::Sender<State>);
 
-/// Something to be finished or removed before the command ends: a temporary file, or a file open for writing.
+/// A guard for something that must be finished or removed before the command exits, such as a
+/// temporary file or a file that is open for writing.
 #[derive(Debug)]
 pub(crate) struct Unfinished(watch::Sender<State>);
 
 impl Interrupt {
-    /// Tells the command to end.
+    /// Signals the command to stop.
     pub(crate) fn stop(&self) {
         self.0.send_modify(|state| state.stopped = true);
     }
 
-    /// Whether the command is to end.
+    /// Returns whether the command has been interrupted.
     pub(crate) fn is_stopped(&self) -> bool {
         self.0.borrow().stopped
     }
 
-    /// Registers something unfinished, until the returned value is dropped. Fails if the command is to end, so that
-    /// nothing new is begun.
+    /// Registers unfinished work until the returned guard is dropped. Fails if the command has been
+    /// interrupted, so that no new work starts.
     pub(crate) fn begin(&self) -> Result<Unfinished, Failure> {
         let begun = self.0.send_if_modified(|state| {
             state.unfinished += usize::from(!state.stopped);
@@ -44,7 +47,7 @@ impl Interrupt {
         }
     }
 
-    /// Runs `work` until it is done, or until the command is to end.
+    /// Runs `work` until it completes or the command is interrupted.
     pub(crate) async fn unless_stopped<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
@@ -52,12 +55,12 @@ impl Interrupt {
         let mut state = self.0.subscribe();
         tokio::select! {
             outcome = work => outcome,
-            // Fails only if the sender is gone, and that is `self`.
+            // This fails only if the sender is dropped, and `self` owns the sender.
             _ = state.wait_for(|state| state.stopped) => Err(Failure::Stopped),
         }
     }
 
-    /// Waits until nothing is unfinished.
+    /// Waits until all unfinished work has been completed or cleaned up.
     pub(crate) async fn tidy(&self) {
         let mut state = self.0.subscribe();
         let _ = state.wait_for(|state| state.unfinished == 0).await;

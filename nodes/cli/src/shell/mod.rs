@@ -1,4 +1,4 @@
-//! `hadal dfs`: files and directories, with the commands and messages of FsShell.
+//! `hadal dfs`: manages files and directories with the same commands and messages as FsShell.
 
 pub(crate) mod commands;
 pub(crate) mod context;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use syntax::{DfsArgs, VerbArgs};
 
-/// How long a command may clean up after a signal.
+/// How long a command may spend cleaning up after a signal.
 const TIDY_UP: Duration = Duration::from_secs(3);
 
 /// Runs `hadal dfs`.
@@ -54,13 +54,13 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: DfsArgs) -> Resu
         shell.file_systems.close().await;
         Ok(code)
     });
-    // Do not wait for a thread that reads standard input.
+    // Do not wait for a thread that is blocked reading standard input.
     runtime.shutdown_background();
     code
 }
 
-/// Runs the verb until it is done or a signal arrives. After a signal, unfinished files are removed first. A second
-/// signal ends the command at once.
+/// Runs the command until it completes or a signal arrives. After a signal, removes unfinished
+/// files before returning. A second signal exits immediately.
 async fn until_signalled(shell: &Arc<Shell>, mut signals: Signals) -> i32 {
     let mut work = pin!(run_verb(shell));
     let code = tokio::select! {
@@ -69,7 +69,7 @@ async fn until_signalled(shell: &Arc<Shell>, mut signals: Signals) -> i32 {
     };
     shell.console.flush();
     shell.interrupt.stop();
-    // For files that are copied one after the other, `work` itself cleans up.
+    // Keep polling `work`, because it does the cleanup itself when files are copied sequentially.
     let tidy = async {
         tokio::select! {
             () = shell.interrupt.tidy() => {}
@@ -86,7 +86,7 @@ async fn until_signalled(shell: &Arc<Shell>, mut signals: Signals) -> i32 {
     code
 }
 
-/// The error message if the number of arguments is wrong.
+/// Returns an error message if the number of arguments is wrong.
 fn check_count(args: &VerbArgs) -> Option<String> {
     let (verb, got) = (args.verb, args.args.len());
     if got < verb.min {
@@ -151,7 +151,7 @@ async fn run_verb(shell: &Arc<Shell>) -> i32 {
     shell.exit_code()
 }
 
-/// Verbs that can print JSON.
+/// Returns whether a command supports JSON output.
 fn has_json(verb: &str) -> bool {
     matches!(
         verb,

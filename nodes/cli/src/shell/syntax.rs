@@ -1,28 +1,29 @@
-//! The verbs of `hadal dfs`. One table defines clap's commands, and Hadoop's usage and help texts.
+//! The commands of `hadal dfs`. A single table defines both the clap commands and the Hadoop-style
+//! usage and help text.
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A verb as FsShell knows it.
+/// The definition of an FsShell command.
 #[derive(Debug)]
 pub(crate) struct Verb {
-    /// Name without the dash.
+    /// The name, without the leading dash.
     pub(crate) name: &'static str,
-    /// Name with the dash, as it is typed.
+    /// The name with its leading dash, as the user types it.
     dashed: &'static str,
-    /// Options without a value, of one letter or a word.
+    /// Options that take no value. Each is a single letter or a word.
     pub(crate) flags: &'static [&'static str],
-    /// Options with a value.
+    /// Options that take a value.
     pub(crate) values: &'static [&'static str],
-    /// Least number of other arguments.
+    /// Minimum number of positional arguments.
     pub(crate) min: usize,
-    /// Largest number of other arguments.
+    /// Maximum number of positional arguments.
     pub(crate) max: usize,
-    /// The usage line after the name.
+    /// The part of the usage line that follows the name.
     pub(crate) usage: &'static str,
     /// The help text.
     pub(crate) about: &'static str,
-    /// Whether this version supports it.
+    /// Whether this version supports the command.
     pub(crate) supported: bool,
 }
 
@@ -60,11 +61,11 @@ macro_rules! missing {
     };
 }
 
-/// An old name for a verb with an option.
+/// A deprecated alias for a command plus an option.
 pub(crate) struct Deprecated {
     name: &'static str,
     implied_flag: &'static str,
-    /// What FsShell recommends instead.
+    /// The replacement that FsShell recommends.
     pub(crate) replacement: &'static str,
 }
 
@@ -83,7 +84,7 @@ const RM_FLAGS: [&str; 5] = ["f", "r", "R", "skipTrash", "safely"];
 const GET_USAGE: &str = "[-f] [-p] [-t <thread count>] <src> ... <localdst>";
 const PUT_USAGE: &str = "[-f] [-p] [-l] [-d] [-t <thread count>] <localsrc> ... <dst>";
 
-/// All verbs in alphabetical order.
+/// All commands, in alphabetical order.
 #[rustfmt::skip]
 pub(crate) static VERBS: &[Verb] = &[
     verb!("appendToFile", ["n"], [], 0, MANY, "[-n] <localsrc> ... <dst>", "Append local files to a file, creating it if needed; `-' is standard input, -n: begin a new block"),
@@ -134,13 +135,13 @@ pub(crate) static VERBS: &[Verb] = &[
     verb!("usage", [], [], 0, MANY, "[cmd ...]", "Show usage lines"),
 ];
 
-/// The verb of that name, without the dash.
+/// Looks up a command by its name, without the leading dash.
 pub(crate) fn find(name: &str) -> Option<&'static Verb> {
     VERBS.iter().find(|verb| verb.name == name)
 }
 
 impl Verb {
-    /// `Usage: hadal dfs [generic options] -ls [-C] ...`.
+    /// Returns the usage line, such as `Usage: hadal dfs [generic options] -ls [-C] ...`.
     pub(crate) fn usage_line(&self) -> String {
         format!(
             "Usage: hadal dfs [generic options] -{}{}{}",
@@ -150,7 +151,7 @@ impl Verb {
         )
     }
 
-    /// FsShell's message for an invalid command line.
+    /// Formats FsShell's message for an invalid command line.
     pub(crate) fn usage_error(&self, problem: &str) -> String {
         format!("{}: {problem}\n{}", self.dashed, self.usage_line())
     }
@@ -159,12 +160,12 @@ impl Verb {
         DEPRECATED.iter().find(|old| old.name == self.name)
     }
 
-    /// Whether `word` is one of its options, with or without a value.
+    /// Returns whether `word` is one of this command's options, with or without a value.
     pub(crate) fn knows(&self, word: &str) -> bool {
         self.flags.contains(&word) || self.values.contains(&word)
     }
 
-    /// The verb as a command of clap.
+    /// Builds the corresponding clap command.
     fn command(&self) -> Command {
         let mut command = Command::new(self.dashed)
             .display_name(format!("hadal-dfs-{}", self.name))
@@ -196,7 +197,8 @@ impl Verb {
             );
         }
         let rest = Arg::new("args").value_name("ARGS").num_args(0..);
-        // An unsupported verb takes any arguments, only to say that it is unsupported.
+        // An unsupported command accepts any arguments, so that it can always report that it is
+        // unsupported.
         command.arg(if self.supported {
             rest
         } else {
@@ -205,30 +207,30 @@ impl Verb {
     }
 }
 
-/// A verb with its arguments.
+/// A command and its parsed arguments.
 #[derive(Clone, Debug)]
 pub(crate) struct VerbArgs {
-    /// Which verb.
+    /// The command's entry in the table.
     pub(crate) verb: &'static Verb,
     flags: BTreeSet<&'static str>,
     values: BTreeMap<&'static str, Vec<String>>,
-    /// Arguments that are not options.
+    /// The positional arguments.
     pub(crate) args: Vec<String>,
 }
 
 impl VerbArgs {
-    /// Whether the option was given.
+    /// Returns whether the flag was given.
     pub(crate) fn has(&self, flag: &str) -> bool {
         debug_assert!(self.verb.flags.contains(&flag), "{flag}");
         self.flags.contains(flag)
     }
 
-    /// The option's last value, if it was given.
+    /// Returns the last value given for an option, if any.
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
         self.values(name).last().map(String::as_str)
     }
 
-    /// All values of an option that may be repeated.
+    /// Returns all values given for a repeatable option.
     pub(crate) fn values(&self, name: &str) -> &[String] {
         &self.values[name]
     }
@@ -254,7 +256,7 @@ impl VerbArgs {
     }
 }
 
-/// The arguments of `hadal dfs`, for clap's derive.
+/// The arguments of `hadal dfs`, in a form that clap's derive macros can use.
 #[derive(Clone, Debug)]
 pub(crate) struct DfsArgs(pub(crate) Option<VerbArgs>);
 

@@ -1,4 +1,4 @@
-//! What the offline viewers share: their files, and XML.
+//! File handling and XML output shared by the offline viewers.
 
 pub(crate) mod oev;
 pub(crate) mod oiv;
@@ -11,7 +11,7 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::PathBuf;
 
-/// Where a viewer reads and writes.
+/// A viewer's input and output files.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ViewerFiles {
     /// File to read
@@ -22,7 +22,7 @@ pub(crate) struct ViewerFiles {
         value_name = "FILE"
     )]
     pub(crate) input: PathBuf,
-    /// Where to write; standard output by default
+    /// File to write [default: standard output]
     #[arg(
         short = 'o',
         long = "outputFile",
@@ -33,8 +33,8 @@ pub(crate) struct ViewerFiles {
 }
 
 impl ViewerFiles {
-    /// Calls `write` with the chosen output. What was written before an error remains. The error names the file that
-    /// was read.
+    /// Calls `write` with the selected output. If it fails, the output written so far is kept, and
+    /// the error names the input file.
     pub(crate) fn show(
         &self,
         console: &Console,
@@ -60,10 +60,11 @@ impl ViewerFiles {
     }
 }
 
-/// Passes bytes on as text, which the console can mask. A buffered writer may end a piece inside a character.
+/// Forwards bytes as text, so that the console can mask it. A buffered writer can split a character
+/// across two writes, so incomplete characters are held back.
 struct WholeCharacters<F> {
     print: F,
-    /// The start of a character whose end is still to come.
+    /// The leading bytes of an incomplete character.
     pending: Vec<u8>,
 }
 
@@ -91,7 +92,7 @@ impl<F: FnMut(&str)> Write for WholeCharacters<F> {
     }
 }
 
-/// A value as an element, or as several when it is a list; none for null.
+/// Writes a value as an XML element. A list produces one element per item, and null produces none.
 pub(crate) fn xml_value(
     out: &mut dyn Write,
     indent: &str,
@@ -116,8 +117,9 @@ pub(crate) fn xml_value(
     }
 }
 
-/// Escapes text for XML. Characters that XML 1.0 cannot represent are written as HDFS's `XMLUtils` does, and as its
-/// readers expect: `\ABCD;` with the character's number in hexadecimal. The backslash itself is escaped, too.
+/// Escapes text for XML. Characters that XML 1.0 cannot represent are written as `\ABCD;`, with the
+/// code point in hexadecimal. This is what HDFS's `XMLUtils` writes and what its readers expect.
+/// The backslash itself is also escaped.
 pub(crate) fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -126,7 +128,7 @@ pub(crate) fn escaped(text: &str) -> String {
             '&' => out.push_str("&amp;"),
             '<' => out.push_str("&lt;"),
             '>' => out.push_str("&gt;"),
-            // Other control characters are valid, but a parser or a terminal may change them.
+            // These control characters are valid XML, but a parser or terminal could alter them.
             '\n' | '\r' | '\t' | '\u{7f}'..='\u{9f}' => out.push_str(&format!("&#{code};")),
             '\\' | ..' ' | '\u{fffe}' | '\u{ffff}' => out.push_str(&format!("\\{code:04x};")),
             c => out.push(c),
@@ -142,7 +144,8 @@ pub(crate) mod tests {
     use quick_xml::Reader;
     use quick_xml::events::Event;
 
-    /// The texts of all elements of this name, parsed as XML and then unescaped by HDFS's rule.
+    /// Returns the text of every element with the given name, parsed as XML and then unescaped
+    /// according to HDFS's rules.
     pub(crate) fn texts(xml: &str, name: &str) -> Vec<String> {
         let mut reader = Reader::from_str(xml);
         let (mut texts, mut within) = (Vec::new(), false);

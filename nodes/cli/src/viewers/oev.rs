@@ -1,7 +1,9 @@
-//! `hadal oev`: the offline edits viewer, one segment file of a JournalNode or shared directory as XML, JSON or counts.
+//! `hadal oev`: the offline edits viewer. Prints a segment file from a JournalNode or shared
+//! directory as XML, JSON or statistics.
 //!
-//! The structure is HDFS's (`EDITS`, `RECORD`, `OPCODE`, `DATA`), and so are the names of operations that HDFS has,
-//! too. The fields are those of Hadal's edits, which refer to inodes where HDFS uses paths.
+//! The structure (`EDITS`, `RECORD`, `OPCODE`, `DATA`) matches HDFS, as do the names of operations
+//! that exist in both systems. The fields come from Hadal's edits, which refer to inodes where HDFS
+//! uses paths.
 
 use super::{ViewerFiles, xml_value};
 use crate::common::console::Console;
@@ -18,12 +20,12 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use store_journal::{Record, SegmentView};
 
-/// Options of `oev`.
+/// Options for `oev`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct OevArgs {
     #[command(flatten)]
     files: ViewerFiles,
-    /// As what
+    /// Output format
     #[arg(short = 'p', long, value_enum, ignore_case = true, default_value_t = Processor::Xml)]
     processor: Processor,
 }
@@ -32,16 +34,17 @@ pub(crate) struct OevArgs {
 enum Processor {
     /// One RECORD element per edit
     Xml,
-    /// One object per line
+    /// One JSON object per line
     Json,
-    /// How many edits of each kind
+    /// The number of edits of each type
     Stats,
 }
 
-/// The fields of an edit by name, in order.
+/// An edit's fields, as ordered name-value pairs.
 type Fields = Vec<(&'static str, Value)>;
 
-/// Runs the viewer. Everything before the first damage is written; then the damage is an error.
+/// Runs the viewer. If the file is corrupt, writes everything before the corruption and then
+/// returns an error.
 pub(crate) fn run(console: &Console, args: &OevArgs) -> Result<i32> {
     let input = &args.files.input;
     let shown = || input.display().to_string();
@@ -181,7 +184,7 @@ impl<T: Shown> Shown for Vec<T> {
     }
 }
 
-/// One row per operation: its type, its opcode, and the names of its fields.
+/// Takes one row per operation, listing its variant, its opcode and the names of its fields.
 macro_rules! opcode_and_fields {
     ($op:expr; $($(#[$attribute:meta])* $variant:ident $opcode:literal { $($field:ident $name:literal),* })*) => {
         match $op {
@@ -190,7 +193,7 @@ macro_rules! opcode_and_fields {
     };
 }
 
-/// The opcode of an edit, and its fields.
+/// Returns an edit's opcode and fields.
 fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
     let mut fields: Fields = vec![
         ("TXID", json!(record.txid.0)),

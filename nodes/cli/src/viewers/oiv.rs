@@ -1,7 +1,9 @@
-//! `hadal oiv`: the offline image viewer, a NameNode's image file as XML, as a table, or as counts of files by size.
+//! `hadal oiv`: the offline image viewer. Prints a NameNode's image file as XML, as a table, or as
+//! a file size distribution.
 //!
-//! The formats are those of HDFS's viewer. Features that Hadal does not have (quotas, snapshots, policies) are left
-//! out of the XML. In the table they look as in HDFS when they are not set.
+//! The formats match the HDFS viewer's. Features that Hadal does not have (quotas, snapshots and
+//! policies) are omitted from the XML. In the table, they show the same values that HDFS shows when
+//! they are unset.
 
 use super::{ViewerFiles, escaped};
 use crate::common::console::Console;
@@ -15,37 +17,38 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::{Result as IoResult, Write};
 
-/// Options of `oiv`.
+/// Options for `oiv`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct OivArgs {
     #[command(flatten)]
     files: ViewerFiles,
-    /// As what
+    /// Output format
     #[arg(short = 'p', long, value_enum, ignore_case = true, default_value_t = Processor::Xml)]
     processor: Processor,
-    /// Between the columns of Delimited, one ASCII character [default: tab]; values that hold it, quotes or newlines are quoted as
-    /// in CSV
+    /// Delimited: column separator, as a single ASCII character [default: tab]. Values that contain
+    /// the separator, quotes or newlines are quoted as in CSV
     #[arg(long, default_value = "\t", hide_default_value = true, value_parser = delimiter)]
     delimiter: u8,
-    /// FileDistribution: files up to this many bytes are counted by size, longer ones together
+    /// FileDistribution: largest file size to break down, in bytes; larger files are counted
+    /// together
     #[arg(long = "maxSize", alias = "max-size", value_name = "BYTES", default_value_t = 128 << 30)]
     max_size: u64,
-    /// FileDistribution: bytes from one size to the next
+    /// FileDistribution: width of each size bucket, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 2 << 20)]
     step: u64,
-    /// FileDistribution: sizes for people
+    /// FileDistribution: print human-readable sizes
     #[arg(long)]
     format: bool,
 }
 
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 enum Processor {
-    /// One element per inode, then who is in which directory
+    /// One element per inode, followed by the contents of each directory
     Xml,
     /// One line per inode
     #[value(name = "Delimited")]
     Delimited,
-    /// How many files of which size
+    /// The number of files in each size range
     #[value(name = "FileDistribution")]
     FileDistribution,
     #[value(name = "Web", hide = true)]
@@ -65,7 +68,7 @@ fn delimiter(text: &str) -> Result<u8, String> {
     }
 }
 
-/// Runs the viewer. The whole image is verified before anything is written.
+/// Runs the viewer. Verifies the entire image before writing any output.
 pub(crate) fn run(console: &Console, args: OivArgs) -> Result<i32> {
     let missing = match args.processor {
         Processor::Web => Some("Web"),
@@ -96,7 +99,7 @@ pub(crate) fn run(console: &Console, args: OivArgs) -> Result<i32> {
     })
 }
 
-/// `<name>value</name>`.
+/// Formats `<name>value</name>`.
 fn element(name: &str, value: impl Display) -> String {
     format!("<{name}>{value}</{name}>")
 }
@@ -185,7 +188,7 @@ fn xml_inode(inode: &InodeView) -> String {
     text
 }
 
-/// HDFS's columns.
+/// The same columns as in HDFS.
 const COLUMNS: [&str; 12] = [
     "Path",
     "Replication",
@@ -231,7 +234,7 @@ fn table(out: &mut dyn Write, view: &View, delimiter: u8) -> Result<()> {
 }
 
 fn distribution(out: &mut dyn Write, view: &View, args: &OivArgs) -> IoResult<()> {
-    // Number of files by the upper end of their size range. The last range is open.
+    // File counts, keyed by the upper bound of each size range. The last range is open-ended.
     let mut counts: BTreeMap<u64, u64> = BTreeMap::new();
     let (mut files, mut directories, mut blocks, mut space, mut longest) =
         (0u64, 0u64, 0u64, 0u64, 0);
@@ -279,7 +282,8 @@ mod tests {
         NamespaceInfo, Tick, TxId,
     };
 
-    /// A directory of this name with a closed file of 30 bytes, and an open file in the root.
+    /// Builds an image with a directory named `directory` that holds a closed 30-byte file, plus an
+    /// open file in the root.
     fn image(directory: &str) -> ImageContents {
         let config = NamesystemConfig {
             superuser: "hdfs".into(),
@@ -415,8 +419,8 @@ mod tests {
                         totalSpace = 90\nmaxFileSize = 30\n";
         assert_eq!(counts, expected);
     }
-    /// A name may contain anything but `/` and NUL. Each inode must still be one row of twelve columns, and one
-    /// element.
+    /// A name can contain anything except `/` and NUL. Each inode must still produce exactly one
+    /// twelve-column row and one XML element.
     #[test]
     fn no_name_breaks_the_table_or_the_xml() {
         let name = "a\tb,c\nd\"e\"\r\u{1}\u{1b}[31m\u{fffe}<&>\\\u{9b}|";

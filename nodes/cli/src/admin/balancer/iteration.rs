@@ -1,4 +1,4 @@
-//! One iteration: asks for blocks, starts copies, waits for them.
+//! One balancer iteration: fetches block lists, starts the moves and waits for them to finish.
 
 use crate::common::operator::{Operator, unexpected};
 use anyhow::{Result, bail};
@@ -12,37 +12,38 @@ use hadal_types::{BlockId, DatanodeUuid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Blocks requested at once.
+/// Number of blocks to request at a time.
 const PAGE: u32 = 1_000;
-/// How often and after which pause a copy is tried again that was refused because the DataNode was busy.
+/// Retry limit and delay for a move that a busy DataNode rejected.
 const BUSY_TRIES: u32 = 20;
 const BUSY_WAIT: Duration = Duration::from_millis(500);
 
-/// Pages read per DataNode to find out whether smaller blocks could be moved.
+/// Maximum number of pages to read per DataNode when checking whether smaller blocks could be
+/// moved.
 const SMALL_PAGES_MAX: usize = 20;
 
-/// What an iteration did.
+/// The results of one iteration.
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) moves: u64,
     pub(super) failed: u64,
     pub(super) bytes_moved: u64,
-    /// Bytes of the smallest block moved.
+    /// Size of the smallest block moved, in bytes.
     pub(super) smallest: u64,
-    /// Blocks that are too large for the difference between the DataNodes.
+    /// Number of blocks that were too large for the usage gap between the DataNodes.
     pub(super) too_large: u64,
-    /// Every block of every source was looked at.
+    /// Whether every block on every source was considered.
     pub(super) saw_all: bool,
 }
 
-/// The DataNodes as an iteration sees them.
+/// A snapshot of the DataNodes for one iteration.
 struct Nodes {
     racks: BTreeMap<DatanodeUuid, String>,
     holders: BTreeMap<DatanodeUuid, ReplicaTarget>,
 }
 
 impl Nodes {
-    /// The blocks of a page, with the DataNodes that could copy each.
+    /// Returns the blocks in a page, each with the DataNodes that could supply a copy.
     fn candidates<'a>(&'a self, page: &'a BlocksPage) -> impl Iterator<Item = Candidate> + 'a {
         page.blocks.iter().map(|held| Candidate {
             block: held.block,
@@ -57,16 +58,16 @@ impl Nodes {
     }
 }
 
-/// What is kept between iterations.
+/// Moves blocks, and holds the state that carries over between iterations.
 pub(super) struct Mover<'a> {
     operator: &'a Operator,
-    /// Where the next page of each source's blocks begins.
+    /// For each source, the position of the next page of blocks.
     cursors: BTreeMap<DatanodeUuid, Option<u64>>,
     /// Blocks moved in the last iteration.
     moved: BTreeSet<BlockId>,
 }
 
-/// A DataNode as a target. It chooses the storage itself.
+/// Describes a DataNode as the target of a move. The DataNode chooses the storage itself.
 fn target_of(node: &DatanodeStatus) -> ReplicaTarget {
     let good = node.storages.iter().find(|storage| !storage.failed);
     ReplicaTarget {
@@ -96,7 +97,8 @@ impl<'a> Mover<'a> {
         }
     }
 
-    /// All DataNodes, even those that take no part: they hold replicas, too, and their racks count.
+    /// Fetches all DataNodes, including those excluded from balancing, because their replicas and
+    /// racks still affect placement.
     async fn nodes(&self) -> Result<Nodes> {
         let (_, all) = self.operator.datanodes().await?;
         let racks = all.iter().map(|node| (node.uuid, node.rack.clone()));
@@ -109,7 +111,8 @@ impl<'a> Mover<'a> {
         })
     }
 
-    /// Moves blocks for a plan's tasks until they are done, no suitable block is left, or the time is over.
+    /// Moves blocks for a plan's tasks until the tasks are done, no suitable block is left, or time
+    /// runs out.
     pub(super) async fn iterate(&mut self, plan: &Plan) -> Result<Outcome> {
         let settings = &self.operator.config.balancer;
         let nodes = self.nodes().await?;
@@ -131,7 +134,7 @@ impl<'a> Mover<'a> {
             }
             while let Some(next) = dispatch.poll_move() {
                 let Some(target) = nodes.holders.get(&next.target) else {
-                    // This DataNode was removed since the plan was made.
+                    // This DataNode was removed after the plan was made.
                     dispatch.handle_done(next.block.id, false);
                     continue;
                 };
@@ -177,7 +180,7 @@ impl<'a> Mover<'a> {
         Ok(outcome)
     }
 
-    /// Why further iterations would move nothing either, if that is certain after this outcome.
+    /// If `outcome` proves that further iterations would move nothing either, returns the reason.
     pub(super) async fn why_stuck(&self, plan: &Plan, outcome: &Outcome) -> Result<Option<String>> {
         if outcome.moves > 0 || outcome.failed > 0 || !outcome.saw_all {
             return Ok(None);
@@ -193,7 +196,8 @@ impl<'a> Mover<'a> {
         Ok((outcome.too_large > 0).then(|| too_large.to_owned()))
     }
 
-    /// Whether blocks below `balancer.min_block_size` could be moved for a plan's tasks.
+    /// Returns whether blocks smaller than `balancer.min_block_size` could be moved for a plan's
+    /// tasks.
     async fn small_ones_could_move(&self, plan: &Plan) -> Result<bool> {
         if self.operator.config.balancer.min_block_size.0 <= 1 {
             return Ok(false);
@@ -215,7 +219,7 @@ impl<'a> Mover<'a> {
         Ok(false)
     }
 
-    /// The next page of a source's blocks, without those below `min_bytes`.
+    /// Fetches the next page of a source's blocks, skipping those smaller than `min_bytes`.
     fn page(
         &self,
         source: DatanodeUuid,

@@ -1,14 +1,15 @@
-//! Allows only one balancer at a time: the running one holds a file open (HDFS's `/system/balancer.id`).
+//! Ensures that only one balancer runs at a time. As in HDFS, the running balancer holds
+//! `/system/balancer.id` open.
 
 use anyhow::Result;
 use hadal_client::{
     AppendOptions, ClientError, CreateOptions, Dfs, DfsOutputStream, FaultClass, TokioRuntime,
 };
 
-/// The file.
+/// Path of the lock file.
 const PATH: &str = "/system/balancer.id";
 
-/// Message if another balancer holds the lock.
+/// The message shown when another balancer holds the lock.
 pub(super) const REMARK: &str = "balancer: /system/balancer.id is held by another one, or by one that was killed less than a minute ago (namenode.lease_soft_limit)";
 
 /// The lock, held while a balancer runs.
@@ -22,8 +23,8 @@ fn class(error: &ClientError) -> Option<FaultClass> {
 }
 
 impl Lock {
-    /// Takes the lock; `None` if another balancer has it. The lock of a balancer that was killed can be taken once
-    /// its lease has passed the soft limit.
+    /// Acquires the lock, or returns `None` if another balancer holds it. A killed balancer's lock
+    /// becomes available once its lease passes the soft limit.
     pub(super) async fn take(dfs: &Dfs) -> Result<Option<Self>> {
         if dfs.try_file_status(PATH).await?.is_some() {
             match dfs.append(PATH, &AppendOptions::default()).await {
@@ -34,7 +35,7 @@ impl Lock {
                 Err(error) if class(&error) == Some(FaultClass::AlreadyBeingCreated) => {
                     return Ok(None);
                 }
-                // The other balancer has just ended.
+                // The other balancer has just exited.
                 Err(error) if class(&error) == Some(FaultClass::NotFound) => {}
                 Err(error) => return Err(error.into()),
             }

@@ -1,5 +1,5 @@
-//! `hadal balancer`: moves replicas from full DataNodes to empty ones until all are about as full as the average
-//! (HDFS's balancer, with its options, words and exit codes).
+//! `hadal balancer`: moves replicas from overutilized DataNodes to underutilized ones until all are
+//! close to the average. Uses the same options, messages and exit codes as the HDFS balancer.
 
 mod iteration;
 mod lock;
@@ -22,7 +22,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Exit codes of Hadoop's balancer, which are negative there, as a shell sees them.
+/// The exit codes of Hadoop's balancer. Hadoop defines them as negative numbers, and these are the
+/// values that a shell sees.
 const BALANCED: i32 = 0;
 const ALREADY_RUNNING: i32 = 255;
 const NO_MOVE_BLOCK: i32 = 254;
@@ -31,39 +32,39 @@ const IO_EXCEPTION: i32 = 252;
 const ILLEGAL_ARGUMENTS: i32 = 251;
 const INTERRUPTED: i32 = 250;
 
-/// Most pauses after an iteration to wait until the moved replicas have left their old DataNodes. After that the next
-/// iteration starts in any case.
+/// Maximum number of pauses after an iteration while waiting for moved replicas to be deleted from
+/// their source DataNodes. After that, the next iteration starts regardless.
 const PAUSES_MAX: u32 = 5;
 
-/// What counts as used.
+/// How a DataNode's usage is measured.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum BalancePolicy {
-    /// Everything on a DataNode
+    /// Count all data on a DataNode
     #[default]
     Datanode,
-    /// What the block pool has there
+    /// Count only this block pool's data
     Blockpool,
 }
 
-/// Options of `balancer`.
+/// Options for `balancer`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct BalancerArgs {
-    /// How many per cent of its capacity a DataNode may be away from the average, from 1 to 100
+    /// Allowed deviation from the average usage, as a percentage of a DataNode's capacity (1 to 100)
     #[arg(long, default_value_t = 10.0, value_name = "PERCENT")]
     threshold: f64,
-    /// What counts as used
+    /// How to measure usage
     #[arg(long, value_enum, default_value_t)]
     policy: BalancePolicy,
-    /// Leave these DataNodes alone: ids, hosts or addresses with commas between, or -f FILE
+    /// Exclude these DataNodes: a comma-separated list of IDs, hosts or addresses, or -f FILE
     #[arg(long, value_name = "LIST")]
     exclude: Option<String>,
-    /// Balance among these DataNodes only
+    /// Balance only these DataNodes
     #[arg(long, value_name = "LIST")]
     include: Option<String>,
-    /// Move blocks away from these DataNodes only
+    /// Move blocks only from these DataNodes
     #[arg(long, value_name = "LIST")]
     source: Option<String>,
-    /// Give up after so many iterations in which nothing moved; -1: never
+    /// Exit after this many consecutive iterations without a move (-1 for no limit)
     #[arg(
         long = "idleiterations",
         default_value_t = 5,
@@ -71,22 +72,22 @@ pub(crate) struct BalancerArgs {
         allow_hyphen_values = true
     )]
     idle_iterations: i64,
-    /// It always works, also while an upgrade is open
+    /// Has no effect, because the balancer can always run during an upgrade
     #[arg(long = "runDuringUpgrade", hide = true)]
     run_during_upgrade: bool,
-    /// Balance only these block pools (not in this version)
+    /// Balance only these block pools (not supported in this version)
     #[arg(long = "blockpools", hide = true, value_name = "LIST")]
     blockpools: Option<String>,
-    /// Run for ever (not in this version)
+    /// Run continuously (not supported in this version)
     #[arg(long = "asService", hide = true)]
     as_service: bool,
 }
 
-/// DataNodes that the operator names.
+/// A list of DataNodes given by the operator.
 struct Names(BTreeSet<String>);
 
 impl Names {
-    /// A list, or `@FILE` with one per line.
+    /// Parses an inline list, or reads `@FILE` with one name per line.
     fn read(list: Option<&str>) -> Result<Self> {
         let text = match list.and_then(|list| list.strip_prefix('@')) {
             Some(path) => {
@@ -110,7 +111,7 @@ impl Names {
     }
 }
 
-/// Which DataNodes the operator wants balanced.
+/// The DataNodes that the operator selected for balancing.
 struct Selection {
     include: Names,
     exclude: Names,
@@ -132,7 +133,7 @@ impl Selection {
     }
 }
 
-/// Totals over all iterations.
+/// Totals across all iterations.
 #[derive(Default)]
 struct Done {
     iterations: u64,
@@ -141,12 +142,12 @@ struct Done {
     bytes_moved: u64,
     bytes_left: u64,
     average_percent: f64,
-    /// Time spent in iterations, without the pauses between them.
+    /// Time spent in iterations, excluding the pauses between them.
     moving: Duration,
 }
 
 impl Done {
-    /// Adds an iteration that took so long.
+    /// Adds an iteration's results and duration to the totals.
     fn add(&mut self, outcome: &Outcome, took: Duration) {
         self.iterations += 1;
         self.moves += outcome.moves;
@@ -179,7 +180,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: BalancerArgs) ->
     }
     operator::run(global, console, async |operator| {
         let console = &operator.console;
-        // Watch for the signal from here on, so that the lock is always released.
+        // Install the signal handlers before taking the lock, so that it is always released.
         let mut terminate = signal(SignalKind::terminate()).context("cannot watch for SIGTERM")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot watch for SIGINT")?;
         let Some(lock) = Lock::take(&operator.dfs).await? else {
@@ -221,9 +222,9 @@ fn usage_of(node: &DatanodeStatus) -> NodeUsage {
     }
 }
 
-/// Waits until the DataNodes have reported their usage after an iteration. The old replica is deleted only some
-/// heartbeats after the new one has arrived. A plan made before that would take DataNodes for fuller than they are,
-/// and move too much.
+/// Waits for the DataNodes to report their usage after an iteration. An old replica is not deleted
+/// until a few heartbeats after the new one arrives. Planning any earlier would overestimate usage
+/// and move too much data.
 async fn wait_for_usage(
     operator: &Operator,
     pause: Duration,
@@ -247,7 +248,7 @@ async fn wait_for_usage(
     Ok(())
 }
 
-/// Prints a line of the table of iterations.
+/// Prints one row of the progress table.
 fn print_row(console: &Console, cells: [&str; 5]) {
     let [time, iteration, moved, left, planned] = cells;
     if !console.json {
@@ -258,7 +259,8 @@ fn print_row(console: &Console, cells: [&str; 5]) {
     }
 }
 
-/// Balances until nothing is left to do, or nothing more can be done. Returns the exit code.
+/// Runs iterations until the cluster is balanced or no more progress is possible. Returns the exit
+/// code.
 async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
     let console = &operator.console;
     let config = &operator.config;

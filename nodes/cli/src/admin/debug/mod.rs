@@ -1,4 +1,4 @@
-//! `hadal debug`: the state of nodes as stable JSON, for tests from outside, and lease recovery.
+//! `hadal debug`: prints node state as stable JSON for external tests, and recovers leases.
 
 pub(crate) mod replica_files;
 
@@ -17,72 +17,74 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Replicas asked for per page.
+/// Number of replicas to request per page.
 const REPLICAS_PAGE: u32 = 10_000;
-/// Pause between two attempts of a lease recovery (HDFS: 4 s).
+/// Delay between lease recovery attempts. HDFS waits 4 s.
 const RECOVERY_WAIT: Duration = Duration::from_secs(1);
 
-/// Verbs of `debug`.
+/// Subcommands of `debug`.
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum Debug {
-    /// Numbers of a NameNode
+    /// Show statistics for a NameNode
     #[command(name = "nn-stats")]
     NnStats {
-        /// Node id; without it the active NameNode
+        /// Node ID (defaults to the active NameNode)
         #[arg(long)]
         id: Option<String>,
     },
-    /// Segments and epochs of a JournalNode
+    /// Show a JournalNode's segments and epochs
     #[command(name = "jn-stats")]
     JnStats {
-        /// Node id
+        /// Node ID
         #[arg(long)]
         id: String,
     },
-    /// Replicas of a DataNode
+    /// List the replicas on a DataNode
     #[command(name = "dn-replicas")]
     DnReplicas {
-        /// Node id
+        /// Node ID
         #[arg(long)]
         id: String,
     },
-    /// Make a DataNode send a full block report
+    /// Trigger a full block report from a DataNode
     #[command(name = "block-report")]
     BlockReport {
-        /// Node id
+        /// Node ID
         #[arg(long)]
         id: String,
     },
-    /// Digest of a NameNode's tree and the txid it is at
+    /// Show the digest of a NameNode's namespace and its current txid
     #[command(name = "namespace-digest")]
     NamespaceDigest {
-        /// Node id; without it the active NameNode
+        /// Node ID (defaults to the active NameNode)
         #[arg(long)]
         id: Option<String>,
     },
-    /// Close a file its writer has left
+    /// Close a file that its writer abandoned
     #[command(name = "recover-lease", alias = "recoverLease")]
     RecoverLease {
-        /// The file
+        /// Path of the file
         #[arg(long)]
         path: String,
-        /// Tries
+        /// Number of attempts
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
         retries: u32,
     },
-    /// Verify the replicas in a file of a data directory, without a cluster
+    /// Verify the replicas in a local data file, without a running cluster
     #[command(name = "verify-meta", alias = "verifyMeta")]
     VerifyMeta {
-        /// A replica's data file, or a file with many small replicas: `hadal debug dn-replicas' names them
+        /// A replica's data file, or a file that holds many small replicas (see
+        /// `hadal debug dn-replicas`)
         #[arg(long, value_name = "FILE")]
         block: Option<PathBuf>,
-        /// A replica's meta file; its data file must be next to it
+        /// A replica's meta file, which must be in the same directory as its data file
         #[arg(long, value_name = "FILE")]
         meta: Option<PathBuf>,
     },
-    /// Write a new meta file for a replica, with checksums of its data as they are now
+    /// Write a new meta file for a replica, with checksums computed from its current data
     ///
-    /// A last resort, for data that you know are good. Stop the DataNode before you replace the old meta file.
+    /// Use this only as a last resort, for data that you know is good. Stop the DataNode before you
+    /// replace the old meta file.
     #[command(name = "compute-meta", alias = "computeMeta")]
     ComputeMeta {
         /// The replica's data file
@@ -92,22 +94,23 @@ pub(crate) enum Debug {
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// Show or pin the namespace's note, which only the next format version can store: for tests of upgrades
+    /// Show or set the namespace note, which only the next format version can store (for upgrade
+    /// tests)
     #[cfg(debug_assertions)]
     #[command(hide = true)]
     Note {
-        /// Node id; without it the active NameNode
+        /// Node ID (defaults to the active NameNode)
         #[arg(long)]
         id: Option<String>,
-        /// What it shall say
+        /// New text for the note
         text: Option<String>,
     },
-    /// Verbs known by name only
+    /// Commands that are recognized but not implemented
     #[command(external_subcommand)]
     Other(Vec<String>),
 }
 
-/// Runs a verb.
+/// Runs a `debug` subcommand.
 pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Debug) -> Result<i32> {
     let verb = match verb {
         Debug::Other(words) => return Ok(missing(&console, &format!("debug {}", words[0]))),

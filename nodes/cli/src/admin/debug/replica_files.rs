@@ -1,5 +1,6 @@
-//! `debug verifyMeta` and `computeMeta`: replicas in the files of a data directory, without a cluster. The name of a meta file follows
-//! from that of its data file, so either of `-meta` and `-block` is enough.
+//! `debug verifyMeta` and `computeMeta`, which work directly on the files in a data directory and
+//! need no cluster. A meta file's name is derived from its data file's name, so either `-meta` or
+//! `-block` is enough.
 
 use crate::common::console::Console;
 use anyhow::{Context, Result, bail};
@@ -8,7 +9,7 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use store_replica::{StoredReplica, VerifyOutcome, compute_checksums, verify_file};
 
-/// Verifies every replica in a file. The exit code is 1 if one is damaged.
+/// Verifies every replica in a file. Returns exit code 1 if any of them is corrupt.
 pub(crate) fn verify(console: &Console, file: Option<PathBuf>) -> Result<i32> {
     let Some(file) = file else {
         console.error("You must specify a file with -meta or -block: `hadal debug dn-replicas' tells where replicas are");
@@ -48,7 +49,7 @@ pub(crate) fn verify(console: &Console, file: Option<PathBuf>) -> Result<i32> {
     Ok(i32::from(damaged > 0))
 }
 
-/// Writes a new meta file for a replica. The exit codes for wrong arguments are HDFS's.
+/// Writes a new meta file for a replica. Invalid arguments produce the same exit codes as in HDFS.
 pub(crate) fn compute(
     console: &Console,
     block: Option<PathBuf>,

@@ -1,4 +1,4 @@
-//! The verbs of `dfsadmin` that ask or order a single DataNode.
+//! `dfsadmin` commands that target a single DataNode.
 
 use crate::common::humanize::described;
 use crate::common::operator::{Operator, unexpected};
@@ -11,14 +11,15 @@ use serde_json::json;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// A DataNode that is told to end takes less time.
+/// How long to wait for a DataNode to shut down.
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
-/// A node that answers nothing for this long has ended. A busy one may be silent for some seconds.
+/// A node that does not respond for this long is assumed to have exited. A busy node may be
+/// unresponsive for a few seconds.
 const SILENCE: Duration = Duration::from_secs(5);
-/// Pause between two checks whether it has.
+/// Interval between checks for whether the node has exited.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Sends a DataNode a request that is answered with `Done`.
+/// Sends a DataNode a request whose expected response is `Done`.
 async fn order(operator: &Operator, id: &str, request: &Request) -> Result<(String, SocketAddr)> {
     let (name, address) = operator.datanode(id).await?;
     let answer = operator.ask(Role::Datanode, &name, address, request);
@@ -28,7 +29,8 @@ async fn order(operator: &Operator, id: &str, request: &Request) -> Result<(Stri
     }
 }
 
-/// `dfsadmin -shutdownDatanode`. Returns when the DataNode has ended; with exit code 1 if it does not.
+/// Runs `dfsadmin -shutdownDatanode` and waits for the DataNode to exit. Returns exit code 1 if it
+/// does not.
 pub(crate) async fn shut_down(operator: &Operator, id: &str, for_upgrade: bool) -> Result<i32> {
     let request = Request::ShutdownDatanode { for_upgrade };
     let (name, address) = order(operator, id, &request).await?;
@@ -37,18 +39,18 @@ pub(crate) async fn shut_down(operator: &Operator, id: &str, for_upgrade: bool) 
     Ok(i32::from(!await_end(operator, &name, address).await))
 }
 
-/// Waits until a DataNode that was told to end answers no more, and says whether it has ended. Whoever starts it again before that
-/// starts nothing.
+/// Waits for a DataNode to stop responding after a shutdown request, and returns whether it has
+/// exited. An attempt to restart it any earlier would have no effect.
 async fn await_end(operator: &Operator, name: &str, address: SocketAddr) -> bool {
     let deadline = Instant::now() + ENDS_WITHIN;
     let mut uptime_ms = 0;
     while Instant::now() < deadline {
         let asked = operator.dfs.datanode_info(address, Some(name));
         match tokio::time::timeout(SILENCE, asked).await {
-            // Somebody has started it again already.
+            // The DataNode has already been restarted.
             Ok(Ok(info)) if info.uptime_ms < uptime_ms => return true,
             Ok(Ok(info)) => uptime_ms = info.uptime_ms,
-            // A fault is an answer, too.
+            // An error response still means that the node is running.
             Ok(Err(ClientError::Fault(_))) => {}
             Ok(Err(_)) | Err(_) => return true,
         }
@@ -105,7 +107,7 @@ pub(crate) async fn bandwidth(operator: &Operator, id: &str) -> Result<i32> {
     }
 }
 
-/// What a DataNode says of itself. With its address, no NameNode is needed.
+/// Fetches a DataNode's status. If `id` is an address, no NameNode is needed.
 async fn ask(operator: &Operator, id: &str) -> Result<DatanodeInfo> {
     let (name, address) = match id.parse() {
         Ok(address) => (None, address),

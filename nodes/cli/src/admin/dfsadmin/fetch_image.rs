@@ -1,4 +1,4 @@
-//! `dfsadmin -fetchImage DIR`: the active NameNode's newest image as a local file.
+//! `dfsadmin -fetchImage DIR`: downloads the active NameNode's latest image to a local file.
 
 use crate::common::operator::Operator;
 use crate::common::session;
@@ -10,7 +10,8 @@ use serde_json::json;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
-/// Fetches the image, verified in transit and on disk, under the name that it has at the NameNode.
+/// Downloads the image under the file name it has on the NameNode, verifying it both in transit and
+/// on disk.
 pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
     let active = operator.active().await?;
     let from = NamenodePeer {
@@ -21,14 +22,14 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
     let transport = hadal_launcher::transport(&operator.config.cluster);
     std::fs::create_dir_all(dir)
         .with_context(|| format!("cannot make the directory {}", dir.display()))?;
-    // Use a directory of its own until the image is complete: another command may fetch the same image to the same
-    // place.
+    // Download to a private directory first, because another command may be fetching the same image
+    // to the same destination.
     let staging = tempfile::Builder::new()
         .prefix(".fetchImage.")
         .tempdir_in(dir)
         .with_context(|| format!("cannot write to {}", dir.display()))?;
     let into = staging.path().to_owned();
-    // A shard needs a thread of its own.
+    // A shard needs its own thread.
     let fetching = std::thread::spawn(move || {
         run_on_this_thread(ShardOptions::new("fetch-image"), |shard| async move {
             let any: IpAddr = if from.address.is_ipv6() {

@@ -1,7 +1,8 @@
 //! `dfsadmin -help`.
 //!
-//! Hadoop's test suite matches the help of five commands line by line, so those use HDFS's wording,
-//! down to a typo and a trailing space. A last paragraph translates its setting names.
+//! Hadoop's test suite compares the help text of five commands line by line, so those commands use
+//! HDFS's exact wording, including a typo and a trailing space. A closing paragraph maps the HDFS
+//! setting names to Hadal's.
 
 use crate::common::console::Console;
 use crate::common::unsupported::{is_missing, missing};
@@ -57,7 +58,8 @@ const HELP: &str = "\
 -help [cmd]:  Displays help for the given command or all commands if none
 \tis specified.";
 
-/// Prints the help of `command`. Like DFSAdmin, lists all commands if it is absent or unknown.
+/// Prints the help for `command`. Like DFSAdmin, lists all commands if `command` is missing or
+/// unknown.
 pub(crate) fn run(console: &Console, mut root: clap::Command, command: Option<&str>) -> i32 {
     let name = command.unwrap_or_default().trim_start_matches('-');
     match name {

@@ -23,153 +23,154 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Verbs of `dfsadmin`.
+/// Subcommands of `dfsadmin`.
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum Dfsadmin {
-    /// Show the cluster and its DataNodes
+    /// Show the status of the cluster and its DataNodes
     Report {
-        /// Only live DataNodes
+        /// List only live DataNodes
         #[arg(long)]
         live: bool,
-        /// Only dead DataNodes
+        /// List only dead DataNodes
         #[arg(long)]
         dead: bool,
-        /// Only DataNodes being decommissioned
+        /// List only DataNodes that are being decommissioned
         #[arg(long)]
         decommissioning: bool,
-        /// Only DataNodes about to be in maintenance
+        /// List only DataNodes that are entering maintenance
         #[arg(long = "enteringmaintenance")]
         entering_maintenance: bool,
-        /// Only DataNodes in maintenance
+        /// List only DataNodes that are in maintenance
         #[arg(long = "inmaintenance")]
         in_maintenance: bool,
-        /// Only DataNodes whose network or disks are much slower than those of the others
+        /// List only DataNodes whose network or disks are much slower than their peers'
         #[arg(long = "slownodes")]
         slow: bool,
     },
-    /// Enter, leave, ask for or wait for the end of safe mode; forceExit gives up newer metadata
+    /// Enter, leave or query safe mode, or wait for it to end; forceExit discards newer metadata
     Safemode {
-        /// What to do
+        /// The action to perform
         #[arg(ignore_case = true)]
         action: SafemodeAction,
     },
-    /// Write an image now (in safe mode only)
+    /// Save an image now (requires safe mode)
     #[command(alias = "saveNamespace")]
     SaveNamespace {
-        /// Only if the last image is old
+        /// Save only if the last image is out of date
         #[arg(long = "beforeShutdown", hide = true)]
         before_shutdown: bool,
     },
-    /// Finish the edit segment and start another
+    /// Finalize the current edit log segment and start a new one
     #[command(alias = "rollEdits")]
     RollEdits,
-    /// Replace the software of the nodes one after the other, with a way back until `finalize'
+    /// Upgrade nodes one at a time, with the option to roll back until you finalize
     #[command(alias = "rollingUpgrade")]
     RollingUpgrade {
-        /// Ask how far it is, begin, or give up the way back
+        /// Query, start or finalize the upgrade
         #[arg(ignore_case = true, default_value = "query")]
         action: rolling_upgrade::Action,
     },
-    /// Read the include and exclude files again
+    /// Reload the include and exclude files
     #[command(alias = "refreshNodes")]
     RefreshNodes,
-    /// Read again who is in which group
+    /// Reload the user-to-group mappings
     #[command(alias = "refreshUserToGroupsMappings")]
     RefreshUserToGroupsMappings,
     /// Show racks and their DataNodes
     #[command(alias = "printTopology")]
     PrintTopology,
-    /// Make a DataNode send a full block report
+    /// Trigger a full block report from a DataNode
     #[command(alias = "triggerBlockReport")]
     TriggerBlockReport {
-        /// Only what changed
+        /// Report only changes
         #[arg(long)]
         incremental: bool,
-        /// To this NameNode only (not in this version)
+        /// Report only to this NameNode (not supported in this version)
         #[arg(long, hide = true, value_name = "ADDRESS")]
         namenode: Option<String>,
-        /// Node id or address of the DataNode
+        /// Node ID or address of the DataNode
         id: String,
     },
-    /// Make a DataNode read its list of NameNodes again
+    /// Make a DataNode reload its list of NameNodes
     #[command(alias = "refreshNamenodes")]
     RefreshNamenodes {
-        /// Node id or address of the DataNode
+        /// Node ID or address of the DataNode
         id: String,
     },
-    /// Let every live DataNode spend so many bytes per second on balancing, until it is restarted
+    /// Set the balancing bandwidth of every live DataNode until it restarts
     #[command(alias = "setBalancerBandwidth")]
     SetBalancerBandwidth {
-        /// Bytes per second, as in 10m or 104857600
+        /// Bytes per second, such as 10m or 104857600
         bandwidth: hadal_config::Size,
     },
-    /// What a DataNode may spend on balancing
+    /// Show a DataNode's balancing bandwidth
     #[command(alias = "getBalancerBandwidth")]
     GetBalancerBandwidth {
-        /// Node id or address of the DataNode
+        /// Node ID or address of the DataNode
         id: String,
     },
-    /// End a DataNode, and wait until it has; with `upgrade' its writers are told that it comes back
+    /// Shut down a DataNode and wait for it to exit; with `upgrade`, notify writers that it will
+    /// restart
     #[command(alias = "shutdownDatanode")]
     ShutdownDatanode {
-        /// Node id or address of the DataNode
+        /// Node ID or address of the DataNode
         id: String,
-        /// It comes back soon
+        /// Notify writers that the DataNode will restart shortly
         upgrade: Option<UpgradeWord>,
     },
-    /// Have all who write through a DataNode go on without it
+    /// Make all clients that are writing to a DataNode continue without it
     #[command(alias = "evictWriters")]
     EvictWriters {
-        /// Node id or address of the DataNode
+        /// Node ID or address of the DataNode
         id: String,
     },
-    /// Uptime and version of a DataNode; fails if it does not answer
+    /// Show a DataNode's uptime and version, or fail if it does not respond
     #[command(alias = "getDatanodeInfo")]
     GetDatanodeInfo {
-        /// Address or node id of the DataNode
+        /// Node ID or address of the DataNode
         id: String,
     },
-    /// Show the volumes of a DataNode
+    /// Show a DataNode's volumes
     #[command(alias = "getVolumeReport")]
     GetVolumeReport {
-        /// Address or node id of the DataNode
+        /// Node ID or address of the DataNode
         id: String,
     },
-    /// Write what is known of blocks and DataNodes to a file in the log directory of the active NameNode
+    /// Dump block and DataNode state to a file in the active NameNode's log directory
     Metasave {
-        /// Name of the file; one that is there is replaced
+        /// Name of the file, which is overwritten if it exists
         #[arg(value_name = "FILENAME")]
         file: String,
     },
-    /// Fetch the newest image of the active NameNode
+    /// Download the latest image from the active NameNode
     #[command(alias = "fetchImage")]
     FetchImage {
-        /// Local directory for it
+        /// Local directory to save the image in
         dir: PathBuf,
     },
-    /// List files open for write
+    /// List files that are open for writing
     #[command(alias = "listOpenFiles")]
     ListOpenFiles {
-        /// Only below this path
+        /// List only files under this path
         #[arg(long, default_value = "/")]
         path: String,
-        /// Only those that hold up a decommission
+        /// List only files that are blocking decommissioning
         #[arg(long = "blockingDecommission")]
         blocking_decommission: bool,
     },
-    /// Show help for one command, or list all
+    /// Show help for one command, or list all commands
     Help {
-        /// The command
+        /// The command to describe
         #[arg(allow_hyphen_values = true)]
         command: Option<String>,
     },
-    /// Verbs known by name only
+    /// Commands that are recognized but not implemented
     #[command(external_subcommand)]
     Other(Vec<String>),
 }
 
 impl Dfsadmin {
-    /// Hadoop's spelling, which prefixes error messages.
+    /// Returns the command's name as Hadoop spells it, for use as a prefix in error messages.
     fn name(&self) -> &str {
         match self {
             Self::Report { .. } => "report",
@@ -197,30 +198,31 @@ impl Dfsadmin {
     }
 }
 
-/// The second word of `-shutdownDatanode`.
+/// The optional second argument of `-shutdownDatanode`.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum UpgradeWord {
-    /// It comes back soon
+    /// The DataNode will restart shortly
     Upgrade,
 }
 
-/// What to do about safe mode.
+/// A safe mode action.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SafemodeAction {
-    /// Enter it
+    /// Enter safe mode
     Enter,
-    /// Leave it
+    /// Leave safe mode
     Leave,
-    /// Ask
+    /// Show whether safe mode is on
     Get,
-    /// Return when it is off
+    /// Wait until safe mode is off
     Wait,
-    /// Leave it although blocks are missing or the metadata were set back: newer ones are given up
+    /// Leave safe mode even if blocks are missing or the metadata is stale, discarding anything
+    /// newer
     #[value(name = "forceExit", alias = "force-exit")]
     ForceExit,
 }
 
-/// Runs a verb.
+/// Runs a `dfsadmin` subcommand.
 pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Result<i32> {
     let not_there = match &verb {
         Dfsadmin::Other(words) => Some(words[0].clone()),
@@ -251,7 +253,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Dfsadmin) -> Res
     })
 }
 
-/// As in HDFS, `-fs` with the address of a NameNode limits the command to that NameNode.
+/// As in HDFS, passing a NameNode's address to `-fs` limits the command to that NameNode.
 fn narrowed(operator: &Operator, default_fs: Option<&str>) -> Operator {
     let mut config = operator.config.clone();
     if let Some(only) = default_fs.and_then(|it| uri::namenode_of(it, &operator.config.cluster)) {
@@ -325,7 +327,7 @@ async fn execute(operator: &Operator, verb: Dfsadmin) -> Result<i32> {
     }
 }
 
-/// Asks every NameNode, as HDFS does. Standbys refuse.
+/// Sends the request to every NameNode, as HDFS does. Standbys reject it.
 async fn metasave(operator: &Operator, file: &str) -> Result<i32> {
     let console = &operator.console;
     let request = Request::MetaSave {
@@ -369,7 +371,7 @@ async fn metasave(operator: &Operator, file: &str) -> Result<i32> {
     anyhow::bail!("{}", failed.join("\n"))
 }
 
-/// Makes every NameNode read its files again, so that a standby that takes over uses them, too.
+/// Makes every NameNode reload its files, so that a standby is up to date when it takes over.
 async fn refresh(operator: &Operator, request: &Request, what: &str) -> Result<i32> {
     let mut failed = Vec::new();
     let members = &operator.config.cluster.namenodes;
@@ -403,8 +405,8 @@ fn done(operator: &Operator, key: &str, txid: u64, words: &str) {
     }
 }
 
-/// The active NameNode answers once the decision is durable. The standbys learn of it a little later: this is how
-/// long to wait for them.
+/// How long to wait for the standbys to leave safe mode. The active NameNode responds as soon as
+/// the decision is durable, and the standbys learn of it slightly later.
 const FORCED_WITHIN: Duration = Duration::from_secs(10);
 
 async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {
@@ -438,7 +440,7 @@ async fn safemode(operator: &Operator, action: SafemodeAction) -> Result<i32> {
                 }
                 Ok(Response::SafeMode { on, message }) => break Some((on, message)),
                 Ok(other) => return Err(unexpected(&other)),
-                // Ask the others all the same.
+                // Continue with the other NameNodes.
                 Err(error) if several => {
                     operator
                         .console
@@ -488,7 +490,7 @@ async fn topology(operator: &Operator) -> Result<i32> {
             DatanodeState::Decommissioned => "Decommissioned",
             DatanodeState::EnteringMaintenance => "Entering Maintenance",
             DatanodeState::InMaintenance | DatanodeState::DeadInMaintenance => "In Maintenance",
-            // It is not part of the cluster.
+            // A rejected node is not part of the cluster.
             DatanodeState::Refused => continue,
         };
         let rack = racks.entry(&node.rack).or_default();

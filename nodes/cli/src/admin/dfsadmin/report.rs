@@ -1,4 +1,4 @@
-//! `dfsadmin -report`, in HDFS's layout.
+//! `dfsadmin -report`, in the same format as HDFS.
 
 use crate::common::humanize::{described, now_ms, percent, report_time};
 use crate::common::operator::{Operator, unexpected};
@@ -8,7 +8,7 @@ use hadal_proto::client::FsStats;
 use hadal_proto::datanode::StorageReport;
 use serde_json::{Value, json};
 
-/// Which DataNodes to show. If none is chosen, all.
+/// Selects which DataNodes to show. If no flag is set, all are shown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Wanted {
     pub(crate) live: bool,
@@ -34,7 +34,7 @@ fn is_dead(node: &DatanodeStatus) -> bool {
     node.state.is_dead()
 }
 
-/// Whether the DataNode asked to register and was refused.
+/// Returns whether the DataNode's registration was rejected.
 fn is_refused(node: &DatanodeStatus) -> bool {
     node.state == DatanodeState::Refused
 }
@@ -59,7 +59,7 @@ fn is_slow(node: &DatanodeStatus) -> bool {
     !node.slow.is_empty()
 }
 
-/// Runs the verb.
+/// Runs `dfsadmin -report`.
 pub(crate) async fn run(operator: &Operator, wanted: Wanted) -> Result<i32> {
     let (stats, nodes) = operator.datanodes().await?;
     let action = SafeModeAction::Get;
@@ -106,7 +106,8 @@ pub(crate) async fn run(operator: &Operator, wanted: Wanted) -> Result<i32> {
     Ok(0)
 }
 
-/// The NameNode's memory per unit, in bytes with one decimal. Null if there are no units.
+/// Returns the NameNode's memory use per unit in bytes, rounded to one decimal place, or `None` if
+/// there are no units.
 fn per(bytes: u64, units: u64) -> Option<f64> {
     (units > 0).then(|| (bytes as f64 / units as f64 * 10.0).round() / 10.0)
 }

@@ -1,4 +1,4 @@
-//! `dfsadmin -rollingUpgrade`, in HDFS's words.
+//! `dfsadmin -rollingUpgrade`, with the same output as HDFS.
 
 use crate::common::humanize::report_time;
 use crate::common::operator::{Operator, unexpected, when_ready};
@@ -9,18 +9,18 @@ use hadal_proto::upgrade::{UpgradeAction, UpgradeStatus};
 use hadal_types::BlockPoolId;
 use serde_json::{Value, json};
 
-/// What to do about a rolling upgrade.
+/// A rolling upgrade action.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Action {
-    /// Ask how far it is
+    /// Show the status of the upgrade
     Query,
-    /// Save the namespace for a rollback, and begin
+    /// Save the namespace for a possible rollback and start the upgrade
     Prepare,
-    /// End it: there is no way back afterwards
+    /// Complete the upgrade, after which it cannot be rolled back
     Finalize,
 }
 
-/// Runs the verb.
+/// Runs `dfsadmin -rollingUpgrade`.
 pub(crate) async fn run(operator: &Operator, action: Action) -> Result<i32> {
     let (word, action) = match action {
         Action::Query => ("QUERY", UpgradeAction::Query),

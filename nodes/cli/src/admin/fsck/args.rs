@@ -2,50 +2,50 @@
 
 use clap::Args;
 
-/// Options of `fsck`.
+/// Options for `fsck`.
 #[derive(Args, Clone, Debug, Default)]
 #[command(arg_required_else_help = true)]
 pub(crate) struct FsckArgs {
-    /// Where to start [default: /]
+    /// Path to check [default: /]
     pub(super) path: Option<String>,
     /// Print every file
     #[arg(long)]
     pub(super) files: bool,
-    /// Print every block of the files
+    /// Print every block of each file
     #[arg(long)]
     pub(super) blocks: bool,
-    /// Print where the blocks' replicas are
+    /// Print the locations of each block's replicas
     #[arg(long)]
     pub(super) locations: bool,
-    /// Print the racks of the replicas
+    /// Print the rack of each replica
     #[arg(long)]
     pub(super) racks: bool,
-    /// Only list files with missing blocks
+    /// List only the files that have missing blocks
     #[arg(long = "list-corruptfileblocks")]
     pub(super) list_corruptfileblocks: bool,
-    /// Look at files open for write too
+    /// Also check files that are open for writing
     #[arg(long)]
     pub(super) openforwrite: bool,
-    /// Copy what is left of corrupted files to /lost+found
+    /// Copy the readable parts of corrupt files to /lost+found
     #[arg(long = "move")]
     pub(super) move_corrupt: bool,
-    /// Delete corrupted files; with -move once what is left of them is copied
+    /// Delete corrupt files (with -move, after copying their readable parts)
     #[arg(long)]
     pub(super) delete: bool,
-    /// Print which file each of these blocks belongs to, and where its replicas are
+    /// Print the file and replica locations for each of these blocks
     #[arg(long = "blockId", value_name = "BLK_ID", num_args = 1..)]
     pub(super) block_ids: Vec<String>,
-    /// Has no effect: the NameNode spreads replicas over racks without being asked
+    /// Has no effect, because the NameNode spreads replicas across racks automatically
     #[arg(long, hide = true)]
     pub(super) replicate: bool,
-    /// Has no effect: progress is always shown
+    /// Has no effect, because progress is always shown
     #[arg(long, hide = true)]
     pub(super) showprogress: bool,
     #[command(flatten)]
     pub(super) missing: Missing,
 }
 
-/// What HDFS has besides.
+/// HDFS options that Hadal does not support.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct Missing {
     #[arg(long = "includeSnapshots", hide = true)]

@@ -1,4 +1,4 @@
-//! `fsck -blockId`: which file a block belongs to, and where its replicas are.
+//! `fsck -blockId`: shows which file a block belongs to and where its replicas are.
 
 use super::check::{FileCheck, Leaving};
 use crate::common::operator::{Operator, unexpected};
@@ -8,14 +8,16 @@ use hadal_proto::admin::{Request, Response};
 use hadal_types::BlockId;
 use serde_json::{Value, json};
 
-/// The id in `blk_1073741825`; a generation stamp may follow.
+/// Parses the ID from a block name such as `blk_1073741825`, which may be followed by a generation
+/// stamp.
 fn parse(word: &str) -> Option<BlockId> {
     let digits = word.strip_prefix("blk_")?;
     let id = digits.split('_').next()?;
     id.parse().ok().map(BlockId)
 }
 
-/// Prints what is known of each block. The exit code is that of the last replica's state, as in HDFS.
+/// Prints the details of each block. As in HDFS, the exit code reflects the state of the last
+/// replica.
 pub(super) async fn run(operator: &Operator, words: &[String], leaving: &Leaving) -> Result<i32> {
     let console = &operator.console;
     let (mut code, mut rows) = (0, Vec::new());
@@ -41,7 +43,7 @@ pub(super) async fn run(operator: &Operator, words: &[String], leaving: &Leaving
     Ok(code)
 }
 
-/// The file with that block.
+/// Finds the file that contains `block`.
 async fn find(operator: &Operator, block: BlockId, leaving: &Leaving) -> Result<Option<FileCheck>> {
     let (active, request) = (operator.active().await?, Request::FindBlock { block });
     let path = match operator.ask_namenode(active, &request).await {
@@ -55,7 +57,7 @@ async fn find(operator: &Operator, block: BlockId, leaving: &Leaving) -> Result<
     Ok(Some(FileCheck::new(path, &status, located, leaving)))
 }
 
-/// A block of a file for programs, for people, and the exit code.
+/// Describes one block of a file. Returns a JSON value, human-readable lines and the exit code.
 fn described(file: &FileCheck, id: BlockId, leaving: &Leaving) -> (Value, Vec<String>, i32) {
     let mut blocks = file.blocks.iter();
     let Some(block) = blocks.find(|block| block.located.block.id == id) else {

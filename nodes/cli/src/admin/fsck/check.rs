@@ -1,36 +1,37 @@
-//! The condition of a file's blocks.
+//! Checks the health of a file's blocks.
 
 use hadal_client::{FileStatus, LocatedBlock, LocatedBlocks};
 use hadal_types::BlockPoolId;
 use std::collections::BTreeSet;
 
-/// Replicas below which a block is "under minimal replication" (HDFS: `dfs.namenode.replication.min`).
+/// A block with fewer replicas than this is "under minimal replication"
+/// (`dfs.namenode.replication.min` in HDFS).
 pub(super) const MIN_REPLICATION: usize = 1;
 
-/// The condition of a block.
+/// The health of a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Condition {
     Whole,
-    /// Fewer replicas than wanted.
+    /// The block is under-replicated.
     Under,
-    /// More replicas than wanted.
+    /// The block is over-replicated.
     Over,
-    /// No replica is left.
+    /// The block has no replicas.
     Missing,
     /// All replicas are corrupt.
     Corrupt,
-    /// Still being written.
+    /// The block is still being written.
     Open,
 }
 
-/// DataNodes that are leaving the cluster. Their replicas do not count (HDFS's live replicas).
+/// DataNodes that are leaving the cluster. As in HDFS, their replicas do not count as live.
 #[derive(Default)]
 pub(super) struct Leaving {
     pub(super) decommissioned: Names,
     pub(super) decommissioning: Names,
 }
 
-/// Number of replicas of a block, by the state of their DataNodes.
+/// A block's replica counts, grouped by DataNode state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Replicas {
     pub(super) live: usize,
@@ -54,14 +55,14 @@ impl Replicas {
     }
 }
 
-/// One block.
+/// The result of checking one block.
 pub(super) struct BlockCheck {
     pub(super) located: LocatedBlock,
     pub(super) replicas: Replicas,
     pub(super) condition: Condition,
 }
 
-/// One file.
+/// The result of checking one file.
 pub(super) struct FileCheck {
     pub(super) path: String,
     pub(super) length: u64,
@@ -98,7 +99,7 @@ impl FileCheck {
         }
     }
 
-    /// Number and bytes of the blocks in a condition.
+    /// Returns the number and total size of the blocks in the given condition.
     pub(super) fn count(&self, condition: Condition) -> (u64, u64) {
         self.blocks
             .iter()
@@ -108,14 +109,14 @@ impl FileCheck {
             })
     }
 
-    /// Whether a block cannot be read.
+    /// Returns whether any block is unreadable.
     pub(super) fn has_lost_blocks(&self) -> bool {
         let lost =
             |block: &BlockCheck| matches!(block.condition, Condition::Missing | Condition::Corrupt);
         self.blocks.iter().any(lost)
     }
 
-    /// Whether no block has a problem.
+    /// Returns whether every block is free of problems.
     pub(super) fn is_whole(&self) -> bool {
         self.blocks
             .iter()
@@ -139,7 +140,7 @@ fn condition(block: &LocatedBlock, live: usize, wanted: usize) -> Condition {
     }
 }
 
-/// Sums over all files.
+/// Totals across all files.
 #[derive(Default)]
 pub(super) struct Tally {
     pub(super) datanodes: Names,
@@ -165,14 +166,14 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Counts a file that is being written and was not asked for.
+    /// Counts a file that is open for writing and excluded from the check.
     pub(super) fn add_open(&mut self, located: &LocatedBlocks) {
         self.open_files += 1;
         self.open_bytes += located.file_length;
         self.open_blocks += located.blocks.len() as u64;
     }
 
-    /// Counts a file.
+    /// Adds a checked file to the totals.
     pub(super) fn add(&mut self, file: &FileCheck) {
         self.files += 1;
         self.bytes += file.length;
@@ -207,13 +208,13 @@ impl Tally {
         self.bad_files += u64::from(bad);
     }
 
-    /// Whether every block can be read.
+    /// Returns whether every block is readable.
     pub(super) fn is_healthy(&self) -> bool {
         self.missing == 0 && self.corrupt == 0
     }
 }
 
-/// Names seen, for counting.
+/// A set of distinct names, used for counting.
 pub(super) type Names = BTreeSet<String>;
 
 #[cfg(test)]
@@ -222,7 +223,8 @@ pub(super) mod tests {
     use hadal_proto::client::{BlockToken, ReplicaTarget};
     use hadal_types::{Block, BlockId, DatanodeUuid, GenerationStamp, InodeId, StorageUuid};
 
-    /// A file with blocks of these numbers of replicas, of ten bytes each, 3 wanted.
+    /// Builds a file with a replication factor of 3 and one ten-byte block per entry in `replicas`,
+    /// which gives that block's replica count.
     pub(in crate::admin::fsck) fn file(path: &str, replicas: &[usize], corrupt: bool) -> FileCheck {
         let block = |(at, replicas): (usize, &usize)| LocatedBlock {
             block: Block {
@@ -281,7 +283,7 @@ pub(super) mod tests {
 
     #[test]
     fn replicas_on_datanodes_that_leave_do_not_count() {
-        // Three of dn0 to dn10 are leaving.
+        // Three of the nodes dn0 through dn10 are leaving.
         let file = file("/f", &[11, 3], false);
         let expected = Replicas {
             live: 8,

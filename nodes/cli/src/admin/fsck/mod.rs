@@ -1,4 +1,4 @@
-//! `hadal fsck`: which files below a path are whole, in HDFS's words.
+//! `hadal fsck`: checks the health of the files under a path, with the same output as HDFS.
 
 mod args;
 mod block;
@@ -28,7 +28,7 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Files checked at once.
+/// Number of files to check concurrently.
 const QUESTIONS: usize = 32;
 
 /// Runs the command.
@@ -74,12 +74,12 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Res
     })
 }
 
-/// Says so if the NameNode is in safe mode, and returns the exit code. Metadata that were set back are a failure: all files
-/// that they have may be whole, but newer ones are missing.
+/// Warns if the NameNode is in safe mode, and returns the final exit code. Stale metadata is a
+/// failure, because newer files are missing even if every known file is healthy.
 async fn mind_safe_mode(operator: &Operator, code: i32) -> i32 {
     let action = SafeModeAction::Get;
     let request = operators::Request::SafeMode { action };
-    // Only operators may ask.
+    // Only operators may query safe mode, so ignore errors.
     let answer = operator.ask_active(&request).await;
     let Ok(operators::Response::SafeMode { on: true, message }) = answer else {
         return code;
@@ -106,7 +106,8 @@ async fn list_corrupt(operator: &Operator, path: &str) -> Result<i32> {
             other => return Err(anyhow!("unexpected answer {}", other.name())),
         };
         found.extend(paths);
-        // A page may contain only files of other directories.
+        // Do not stop at an empty page, because all of its files may have been in other
+        // directories.
         if next == cookie {
             break;
         }
@@ -157,7 +158,8 @@ async fn check_all(operator: &Operator, args: &FsckArgs, path: &str) -> Result<i
         default_replication: operator.dfs.server_defaults().await?.replication,
         ..Tally::default()
     };
-    // Only operators may list all DataNodes. For others, this covers only those that hold a replica.
+    // Only operators may list all DataNodes. For other users, the tally includes only the nodes
+    // that hold a replica.
     let mut leaving_nodes = Leaving::default();
     if let Ok((_, nodes)) = operator.datanodes().await {
         let live = nodes.iter().filter(|node| node.state.is_alive());
@@ -213,7 +215,7 @@ async fn check_all(operator: &Operator, args: &FsckArgs, path: &str) -> Result<i
     Ok(i32::from(!healthy))
 }
 
-/// The DataNodes that are being decommissioned, or were.
+/// Returns the DataNodes that are decommissioning or decommissioned.
 fn leaving(nodes: &[DatanodeStatus]) -> Leaving {
     let in_state = |wanted: DatanodeState| {
         let found = nodes.iter().filter(|node| node.state == wanted);
@@ -225,7 +227,8 @@ fn leaving(nodes: &[DatanodeStatus]) -> Leaving {
     }
 }
 
-/// Does with a file that lost blocks what `-move` and `-delete` ask. If not all that is left could be copied, it is not deleted.
+/// Applies `-move` and `-delete` to a file that has lost blocks. The file is not deleted unless all
+/// of its readable data was copied.
 async fn clear_away(
     operator: &Operator,
     args: &FsckArgs,
@@ -254,10 +257,10 @@ struct Run<'a> {
     args: &'a FsckArgs,
     leaving: &'a Leaving,
     tally: &'a mut Tally,
-    /// For JSON: files with a problem, or with `-files` all.
+    /// The files to include in JSON output: those with problems, or all of them with `-files`.
     problems: &'a mut Vec<serde_json::Value>,
     spinner: &'a ProgressBar,
-    /// A corrupt file could not be moved or deleted.
+    /// Whether moving or deleting a corrupt file failed.
     failed: bool,
 }
 
@@ -271,7 +274,7 @@ impl Run<'_> {
             self.tally.directories += 1;
             self.spinner.set_message(printable(&directory).into_owned());
             let entries = match self.operator.dfs.list(&directory).await {
-                // Removed since it was listed.
+                // The directory was removed after its parent was listed.
                 Err(error) if error.class() == Some(FaultClass::NotFound) => continue,
                 entries => entries?,
             };

@@ -1,4 +1,4 @@
-//! `fsck -move`: saves what is left of a file that lost blocks.
+//! `fsck -move`: salvages the readable data of a file that has lost blocks.
 
 use super::check::{Condition, FileCheck};
 use crate::common::paths::join;
@@ -6,22 +6,23 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs, DfsOutputStream, FileStatus, TokioRuntime, inode_path};
 
-/// Where HDFS saves such files, too.
+/// The same directory that HDFS uses for salvaged files.
 const LOST_FOUND: &str = "/lost+found";
 
-/// What was saved of a file.
+/// The data that was salvaged from a file.
 pub(super) struct Remains {
-    /// The directory with the files.
+    /// The directory that holds the salvaged files.
     pub(super) directory: String,
-    /// How many files it has.
+    /// Number of files in that directory.
     pub(super) files: u32,
 }
 
-/// Copies what can be read to the directory `/lost+found/PATH`. As in HDFS, each of the files `0`, `1`, ... there has bytes that
-/// followed one another. They have the owner and the permission of the file.
+/// Copies the readable data to the directory `/lost+found/PATH`. As in HDFS, each of the files `0`,
+/// `1`, ... in it holds one contiguous run of bytes. They get the owner and permissions of the
+/// original file.
 ///
 /// # Errors
-/// The directory exists already, or something that should be readable was not copied.
+/// Fails if the directory already exists, or if data that should be readable could not be copied.
 pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Result<Remains> {
     let directory = format!("{LOST_FOUND}{}", file.path);
     let there = dfs.try_file_status(&directory).await?;
@@ -34,7 +35,7 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
         files: 0,
         open: None,
     };
-    // The path may lead to another file by now.
+    // Open the file by inode, because its path may refer to a different file by now.
     let source = inode_path(status.inode);
     let mut unread = Ok(());
     for block in &file.blocks {
@@ -52,7 +53,7 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
                 Ok(None) => break,
                 Err(error) => {
                     chains.end().await?;
-                    // Nothing else was to be expected of a corrupt block.
+                    // A read error is expected for a corrupt block.
                     if block.condition != Condition::Corrupt {
                         unread = Err(error);
                     }
@@ -69,14 +70,14 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
     Ok(Remains { directory, files })
 }
 
-/// The files with what is left.
+/// Writes each contiguous run of salvaged bytes to its own file.
 struct Chains<'a> {
     dfs: &'a Dfs,
     directory: String,
-    /// Of the file that lost blocks.
+    /// The status of the original file.
     status: &'a FileStatus,
     files: u32,
-    /// The last file, while it grows.
+    /// The file currently being written.
     open: Option<DfsOutputStream<TokioRuntime>>,
 }
 
@@ -101,7 +102,7 @@ impl Chains<'_> {
         Ok(())
     }
 
-    /// The next bytes do not follow the last ones.
+    /// Closes the current file, because the next bytes are not contiguous with it.
     async fn end(&mut self) -> Result<()> {
         if let Some(mut stream) = self.open.take() {
             stream.close().await?;

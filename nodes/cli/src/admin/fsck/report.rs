@@ -1,10 +1,10 @@
-//! The output of `fsck`, as text and as JSON.
+//! Formats `fsck` output as text and as JSON.
 
 use super::args::FsckArgs;
 use super::check::{BlockCheck, Condition, FileCheck, MIN_REPLICATION, Tally};
 use serde_json::{Value, json};
 
-/// `part` of `whole` in per cent, as Java prints a float.
+/// Formats `part` as a percentage of `whole`, the way Java prints a float.
 fn share(part: u64, whole: u64) -> String {
     match whole {
         0 => String::new(),
@@ -12,7 +12,7 @@ fn share(part: u64, whole: u64) -> String {
     }
 }
 
-/// Lines about one file.
+/// Returns the output lines for one file.
 pub(super) fn file(file: &FileCheck, args: &FsckArgs) -> Vec<String> {
     let mut lines = Vec::new();
     let name = format!("{}:", file.pool);
@@ -111,7 +111,7 @@ fn block_line(at: usize, prefix: &str, block: &BlockCheck, args: &FsckArgs) -> S
     line
 }
 
-/// The summary in HDFS's layout.
+/// Returns the summary in the same format as HDFS.
 pub(super) fn summary(tally: &Tally) -> Vec<String> {
     let verdict = if tally.is_healthy() {
         "HEALTHY"
@@ -199,7 +199,7 @@ pub(super) fn summary(tally: &Tally) -> Vec<String> {
     lines
 }
 
-/// The summary for programs.
+/// Returns the summary as JSON.
 pub(super) fn summary_json(tally: &Tally) -> Value {
     json!({
         "datanodes": tally.datanodes.len(),
@@ -224,7 +224,7 @@ pub(super) fn summary_json(tally: &Tally) -> Value {
     })
 }
 
-/// A file for programs.
+/// Returns one file's results as JSON.
 pub(super) fn file_json(file: &FileCheck, blocks: bool) -> Value {
     let count = |condition| file.count(condition).0;
     let mut value = json!({

@@ -1,4 +1,4 @@
-//! Runs the fencing command, with a time limit.
+//! Runs the fencing command with a timeout.
 
 use hadal_config::config::Fence;
 use hadal_failover::fence::FenceOutcome;
@@ -8,8 +8,8 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::Command;
 
-/// Runs `fence.command` by `sh -c` in a process group of its own. After `fence.timeout` the whole group is killed.
-/// Its standard error is shown, its standard output dropped.
+/// Runs `fence.command` with `sh -c` in its own process group, and kills the whole group after
+/// `fence.timeout`. The command's standard error is shown, and its standard output is discarded.
 pub(crate) async fn run(fence: &Fence, environment: [(&str, String); 3]) -> FenceOutcome {
     let failed = |reason: String| FenceOutcome::Failed { reason };
     let spawned = Command::new("sh")
@@ -31,7 +31,7 @@ pub(crate) async fn run(fence: &Fence, environment: [(&str, String); 3]) -> Fenc
         Ok(Err(error)) => failed(format!("`{}': {error}", fence.command)),
         Err(_) => {
             if let Some(group) = group {
-                // If it has already ended, that is fine, too.
+                // This fails harmlessly if the group has already exited.
                 let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
             }
             let _ = child.wait().await;
@@ -86,7 +86,8 @@ mod tests {
         assert!(reason.contains("fence.timeout"), "{reason}");
         let child = std::fs::read_to_string(&file).expect("it got that far");
         let child = Pid::from_raw(child.trim().parse().expect("a process id"));
-        // A zombie counts as dead: its new parent collects it some time later. Dying takes a moment after the signal.
+        // Treat a zombie as dead, because its new parent may not reap it right away. The process
+        // also takes a moment to exit after the signal.
         let state = || std::fs::read_to_string(format!("/proc/{child}/stat")).unwrap_or_default();
         let gone = async {
             while !(state().is_empty() || state().contains(") Z")) {

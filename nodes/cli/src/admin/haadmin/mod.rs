@@ -1,4 +1,5 @@
-//! `hadal haadmin`: shows and changes which NameNode is active, with the commands and messages of Hadoop's HAAdmin.
+//! `hadal haadmin`: shows and changes which NameNode is active, using the same commands and
+//! messages as Hadoop's HAAdmin.
 
 pub(crate) mod fence;
 
@@ -18,77 +19,77 @@ use hadal_types::HaState;
 use serde_json::json;
 use std::sync::Arc;
 
-/// Hadoop's HAAdmin exits with -1 (255 in a shell) when a command was not carried out, or a NameNode is unknown or
-/// unhealthy.
+/// Hadoop's HAAdmin exits with -1 (255 in a shell) when a command fails or when a NameNode is
+/// unknown or unhealthy.
 const REFUSED: i32 = USAGE;
 
-/// Verbs of `haadmin`.
+/// Subcommands of `haadmin`.
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum Haadmin {
-    /// Print active, standby or observer
+    /// Print a NameNode's state: active, standby or observer
     #[command(alias = "getServiceState")]
     GetServiceState {
-        /// Node id of the NameNode
+        /// Node ID of the NameNode
         id: String,
     },
     /// Print the state of every NameNode
     #[command(alias = "getAllServiceState")]
     GetAllServiceState,
-    /// Exit code 0 if the NameNode is healthy
+    /// Check a NameNode's health, and exit with 0 if it is healthy
     #[command(alias = "checkHealth")]
     CheckHealth {
-        /// Node id of the NameNode
+        /// Node ID of the NameNode
         id: String,
     },
-    /// Make a NameNode active
+    /// Transition a NameNode to active
     #[command(alias = "transitionToActive")]
     TransitionToActive {
-        /// Although another is active, or failover is automatic
+        /// Proceed even if another NameNode is active or automatic failover is enabled
         #[arg(long, alias = "forcemanual")]
         forceactive: bool,
-        /// Node id of the NameNode
+        /// Node ID of the NameNode
         id: String,
     },
-    /// Make a NameNode standby
+    /// Transition a NameNode to standby
     #[command(alias = "transitionToStandby")]
     TransitionToStandby {
-        /// Although failover is automatic
+        /// Proceed even if automatic failover is enabled
         #[arg(long)]
         forcemanual: bool,
-        /// Node id of the NameNode
+        /// Node ID of the NameNode
         id: String,
     },
-    /// Make a standby NameNode observer
+    /// Transition a standby NameNode to observer
     #[command(alias = "transitionToObserver")]
     TransitionToObserver {
-        /// Although failover is automatic
+        /// Proceed even if automatic failover is enabled
         #[arg(long)]
         forcemanual: bool,
-        /// Node id of the NameNode
+        /// Node ID of the NameNode
         id: String,
     },
-    /// Hand the active role from one NameNode to another
+    /// Fail over from one NameNode to another
     Failover {
-        /// Fence the old one even when it hands over by itself
+        /// Fence the old active NameNode even if it steps down gracefully
         #[arg(long)]
         forcefence: bool,
-        /// Although the new one is not ready
+        /// Proceed even if the target NameNode is not ready
         #[arg(long)]
         forceactive: bool,
-        /// Has no effect: a failover by hand is always possible
+        /// Has no effect, because manual failover is always allowed
         #[arg(long, hide = true)]
         forcemanual: bool,
-        /// Node id of the NameNode that is active
+        /// Node ID of the currently active NameNode
         from: String,
-        /// Node id of the NameNode that is to be
+        /// Node ID of the NameNode to make active
         to: String,
     },
-    /// Verbs known by name only
+    /// Commands that are recognized but not implemented
     #[command(external_subcommand)]
     Other(Vec<String>),
 }
 
-/// Runs a verb.
+/// Runs a `haadmin` subcommand.
 pub(crate) fn run(global: &Global, console: Arc<Console>, verb: Haadmin) -> Result<i32> {
     if let Haadmin::Other(words) = &verb {
         return Ok(missing(&console, &format!("haadmin -{}", words[0])));
@@ -197,8 +198,8 @@ async fn all_states(operator: &Operator) -> Result<i32> {
     ))
 }
 
-/// How far the NameNode lags behind the committed edits it knows of, in edits and in milliseconds. `None` if it does
-/// not say.
+/// Returns how far the NameNode lags behind the committed edits that it knows about, in edits and
+/// in milliseconds. Returns `None` if it does not report its lag.
 async fn behind(operator: &Operator, member: &Member) -> Option<(u64, u64)> {
     match operator.ask_namenode(member, &Request::NamenodeStats).await {
         Ok(Response::NamenodeStats { stats }) => Some((stats.behind_txids, stats.behind_ms)),
@@ -206,13 +207,13 @@ async fn behind(operator: &Operator, member: &Member) -> Option<(u64, u64)> {
     }
 }
 
-/// The health of the NameNode. The inner error is the reason why it is not healthy.
+/// Checks a NameNode's health. The inner error explains why it is unhealthy.
 async fn health(operator: &Operator, member: &Member) -> Result<Result<(), String>, ClientError> {
     match operator.ask_namenode(member, &Request::CheckHealth).await {
         Ok(Response::Health { healthy: true, .. }) => Ok(Ok(())),
         Ok(Response::Health { reason, .. }) => Ok(Err(reason)),
         Ok(other) => Ok(Err(unexpected(&other).to_string())),
-        // An older NameNode that does not know this call is at least up.
+        // An older NameNode does not support this call, but its response shows that it is up.
         Err(error) if error.class() == Some(FaultClass::Unsupported) => Ok(Ok(())),
         Err(error) => Err(error),
     }
@@ -274,8 +275,9 @@ async fn transition(operator: &Operator, id: &str, to: HaState, force: bool) -> 
     }
 }
 
-/// Carries out a failover in the only safe order: demote the old active; if that fails and fencing is required, fence
-/// it; then promote the new one. If fencing fails, nobody is promoted. The inner error is Hadoop's
+/// Performs a failover in the only safe order. First it demotes the old active NameNode, then
+/// fences it if demotion failed and fencing is required, and finally promotes the target. If
+/// fencing fails, no NameNode is promoted. The inner error corresponds to Hadoop's
 /// `FailoverFailedException`.
 async fn failover(operator: &Operator, plan: FailoverPlan) -> Result<Result<(), String>> {
     let (source, target) = (operator.namenode(&plan.from)?, operator.namenode(&plan.to)?);
@@ -303,7 +305,8 @@ async fn fence_off(operator: &Operator, member: &Member) -> FenceOutcome {
     fence::run(fence, fence_environment(&member.id, &host, port)).await
 }
 
-/// Makes the target standby again after a failed promotion. Any failure counts as "not confirmed to be standby".
+/// Returns the target to standby after a failed promotion. Any failure means that the target is not
+/// confirmed to be standby.
 async fn withdraw(operator: &Operator, member: &Member) -> Result<(), String> {
     let request = Request::Transition {
         to: HaState::Standby,
@@ -316,13 +319,14 @@ async fn withdraw(operator: &Operator, member: &Member) -> Result<(), String> {
     }
 }
 
-/// Whether the journal is a shared directory. Nothing there rejects a deposed writer, so fencing is mandatory.
+/// Returns whether the journal is a shared directory. A shared directory cannot reject a deposed
+/// writer, so fencing is mandatory.
 fn shares_edits(operator: &Operator) -> bool {
     let dir = &operator.config.cluster.shared_edits_dir;
     !dir.as_os_str().is_empty()
 }
 
-/// Whether the target could take over; the inner error says why not.
+/// Checks whether the target can take over. The inner error explains why it cannot.
 async fn ready(operator: &Operator, target: &Member) -> Result<Result<(), String>> {
     match operator.status(target).await.1 {
         Err(reason) => Ok(Err(reason)),
@@ -333,8 +337,8 @@ async fn ready(operator: &Operator, target: &Member) -> Result<Result<(), String
     }
 }
 
-/// Makes the source hand over the active role. A source that cannot be reached does not hand over. One that is not
-/// active need not.
+/// Asks the source to hand over the active role. Demotion fails if the source is unreachable, and
+/// succeeds trivially if the source is not active.
 async fn demote(
     operator: &Operator,
     failover: &mut Failover,
@@ -344,8 +348,8 @@ async fn demote(
 ) -> Result<()> {
     match operator.status(source).await.1 {
         Ok(status) if status.state == HaState::Active => {}
-        // With a shared directory there is no lease, and this NameNode may just be becoming active. So it is told to
-        // be standby all the same.
+        // With a shared directory there is no lease, so this NameNode could be in the middle of
+        // becoming active. Send it the transition to standby anyway.
         Ok(status) if status.state == HaState::Standby && shares_edits(operator) => {}
         Ok(_) => {
             failover.handle_demoted(Ok(()));
@@ -358,7 +362,8 @@ async fn demote(
             return Ok(());
         }
     }
-    // With a shared directory there is no hand-over: the source becomes standby, and then the target becomes active.
+    // A shared directory does not support handover. Instead, the source becomes standby and then
+    // the target becomes active.
     let hand_over = if shares_edits(operator) {
         Request::Transition {
             to: HaState::Standby,
@@ -383,8 +388,8 @@ async fn demote(
     Ok(())
 }
 
-/// Makes the NameNode active, if it is not. It must still get the lease: `force` only allows operators to do this
-/// while failover is automatic.
+/// Makes the NameNode active if it is not already. It must still acquire the lease. `force` only
+/// lets an operator request this while automatic failover is enabled.
 async fn promote(operator: &Operator, member: &Member) -> Result<Result<(), String>> {
     let request = Request::Transition {
         to: HaState::Active,

@@ -1,5 +1,6 @@
-//! `hadal demo`: the main job in one command. A fresh cluster, a real file tree written with replication 3 and read
-//! back, with processes killed in the middle of both, everything compared byte for byte.
+//! `hadal demo`: an end-to-end demonstration in one command. Starts a fresh cluster, writes a real
+//! file tree with replication 3, and reads it back. Processes are killed during both phases, and
+//! all data is compared byte for byte.
 
 mod tree;
 mod work;
@@ -14,27 +15,29 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tree::Tree;
 
-/// First port of the demo's cluster: not the development cluster's, so that both can run.
+/// Base port of the demo cluster. It differs from the development cluster's, so that both can run
+/// at once.
 const PORT_BASE: u16 = 18_400;
-/// Number of DataNodes: one more than the replication, so that a lost one can be replaced.
+/// Number of DataNodes. This is one more than the replication factor, so that a lost node can be
+/// replaced.
 const DATANODES: u16 = 4;
-/// Time limit for restoring the replication of every block.
+/// How long to wait for every block to be fully replicated again.
 const HEAL_WAIT: Duration = Duration::from_secs(300);
 
-/// Options of the demo.
+/// Options for the demo.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DemoArgs {
-    /// The tree to write; by default the Rust toolchain's own directory.
+    /// The directory tree to write. Defaults to the Rust toolchain directory.
     pub(crate) tree: Option<PathBuf>,
-    /// The whole tree, not only its first 5 000 files and 600 MB.
+    /// Write the entire tree instead of only the first 5,000 files or 600 MB.
     pub(crate) full: bool,
-    /// Keep the cluster's directory.
+    /// Keep the cluster's directory afterward.
     pub(crate) keep: bool,
 }
 
-/// A node to kill at a given point of a phase.
+/// A node to kill at a given point during a phase.
 struct PlannedKill {
-    /// When this many bytes of the phase are done.
+    /// Kill the node after the phase has processed this many bytes.
     after: u64,
     /// The node to kill.
     victim: Victim,
@@ -43,13 +46,13 @@ struct PlannedKill {
 /// Which node to kill.
 #[derive(Clone, Copy)]
 enum Victim {
-    /// This node.
+    /// The node with this ID.
     Node(&'static str),
-    /// The NameNode that is active at that moment.
+    /// Whichever NameNode is active at the time.
     Active,
 }
 
-/// Runs the demo; 0 only if every byte matched.
+/// Runs the demo. Returns 0 only if every byte matched.
 pub(crate) fn run(args: &DemoArgs) -> Result<i32> {
     let started = Instant::now();
     let tree = Arc::new(Tree::collect(args.tree.as_deref(), args.full)?);
@@ -186,7 +189,8 @@ async fn phases(cluster: &Cluster, dfs: Dfs, tree: &Arc<Tree>) -> Result<()> {
     healed(&dfs).await
 }
 
-/// Runs one phase, kills the planned nodes during it, and prints its rate. Returns the ids of the killed nodes.
+/// Runs one phase, killing nodes as planned, and prints its throughput. Returns the IDs of the
+/// killed nodes.
 async fn phase<F>(
     cluster: &Cluster,
     name: &str,
@@ -217,7 +221,8 @@ where
             Victim::Node(id) => (id.to_owned(), ""),
             Victim::Active => (dfs.service_state().await?.1, ", the active NameNode,"),
         };
-        // A killed process may take a while to disappear. Waiting here would delay the next kill.
+        // A killed process can take a while to exit, and waiting for it here would delay the next
+        // kill.
         let (layout, victim) = (cluster.layout.clone(), id.clone());
         deaths.push(tokio::task::spawn_blocking(move || {
             kill_process(&layout, &victim)
@@ -246,7 +251,7 @@ where
     Ok(killed)
 }
 
-/// Waits until no block is missing or below its replication.
+/// Waits until no block is missing or under-replicated.
 async fn healed(dfs: &Dfs) -> Result<()> {
     let started = Instant::now();
     loop {

@@ -1,18 +1,19 @@
-//! The data that the demo writes: a real tree, and one large file whose bytes are computed from their offsets.
+//! The demo's data: a real directory tree, plus one large file whose contents are computed from the
+//! offset.
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Most files without `--full`.
+/// Maximum number of files without `--full`.
 const FILES_MAX: usize = 5_000;
-/// Most bytes without `--full`.
+/// Maximum number of bytes without `--full`.
 const BYTES_MAX: u64 = 600_000_000;
-/// Length of the generated file: over 1 GiB, and not a multiple of anything.
+/// Length of the generated file. It is over 1 GiB and deliberately not a round number.
 pub(super) const BIG_BYTES: u64 = (1 << 30) + 12_345_679;
 
-/// One file of the tree.
+/// A file in the tree.
 pub(super) struct Entry {
     /// The local path.
     pub(super) local: PathBuf,
@@ -31,7 +32,8 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    /// The tree at `path`, or the Rust toolchain's own, or the cargo registry.
+    /// Scans the tree at `path`. Defaults to the Rust toolchain directory, or failing that, the
+    /// Cargo registry.
     pub(super) fn collect(path: Option<&Path>, full: bool) -> Result<Self> {
         let root = match path {
             Some(path) => path.to_owned(),
@@ -99,13 +101,13 @@ fn default_root() -> Result<PathBuf> {
     )
 }
 
-/// Bytes `offset..offset + length` of the generated file. `offset` is a multiple of 8.
+/// Returns bytes `offset..offset + length` of the generated file. `offset` must be a multiple of 8.
 pub(super) fn big_bytes(offset: u64, length: usize) -> Bytes {
     assert!(offset.is_multiple_of(8), "generated in words");
     let words = length.div_ceil(8) as u64;
     let mut out = Vec::with_capacity(length + 8);
     for word in offset / 8..offset / 8 + words {
-        // splitmix64 of the word's position, so that no two positions have the same content.
+        // Use splitmix64 of the word's position, so that every word is different.
         let mut z = word.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

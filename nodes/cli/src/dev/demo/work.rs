@@ -1,4 +1,4 @@
-//! Writing and comparing, many files at a time.
+//! Writes and compares many files concurrently.
 
 use super::tree::{BIG_BYTES, Entry, Tree, big_bytes};
 use anyhow::{Context, Result, bail, ensure};
@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::AsyncReadExt;
 
-/// Files processed at once.
+/// Number of files to process concurrently.
 const FILES_AT_ONCE: usize = 16;
-/// Bytes read from a local file at a time.
+/// Number of bytes to read from a local file at a time.
 const PIECE: usize = 1 << 20;
 /// Path of the generated file.
 const BIG_PATH: &str = "/demo/large";
 
-/// Runs `work` on every file of the tree, some at a time.
+/// Runs `work` on every file in the tree, several at a time.
 async fn for_each_file<F>(tree: &Arc<Tree>, work: impl Fn(Arc<Tree>, usize) -> F) -> Result<()>
 where
     F: Future<Output = Result<()>>,

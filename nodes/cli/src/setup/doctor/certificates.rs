@@ -1,4 +1,5 @@
-//! Checks the certificates on this host: whether each can be used, is that of its node, and for how long.
+//! Checks that each certificate on this host is usable, belongs to the right node, and is not about
+//! to expire.
 
 use super::finding::{Finding, Verdict};
 use hadal_client::Identity;
@@ -10,18 +11,19 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::SystemTime;
 
-/// A certificate that ends within so many days is wrong, and not only poor: scripts look at the exit code.
+/// A certificate that expires within this many days is an error rather than a warning, so that
+/// scripts see it in the exit code.
 const URGENT_DAYS: i64 = 7;
 
-/// Checks the client's certificate and all others that are here.
+/// Checks the client certificate and all other certificates on this host.
 pub(super) fn check(config: &Config) -> Vec<Finding> {
     let (dir, cluster) = (&config.tls.dir, &config.cluster);
-    // With the role that the configuration gives to the name.
+    // Maps each certificate name to the role that the configuration assigns to it.
     let mut here: BTreeMap<String, Option<Role>> = BTreeMap::new();
     here.insert(config.tls.name.clone(), None);
-    // A directory that cannot be read shows in the check of the client's certificate.
+    // If the directory is unreadable, the client certificate check reports it.
     for (name, _) in hadal_quic::holders(dir).unwrap_or_default() {
-        // Without the key it is of no use here, and does no harm.
+        // A certificate without its key is unusable here, but harmless.
         if dir.join(format!("{name}-key.pem")).exists() {
             here.insert(name, None);
         }
@@ -30,7 +32,7 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     let journalnodes = cluster.all_journalnodes();
     let journalnodes = journalnodes.map(|it| (it, Role::Journalnode));
     for (member, role) in namenodes.chain(journalnodes) {
-        // It may be damaged, and name nobody.
+        // The file may be too corrupt to identify its holder, so look it up by name.
         if dir.join(format!("{}.pem", member.id)).exists() {
             here.insert(member.id.clone(), Some(role));
         }

@@ -1,4 +1,4 @@
-//! The nodes of the cluster: whether they answer, which version they run, and what their clocks show.
+//! Checks that the cluster's nodes respond, run the same version and have synchronized clocks.
 
 use super::finding::{Finding, Verdict};
 use crate::common::session;
@@ -15,31 +15,31 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Time limit for a node to answer, in milliseconds.
+/// How long to wait for a node to respond, in milliseconds.
 const ANSWER_MS: u64 = 3_000;
-/// Clocks further apart than this many milliseconds are reported.
+/// Clock skew above this many milliseconds is a warning.
 const APART_MS: u64 = 1_000;
-/// Clocks further apart than this many milliseconds are wrong: certificates and tokens may be refused. Kerberos has the
-/// same limit.
+/// Clock skew above this many milliseconds is an error, because certificates and tokens may be
+/// rejected. Kerberos uses the same limit.
 const FAR_APART_MS: u64 = 5 * 60_000;
 
-/// What a node answered.
+/// The result of querying a node's status.
 #[derive(Clone, Debug)]
 enum Answer {
     Status {
         name: String,
         state: HaState,
         software: String,
-        /// How far its clock is ahead of this host's, in milliseconds.
+        /// How far the node's clock is ahead of this host's, in milliseconds.
         ahead_ms: i64,
     },
-    /// It is there, but says no more than this.
+    /// The node is up, but returned only this error.
     Refusal(String),
-    /// It does not answer, for this reason.
+    /// The node did not respond, for the given reason.
     Silence(String),
 }
 
-/// A node that was asked.
+/// A node and the result of querying it.
 #[derive(Clone, Debug)]
 struct Asked {
     role: Role,
@@ -48,15 +48,16 @@ struct Asked {
     answer: Answer,
 }
 
-/// The nodes that the configuration names, and the DataNode of this host.
+/// The status of the configured nodes and of this host's DataNode.
 #[derive(Default)]
 pub(super) struct Cluster {
     asked: Vec<Asked>,
     /// Names and versions of the live DataNodes.
     datanodes: Vec<(String, String)>,
-    /// What the DataNode of this host holds of each nameservice, if there are several and it answers.
+    /// What this host's DataNode stores for each nameservice. Set only if there are several
+    /// nameservices and the DataNode responds.
     pools: Option<Finding>,
-    /// Why nobody was asked.
+    /// The reason no nodes could be queried, if any.
     problem: Option<String>,
 }
 
@@ -71,7 +72,8 @@ async fn status(dfs: &Dfs, address: SocketAddr, expect: &Expect) -> Answer {
     let after = wall_ms();
     match answer {
         Ok(Response::Status { status }) => {
-            // It looked at its clock at some moment in between. Only what is certain counts.
+            // The node read its clock at some point between `before` and `after`, so count only the
+            // skew outside that window.
             let theirs = i64::try_from(status.wall_ms).unwrap_or(i64::MAX);
             let ahead_ms = (theirs - after).max(0) + (theirs - before).min(0);
             Answer::Status {
@@ -88,7 +90,7 @@ async fn status(dfs: &Dfs, address: SocketAddr, expect: &Expect) -> Answer {
     }
 }
 
-/// Where the DataNode of this host answers.
+/// Returns the address of this host's DataNode.
 fn own_datanode(config: &Config) -> SocketAddr {
     let mut address = config.datanode.address;
     if address.ip().is_unspecified() {
@@ -101,7 +103,7 @@ fn own_datanode(config: &Config) -> SocketAddr {
 }
 
 impl Cluster {
-    /// Asks all nodes at once.
+    /// Queries all nodes concurrently.
     pub(super) fn ask(config: &Config) -> Result<Self> {
         let nothing = |problem: String| Self {
             problem: Some(problem),
@@ -113,7 +115,7 @@ impl Cluster {
                 "no NameNode is configured (cluster.namenodes)".into(),
             ));
         }
-        // The check of the certificates says what is wrong with them.
+        // The certificate check reports the details.
         let Ok(identity) = session::identity(config) else {
             return Ok(nothing("there is no certificate to ask with".into()));
         };
@@ -166,7 +168,7 @@ impl Cluster {
         cluster
     }
 
-    /// Whether a node with this address answers; `None` if it was not asked.
+    /// Returns whether the node at this address responded, or `None` if it was not queried.
     pub(super) fn answers_at(&self, address: SocketAddr) -> Option<bool> {
         let asked = self.asked.iter().find(|asked| asked.address == address)?;
         Some(!matches!(asked.answer, Answer::Silence(_)))
@@ -180,7 +182,7 @@ impl Cluster {
             .asked
             .iter()
             .any(|asked| !matches!(asked.answer, Answer::Silence(_)));
-        // There may be no DataNode on this host.
+        // This host may not run a DataNode.
         let members = self
             .asked
             .iter()
@@ -258,7 +260,7 @@ impl Cluster {
     }
 }
 
-/// Names and versions of the DataNodes that the active NameNode counts as live.
+/// Returns the names and versions of the DataNodes that the active NameNode considers live.
 async fn datanodes(dfs: &Dfs, asked: &[Asked]) -> Vec<(String, String)> {
     let active = asked.iter().find(
         |asked| matches!(&asked.answer, Answer::Status { state, .. } if *state == HaState::Active),
@@ -278,7 +280,7 @@ async fn datanodes(dfs: &Dfs, asked: &[Asked]) -> Vec<(String, String)> {
     }
 }
 
-/// Whether the DataNode serves all of these nameservices.
+/// Checks that the DataNode serves all of the given nameservices.
 fn block_pools(nameservices: &[&str], info: &DatanodeInfo) -> Finding {
     let check = "block pools of the DataNode on this host";
     let pools = info.pools.iter().map(|pool| {
@@ -303,7 +305,7 @@ fn block_pools(nameservices: &[&str], info: &DatanodeInfo) -> Finding {
     )
 }
 
-/// `is_up`: other nodes of the cluster answer.
+/// Builds the finding for one node. `is_up` indicates whether any node in the cluster responds.
 fn node(asked: &Asked, is_up: bool) -> Finding {
     let check = format!("{}/{} at {}", asked.role, asked.name, asked.address);
     let reason = match &asked.answer {
@@ -314,7 +316,7 @@ fn node(asked: &Asked, is_up: bool) -> Finding {
         Answer::Refusal(told) => return Finding::good(check, format!("answers: {told}")),
         Answer::Silence(reason) => reason,
     };
-    // Before the first start nothing answers, and nothing is wrong.
+    // It is normal for no node to respond before the cluster's first start.
     let verdict = if is_up { Verdict::Bad } else { Verdict::Poor };
     Finding::new(
         check,

@@ -4,20 +4,20 @@
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Verdict {
     Good,
-    /// It works, but slowly, or not for much longer.
+    /// A warning: this works, but it is slow or will stop working soon.
     Poor,
     Bad,
-    /// It could not be checked.
+    /// The check could not be run.
     Skipped,
 }
 
-/// One check.
+/// The result of one check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Finding {
     pub(super) check: String,
     pub(super) verdict: Verdict,
     pub(super) detail: String,
-    /// The remedy; empty if there is nothing to do.
+    /// The suggested fix, or empty if there is nothing to do.
     pub(super) remedy: String,
 }
 

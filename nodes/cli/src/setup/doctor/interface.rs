@@ -1,4 +1,5 @@
-//! The network interface of this host's DataNode: its MTU and its offloads decide what QUIC costs.
+//! Checks the network interface of this host's DataNode. Its MTU and offloads determine the CPU
+//! cost of QUIC.
 
 use super::finding::{Finding, Verdict};
 use hadal_config::Config;
@@ -7,7 +8,7 @@ use std::process::Command;
 
 const JUMBO_MTU: u32 = 9000;
 
-/// Features as `ethtool` names them, and what their absence costs.
+/// Offload features, by their `ethtool` names, and the cost of running without each one.
 const OFFLOADS: [(&str, &str); 3] = [
     (
         "tx-checksumming",
@@ -50,7 +51,7 @@ fn interface_with(address: IpAddr) -> Option<String> {
             IpAddr::V6(v6) => own.as_sockaddr_in6().is_some_and(|own| own.ip() == v6),
         })
     });
-    // An alias such as `eth0:1` has the settings of its device.
+    // An alias such as `eth0:1` shares the settings of its underlying device.
     found?.interface_name.split(':').next().map(String::from)
 }
 
@@ -59,7 +60,7 @@ fn judge_mtu(interface: &str, mtu: Option<u32>) -> Finding {
     match mtu {
         None => Finding::skipped(check, "/sys/class/net does not show it"),
         Some(mtu @ JUMBO_MTU..) => Finding::good(check, mtu.to_string()),
-        // The figure is from bench/results/network.md.
+        // This figure comes from bench/results/network.md.
         Some(mtu) => Finding::new(
             check,
             Verdict::Poor,
@@ -71,7 +72,7 @@ fn judge_mtu(interface: &str, mtu: Option<u32>) -> Finding {
     }
 }
 
-/// `features` is what `ethtool -k` printed.
+/// Checks an interface's offloads. `features` is the output of `ethtool -k`.
 fn judge_offloads(interface: &str, features: Option<&str>) -> Vec<Finding> {
     let Some(features) = features else {
         return vec![Finding::skipped(

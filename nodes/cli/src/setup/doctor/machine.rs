@@ -1,16 +1,16 @@
-//! Kernel, io_uring, limits.
+//! Checks the kernel, io_uring and resource limits.
 
 use super::finding::{Finding, Verdict};
 use hadal_shard::{Shard, ShardOptions};
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::utsname::uname;
 
-/// Locked memory an io_uring may need on older kernels, bytes.
+/// Bytes of locked memory that an io_uring may need on older kernels.
 const MEMLOCK: u64 = 64 << 20;
-/// Open files a busy node may need. Every connection of a client takes one.
+/// Number of open files that a busy node may need. Each client connection uses one.
 const OPEN_FILES: u64 = 65_536;
 
-/// All checks.
+/// Runs all machine checks.
 pub(super) fn check() -> Vec<Finding> {
     vec![kernel(), ring(), locked_memory(), open_files()]
 }
@@ -22,7 +22,7 @@ fn kernel() -> Finding {
     }
 }
 
-/// Starts a shard, as every daemon does. Its error says what to fix.
+/// Starts a shard, as every daemon does. If that fails, the error explains what to fix.
 fn ring() -> Finding {
     match Shard::spawn(ShardOptions::new("doctor"), |_| async {}) {
         Ok(shard) => {
@@ -44,7 +44,7 @@ fn locked_memory() -> Finding {
 }
 
 fn open_files() -> Finding {
-    // Nodes raise the limit to the hard one by themselves.
+    // Nodes raise the soft limit to the hard limit automatically.
     let limit = getrlimit(Resource::RLIMIT_NOFILE).map(|(_, hard)| hard);
     judge(
         "open files",

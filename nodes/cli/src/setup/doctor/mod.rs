@@ -1,4 +1,4 @@
-//! `hadal doctor`: what is wrong with this host and its nodes, and how to mend it.
+//! `hadal doctor`: diagnoses this host and its nodes, and suggests fixes.
 
 mod certificates;
 mod cluster;
@@ -17,15 +17,15 @@ use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// What to look at.
+/// Options for `doctor`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct DoctorArgs {
-    /// Directories that are to hold data [default: those of the configuration that exist]
+    /// Data directories to check [default: the configured directories that exist]
     #[arg(long = "dir", value_name = "DIR")]
     dirs: Vec<PathBuf>,
 }
 
-/// Runs all checks. The exit code is 1 if one failed.
+/// Runs all checks. Returns exit code 1 if any of them failed.
 pub(crate) fn run(global: &Global, console: Arc<Console>, args: &DoctorArgs) -> Result<i32> {
     let loaded = global.load(&console)?;
     let config = &loaded.config;

@@ -1,4 +1,4 @@
-//! UDP buffers, and the ports that the nodes of this host need.
+//! Checks UDP buffer sizes and the ports that this host's nodes need.
 
 use super::cluster::Cluster;
 use super::finding::{Finding, Verdict};
@@ -8,7 +8,7 @@ use std::fmt::{self, Display, Formatter};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
-/// Whether a socket gets the buffers it asks for.
+/// Checks that a socket gets the buffer sizes that it requests.
 pub(super) fn buffers() -> Vec<Finding> {
     let check = "UDP buffers";
     let bound = match udp::bind((Ipv4Addr::LOCALHOST, 0).into(), udp::BUFFER_BYTES) {
@@ -41,7 +41,7 @@ pub(super) fn buffers() -> Vec<Finding> {
     }]
 }
 
-/// What is spoken on a port.
+/// The transport protocol of a port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Transport {
     Udp,
@@ -57,21 +57,21 @@ impl Display for Transport {
     }
 }
 
-/// A port that a node of this host needs.
+/// A port that a node on this host needs.
 struct Port {
     who: String,
     transport: Transport,
     address: SocketAddr,
-    /// Whether that node answers; `None` if it was not asked.
+    /// Whether the node responded, or `None` if it was not queried.
     answers: Option<bool>,
 }
 
-/// Only addresses of this host can be bound.
+/// Returns whether an address belongs to this host, by trying to bind to it.
 fn is_here(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok()
 }
 
-/// Whether the ports that the configuration gives to nodes of this host are free, or used by them.
+/// Checks that each port configured for a node on this host is either free or in use by that node.
 pub(super) fn ports(config: &Config, cluster: &Cluster) -> Vec<Finding> {
     let (nodes, hadoop) = (&config.cluster, &config.hadoop);
     let mut ports = Vec::new();
@@ -83,7 +83,7 @@ pub(super) fn ports(config: &Config, cluster: &Cluster) -> Vec<Finding> {
             answers,
         });
     };
-    // Programs written for HDFS talk to NameNodes and DataNodes only.
+    // Hadoop clients talk only to NameNodes and DataNodes.
     let namenodes = nodes.all_namenodes().map(|it| (it, hadoop.enabled));
     let journalnodes = nodes.all_journalnodes().map(|it| (it, false));
     for (member, speaks_hadoop) in namenodes.chain(journalnodes) {
@@ -105,7 +105,7 @@ pub(super) fn ports(config: &Config, cluster: &Cluster) -> Vec<Finding> {
     }
     let section = &config.datanode;
     let answers = cluster.answers_at(section.address);
-    // An invalid number is reported when the DataNode starts.
+    // An invalid shard count is reported when the DataNode starts.
     let shards = hadal_launcher::datanode_shards(section).unwrap_or(1);
     for shard in 0..shards {
         let address = SocketAddr::new(section.address.ip(), section.address.port() + shard);
@@ -199,13 +199,13 @@ mod tests {
             drop(held);
             verdict(address, Some(false)) == Verdict::Good
         };
-        // The system may give the port to another process at once, but not every time.
+        // Retry, because the system occasionally gives the port to another process right away.
         assert!((0..10).any(|_| is_free_again()));
     }
 
     #[test]
     fn addresses_of_other_hosts_are_skipped() {
-        // TEST-NET-1 (RFC 5737): an address that no host has.
+        // TEST-NET-1 (RFC 5737) is never assigned to a real host.
         let address = SocketAddr::from(([192, 0, 2, 1], 8020));
         assert_eq!(verdict(address, None), Verdict::Skipped);
         assert!(!is_here(address.ip()) && is_here(Ipv4Addr::LOCALHOST.into()));

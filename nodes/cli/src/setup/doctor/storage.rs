@@ -1,4 +1,4 @@
-//! Data directories: O_DIRECT, and which of them share a disk.
+//! Checks that data directories support O_DIRECT and do not share disks.
 
 use super::finding::{Finding, Verdict};
 use hadal_config::Config;
@@ -10,10 +10,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// O_DIRECT requires buffers and lengths that are multiples of this.
+/// O_DIRECT requires buffer addresses and lengths to be multiples of this.
 const BLOCK: usize = 4096;
 
-/// `given`, or if empty the configured directories that exist.
+/// Returns `given`, or if that is empty, the configured directories that exist.
 pub(super) fn directories(config: &Config, given: &[PathBuf]) -> Vec<PathBuf> {
     if !given.is_empty() {
         return given.to_vec();
@@ -27,15 +27,15 @@ pub(super) fn directories(config: &Config, given: &[PathBuf]) -> Vec<PathBuf> {
     all.filter(|dir| dir.is_dir()).cloned().collect()
 }
 
-/// The disk of a directory: the name that the kernel gives it, or the number of the device if there is no single disk
-/// behind it.
+/// Returns the kernel's name for the disk that holds a directory, or the device number if it is not
+/// backed by a single disk.
 fn disk(dir: &Path) -> io::Result<String> {
     let device = std::fs::metadata(dir)?.dev();
     let device = format!("{}:{}", major(device), minor(device));
     let Ok(mut block) = std::fs::canonicalize(format!("/sys/dev/block/{device}")) else {
         return Ok(device);
     };
-    // A partition is a directory in that of its disk.
+    // In sysfs, a partition is a subdirectory of its disk.
     if block.join("partition").exists() {
         block.pop();
     }
@@ -43,7 +43,7 @@ fn disk(dir: &Path) -> io::Result<String> {
     Ok(name.map_or(device, str::to_owned))
 }
 
-/// Whether directories share a disk that are better on disks of their own.
+/// Checks for directories that share a disk but should each have their own.
 pub(super) fn disks(config: &Config) -> Vec<Finding> {
     let on = |dirs: &[PathBuf]| -> Vec<(String, String)> {
         let known = dirs.iter().filter_map(|dir| {
@@ -57,7 +57,8 @@ pub(super) fn disks(config: &Config) -> Vec<Finding> {
     shared(&data, &journal)
 }
 
-/// Finds the disks that are named twice. Takes disks and directories.
+/// Finds the disks that are used more than once. Both arguments are lists of (disk, directory)
+/// pairs.
 fn shared(data: &[(String, String)], journal: &[(String, String)]) -> Vec<Finding> {
     let mut disks: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (disk, dir) in data {
@@ -91,7 +92,7 @@ fn shared(data: &[(String, String)], journal: &[(String, String)]) -> Vec<Findin
     findings
 }
 
-/// One finding per directory.
+/// Checks O_DIRECT support, returning one finding per directory.
 pub(super) fn check(directories: &[PathBuf]) -> Vec<Finding> {
     if directories.is_empty() {
         return vec![Finding::skipped(
@@ -121,7 +122,7 @@ pub(super) fn check(directories: &[PathBuf]) -> Vec<Finding> {
 }
 
 fn write_directly(dir: &Path) -> io::Result<()> {
-    // A named file, because some file systems have no anonymous ones.
+    // Use a named file, because some file systems do not support anonymous ones.
     let file = tempfile::Builder::new()
         .prefix("doctor-")
         .tempfile_in(dir)?;

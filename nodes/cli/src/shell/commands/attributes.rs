@@ -1,4 +1,5 @@
-//! `-chmod`, `-chown`, `-chgrp`, `-setrep`: changing attributes of files and directories.
+//! `-chmod`, `-chown`, `-chgrp` and `-setrep`, which change the attributes of files and
+//! directories.
 
 use super::mode::Mode;
 use crate::common::operator::Operator;
@@ -13,15 +14,15 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Changes made at once.
+/// Maximum number of concurrent changes.
 const CHANGES: usize = 16;
-/// Pause between two checks of the replicas of a file.
+/// Interval between checks of a file's replicas.
 const WAIT: Duration = Duration::from_millis(250);
-/// Progress is printed once in this many checks.
+/// Number of checks between progress messages.
 const LOOKS_PER_WORD: u32 = 40;
 
-/// Applies `work` to the paths of `arguments`, and with `recursive` to everything below them. `work` may return a
-/// line to print.
+/// Applies `work` to the paths in `arguments`, and if `recursive` is set, to everything under them.
+/// `work` may return a line to print.
 async fn change<F, W>(shell: &Shell, arguments: &[String], recursive: bool, work: W)
 where
     F: Future<Output = Result<Option<String>, Failure>>,
@@ -30,7 +31,8 @@ where
     let tops = shell.existing(arguments).await;
     let mut changes = pin!(
         paths(shell, tops, recursive)
-            // Changing a local link would change its target, which may be outside the tree.
+            // Skip local symlinks. Changing one would change its target, which may be outside the
+            // tree.
             .filter(|path| std::future::ready(!path.is_link()))
             .map(work)
             .buffered(CHANGES)
@@ -97,7 +99,7 @@ async fn set_owner(shell: &Shell, arguments: &[String], owner: Option<&str>, gro
     .await;
 }
 
-/// `[OWNER][:[GROUP]]`.
+/// Parses `[OWNER][:[GROUP]]`.
 fn parse_owner(text: &str) -> Result<(Option<&str>, Option<&str>), Failure> {
     let (owner, group) = text.split_once(':').unwrap_or((text, ""));
     if !is_account(owner) || !is_account(group) {
@@ -117,7 +119,7 @@ fn parse_owner(text: &str) -> Result<(Option<&str>, Option<&str>), Failure> {
     ))
 }
 
-/// Whether Hadoop accepts the name for a user or group.
+/// Returns whether Hadoop accepts `name` as a user or group name.
 fn is_account(name: &str) -> bool {
     name.chars()
         .all(|c| c.is_ascii_alphanumeric() || "-+_./@".contains(c))
@@ -134,7 +136,7 @@ pub(crate) async fn setrep(shell: &Shell) -> Result<(), Failure> {
     let replication = replication.unsigned_abs();
     let waits = shell.args.has("w");
     let waiting = &Mutex::new(Vec::new());
-    // A directory means the files below it, with or without -R.
+    // Always recurse into directories, with or without -R.
     change(shell, arguments, true, |path| async move {
         if path.is_dir() {
             return Ok(None);
@@ -145,7 +147,7 @@ pub(crate) async fn setrep(shell: &Shell) -> Result<(), Failure> {
                 .set_replication(&path.path, replication)
                 .await
                 .at(&path.shown)?,
-            // A local file has exactly one copy.
+            // A local file always has exactly one replica.
             None => replication == 1,
         };
         if !done {
@@ -216,8 +218,8 @@ async fn wait_for_replicas(
     }
 }
 
-/// Number of DataNodes that hold blocks, or will when they are back. `None` if the user is not an operator and may
-/// not know.
+/// Returns the number of DataNodes that can hold blocks, including those that are temporarily down.
+/// Returns `None` if the user is not an operator and cannot list them.
 async fn datanodes_for_blocks(shell: &Shell, client: &Client) -> Option<usize> {
     let operator = Operator {
         dfs: client.dfs.clone(),

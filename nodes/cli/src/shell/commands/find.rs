@@ -1,4 +1,4 @@
-//! `-find`: paths below others, by name.
+//! `-find`: searches directory trees by name.
 
 use crate::shell::context::{Shell, paths};
 use crate::shell::failure::Failure;
@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use serde_json::json;
 use std::pin::pin;
 
-/// Runs the verb.
+/// Runs `-find`.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     let compile = |pattern: &str| Pattern::new(pattern).map_err(Failure::Usage);
     let names = shell.args.values("name").iter().map(|it| compile(it));
@@ -19,7 +19,8 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
         .map(|it| compile(&it.to_lowercase()));
     let any_case = any_case.collect::<Result<Vec<_>, _>>()?;
     let tops = shell.existing(&shell.paths_or(".")).await;
-    // The cluster has no symbolic links to follow.
+    // `-L` is harmless in the cluster, which has no symbolic links, but it is not supported for
+    // local paths.
     if tops.iter().any(|top| top.fs.is_local()) {
         shell.refuse_options(&["L"])?;
     }

@@ -8,7 +8,7 @@ fn current_verbs() -> impl Iterator<Item = &'static Verb> {
     VERBS.iter().filter(|verb| verb.deprecated().is_none())
 }
 
-/// All usage lines, as FsShell prints them without arguments.
+/// Returns all usage lines, as FsShell prints them when run without arguments.
 pub(crate) fn all_usages() -> String {
     let lines =
         current_verbs().map(|verb| format!("\t[-{} {}]", verb.name, verb.usage).replace(" ]", "]"));

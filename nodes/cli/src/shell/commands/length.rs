@@ -1,11 +1,11 @@
-//! `-truncate` and `-concat`: shortening and joining files.
+//! `-truncate` and `-concat`, which shorten and join files.
 
 use crate::shell::context::Shell;
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::path::PathData;
 use std::time::Duration;
 
-/// Pause between two checks of a file whose last block is being recovered (Hadoop: 1 s).
+/// Interval between checks of a file whose last block is being recovered. Hadoop uses 1 s.
 const WAIT: Duration = Duration::from_millis(500);
 
 /// Runs `-truncate`.

@@ -1,4 +1,4 @@
-//! `-ls`: listings in FsShell's form.
+//! `-ls`: directory listings in FsShell's format.
 
 use crate::common::console::printable;
 use crate::common::humanize;
@@ -9,7 +9,7 @@ use hadal_client::FileStatus;
 use serde_json::{Value, json};
 use std::borrow::Cow;
 
-/// Column widths so far. As in Hadoop, they only grow within one command.
+/// The column widths so far. As in Hadoop, they never shrink during a command.
 struct Widths {
     replication: usize,
     owner: usize,
@@ -28,16 +28,16 @@ impl Default for Widths {
     }
 }
 
-/// Format of the lines.
+/// Formatting options for a line.
 #[derive(Clone, Copy)]
 struct Form {
     human: bool,
     accessed: bool,
-    /// Print `?` for unprintable characters even without a terminal.
+    /// Print `?` for unprintable characters, even when the output is not a terminal.
     mask: bool,
 }
 
-/// Runs the verb.
+/// Runs `-ls`.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     shell.refuse_options(&["e"])?;
     let (recursive, directories_as_files) = (shell.args.has("R"), shell.args.has("d"));
@@ -115,7 +115,7 @@ impl Listing<'_> {
                     (false, _) => status.length,
                 })
         };
-        // The entries arrive in name order, and ties stay in it even with `-r`.
+        // The entries arrive sorted by name, and ties keep that order even with `-r`.
         match (by_time || by_size, args.has("r")) {
             (true, true) => entries.sort_by_key(key),
             (true, false) => entries.sort_by_key(|path| std::cmp::Reverse(key(path))),
@@ -191,7 +191,7 @@ fn format_line(path: &str, status: &FileStatus, widths: &Widths, form: Form) -> 
     )
 }
 
-/// A status as JSON.
+/// Converts a status to JSON.
 pub(crate) fn to_json(path: &PathData, status: &FileStatus) -> Value {
     json!({
         "path": path.path,
@@ -205,7 +205,7 @@ pub(crate) fn to_json(path: &PathData, status: &FileStatus) -> Value {
         "permission": format!("{:03o}", status.permission),
         "owner": status.owner,
         "group": status.group,
-        // Counting the entries of a local directory would take a listing.
+        // Counting the entries of a local directory would require listing it.
         "children": (!path.fs.is_local()).then_some(status.children),
         "under_construction": status.under_construction,
     })
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
     use hadal_types::InodeId;
 
-    /// A status to format.
+    /// Builds a sample status.
     pub(crate) fn status(is_dir: bool, length: u64) -> FileStatus {
         FileStatus {
             name: "x".into(),

@@ -1,6 +1,6 @@
-//! Modes of `chmod`: `755`, `1777`, `u+x,g-w`, `a=rX`.
+//! Parses `chmod` modes such as `755`, `1777`, `u+x,g-w` and `a=rX`.
 
-/// A change of permission bits.
+/// A change to permission bits.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Mode {
     /// Set exactly these bits.
@@ -12,18 +12,19 @@ pub(crate) enum Mode {
 /// One clause of a symbolic mode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Change {
-    /// Bit shifts of the affected classes: 6 user, 3 group, 0 others.
+    /// Bit shifts of the affected classes: 6 for user, 3 for group and 0 for others.
     classes: Vec<u16>,
     operation: char,
-    /// Of `rwx`, as 0 to 7.
+    /// The `rwx` bits, from 0 to 7.
     bits: u16,
-    /// `X`: execute, but only for directories and files that have an execute bit.
+    /// Set by `X`, which applies execute only to directories and to files that already have an
+    /// execute bit.
     execute_if: bool,
     sticky: bool,
 }
 
 impl Mode {
-    /// Parses a mode. The error is FsShell's message.
+    /// Parses a mode. On failure, returns FsShell's error message.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let bad = || format!("chmod : mode '{text}' does not match the expected pattern.");
         let digits = text.trim().trim_start_matches('+');
@@ -78,7 +79,7 @@ impl Change {
     }
 }
 
-/// Splits a clause: `ug+rw-x` is two changes of the same classes.
+/// Splits a clause into changes. For example, `ug+rw-x` is two changes to the same classes.
 fn clause_changes(clause: &str) -> Option<Vec<Change>> {
     let start = clause.find(['+', '-', '='])?;
     let (who, mut rest) = clause.split_at(start);
@@ -117,7 +118,7 @@ fn clause_changes(clause: &str) -> Option<Vec<Change>> {
                 _ => return None,
             }
         }
-        // `u+` has no meaning, `u=` removes all bits.
+        // `u+` is meaningless, but `u=` clears all bits.
         if which.is_empty() && operation != '=' {
             return None;
         }

@@ -1,4 +1,4 @@
-//! `-mkdir`, `-rm`, `-rmdir`, `-mv`, `-touch`, `-touchz`: changing the namespace.
+//! `-mkdir`, `-rm`, `-rmdir`, `-mv`, `-touch` and `-touchz`, which modify the namespace.
 
 use crate::common::humanize;
 use crate::shell::context::Shell;
@@ -7,7 +7,7 @@ use crate::shell::fs::path::PathData;
 use chrono::{Local, NaiveDateTime, TimeZone};
 use std::path::Path;
 
-/// `-rm -safely` removes up to this many files without asking (Hadoop's
+/// `-rm -safely` removes up to this many files without prompting (Hadoop's
 /// `hadoop.shell.safely.delete.limit.num.files`).
 const SAFE_FILES: u64 = 100;
 
@@ -31,7 +31,7 @@ async fn make_directory(shell: &Shell, path: &PathData) -> Result<(), Failure> {
         None => {}
     }
     match (path.mkdir(with_parents).await, path.parent()) {
-        // The parent is what is missing, and FsShell names it.
+        // The parent is missing, so report the parent's path, as FsShell does.
         (Err(Failure::NotFound(_)), Some(parent)) => Err(Failure::NotFound(parent.shown)),
         (outcome, _) => outcome,
     }
@@ -76,7 +76,7 @@ async fn remove(shell: &Shell, path: &PathData) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Implements `-safely`: asks before many files are removed. No answer means no.
+/// Implements `-safely` by prompting before many files are removed. An empty response means no.
 async fn confirmed(shell: &Shell, path: &PathData) -> Result<bool, Failure> {
     let files = path.summary().await?.files;
     if files <= SAFE_FILES {
@@ -102,7 +102,7 @@ pub(crate) async fn rmdir(shell: &Shell) -> Result<(), Failure> {
         if shell.is_over() {
             break;
         }
-        // Deleting a local link would succeed even if the directory behind it has entries.
+        // Deleting a local symlink would succeed even if its target directory is not empty.
         let is_link = path.fs.is_local() && Path::new(&path.path).is_symlink();
         if !path.is_dir() || is_link {
             shell.complain(&Failure::not_directory(&path.shown));
@@ -116,8 +116,8 @@ pub(crate) async fn rmdir(shell: &Shell) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks the destination of a copy or a move by FsShell's rules. `sources` includes those that do
-/// not exist.
+/// Validates the destination of a copy or move according to FsShell's rules. The `sources` count
+/// includes sources that do not exist.
 pub(crate) async fn check_destination(
     destination: &PathData,
     sources: usize,
@@ -134,7 +134,7 @@ pub(crate) async fn check_destination(
     }
 }
 
-/// Fails unless the directory exists in which the missing `path` would be created.
+/// Fails unless the parent directory of the nonexistent `path` exists.
 async fn check_parent(path: &PathData) -> Result<(), Failure> {
     if let Some(parent) = path.parent().filter(|_| !path.represents_directory())
         && parent.refresh().await?.status.is_some()
@@ -144,7 +144,7 @@ async fn check_parent(path: &PathData) -> Result<(), Failure> {
     Err(path.parent_missing())
 }
 
-/// Refuses to copy or move a directory onto or into itself.
+/// Rejects copying or moving a directory onto itself or into itself.
 pub(crate) fn check_not_into_itself(source: &PathData, target: &PathData) -> Result<(), Failure> {
     if !source.is_dir() || source.fs != target.fs {
         Ok(())
@@ -162,7 +162,7 @@ pub(crate) fn check_not_into_itself(source: &PathData, target: &PathData) -> Res
     }
 }
 
-/// The target path of a source called `name`.
+/// Returns the target path for a source named `name`.
 pub(crate) fn target_of(destination: &PathData, name: &str) -> PathData {
     // The root has no name.
     if destination.is_dir() && !name.is_empty() {
@@ -212,7 +212,8 @@ pub(crate) async fn touchz(shell: &Shell) -> Result<(), Failure> {
             Some(status) if status.length > 0 => {
                 Err(Failure::path(&path.shown, "Not a zero-length file"))
             }
-            // Recreating it, as FsShell does, would destroy what another client has written since.
+            // FsShell recreates the file, but that would destroy anything another client has
+            // written in the meantime.
             Some(_) => path.set_times(Some(humanize::now_ms()), None).await,
             None => make_empty(shell, &path).await,
         };
@@ -246,7 +247,7 @@ pub(crate) async fn touch(shell: &Shell) -> Result<(), Failure> {
                 (None, _) if shell.args.has("c") => return check_parent(&path).await,
                 (None, given) => {
                     make_empty(shell, &path).await?;
-                    // A new file already has the present time.
+                    // A new file already has the current time.
                     match given {
                         Some(time) => time,
                         None => return Ok(()),
@@ -262,7 +263,7 @@ pub(crate) async fn touch(shell: &Shell) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `yyyyMMdd:HHmmss` in local time, as milliseconds since 1970.
+/// Parses `yyyyMMdd:HHmmss` in local time into milliseconds since the Unix epoch.
 fn timestamp(text: &str) -> Result<u64, Failure> {
     NaiveDateTime::parse_from_str(text, "%Y%m%d:%H%M%S")
         .ok()

@@ -1,4 +1,4 @@
-//! `-cat`, `-text`, `-head`, `-tail`: printing content.
+//! `-cat`, `-text`, `-head` and `-tail`, which print file contents.
 
 use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
@@ -7,11 +7,11 @@ use crate::shell::fs::path::PathData;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// Bytes that `-head` and `-tail` print.
+/// Number of bytes that `-head` and `-tail` print.
 const GLIMPSE: u64 = 1024;
-/// Pause between two checks of a followed file, without `-s` (Hadoop: 5 s).
+/// Default polling interval for a followed file when `-s` is not given. Hadoop also uses 5 s.
 const FOLLOW_MS: u64 = 5000;
-/// First bytes of formats that Hadoop's `-text` decodes and Hadal does not.
+/// Magic bytes of the formats that Hadoop's `-text` decodes but Hadal does not.
 const ENCODED: [(&[u8], &str); 4] = [
     (b"\x1f\x8b", "gzip"),
     (b"SEQ", "sequence file"),
@@ -19,7 +19,8 @@ const ENCODED: [(&[u8], &str); 4] = [
     (b"BZh", "bzip2"),
 ];
 
-/// Prints the files that `arguments` stand for: `-cat`, or with `text` `-text`.
+/// Prints the files that `arguments` expand to. Runs as `-text` if `text` is set, and as `-cat`
+/// otherwise.
 pub(crate) async fn print_all(
     shell: &Shell,
     arguments: &[String],
@@ -56,7 +57,7 @@ fn encoding(bytes: &Bytes) -> Option<&'static str> {
     found.map(|(_, form)| *form)
 }
 
-/// The argument of `-head` and `-tail`, which FsShell does not treat as a pattern.
+/// Resolves the argument of `-head` or `-tail`, which FsShell does not treat as a pattern.
 async fn only_file(shell: &Shell) -> Result<PathData, Failure> {
     let path = shell.literally(&shell.args.args[0]).await?;
     path.require()?;
@@ -107,8 +108,8 @@ async fn print_rest(shell: &Shell, file: &mut Reader) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints what is appended to the file at `path`, whichever file that is, like `tail -F`: log files are truncated, or
-/// renamed and begun anew.
+/// Prints data as it is appended to `path`. Like `tail -F`, this follows the name rather than the
+/// file, because log files get truncated or rotated.
 async fn follow(
     shell: &Shell,
     path: &PathData,
@@ -131,7 +132,7 @@ async fn follow(
         };
         is_missing = false;
         if next.inode != file.inode {
-            // Print what was appended to the old file before it was renamed.
+            // Print anything that was appended to the old file before it was renamed.
             match file.resume().await {
                 Ok(()) => print_rest(shell, &mut file).await?,
                 Err(Failure::NotFound(_)) => {}

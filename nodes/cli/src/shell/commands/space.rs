@@ -1,4 +1,4 @@
-//! `-du`, `-df`, `-count`: sizes and counts.
+//! `-du`, `-df` and `-count`, which report sizes and counts.
 
 use crate::common::humanize::{self, Table};
 use crate::shell::context::Shell;
@@ -8,7 +8,7 @@ use futures_util::{Stream, StreamExt, stream};
 use hadal_client::ContentSummary;
 use serde_json::json;
 
-/// Summaries requested at once.
+/// Maximum number of concurrent summary requests.
 const SUMMARIES: usize = 16;
 
 /// Runs `-du`.
@@ -58,7 +58,7 @@ pub(crate) async fn du(shell: &Shell) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The summaries of these paths, in their order.
+/// Fetches the summaries of the given paths, preserving their order.
 fn summaries(
     paths: Vec<PathData>,
 ) -> impl Stream<Item = (PathData, Result<ContentSummary, Failure>)> {
@@ -182,7 +182,7 @@ impl Columns {
         let mut text = String::new();
         let size = |bytes| humanize::size(bytes, self.human);
         if self.quota {
-            // Usage may have exceeded the quota before it was set. The remainder is then negative.
+            // A quota can be set below the current usage, in which case the remainder is negative.
             let rest = |quota: Option<u64>, used: u64| match quota {
                 None => ("none".to_owned(), "inf".to_owned()),
                 Some(quota) if used > quota => (size(quota), format!("-{}", size(used - quota))),

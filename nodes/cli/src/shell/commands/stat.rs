@@ -1,4 +1,4 @@
-//! `-stat`, `-test`, `-checksum`: information about single paths.
+//! `-stat`, `-test` and `-checksum`, which report on individual paths.
 
 use super::ls::to_json;
 use crate::common::humanize;
@@ -10,7 +10,7 @@ use hadal_client::FileStatus;
 use serde_json::json;
 use std::pin::pin;
 
-/// The format of `-stat` if none is given.
+/// The default format for `-stat`.
 const DEFAULT_FORMAT: &str = "%y";
 
 /// Runs `-stat`.
@@ -31,7 +31,7 @@ pub(crate) async fn stat(shell: &Shell) -> Result<(), Failure> {
         if shell.console.json {
             shell.row(to_json(&path, status))
         } else {
-            // The format may contain newlines, so only the name is masked.
+            // The format may contain newlines, so mask only the name.
             let name = shell.console.name(path.name());
             shell.console.line(formatted(format, &name, status));
         }
@@ -39,7 +39,7 @@ pub(crate) async fn stat(shell: &Shell) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Formats a status.
+/// Formats a status according to a `-stat` format string.
 fn formatted(format: &str, name: &str, status: &FileStatus) -> String {
     let mut text = String::new();
     let mut chars = format.chars();

@@ -1,4 +1,4 @@
-//! Blocking operations on the local disk, with results in the cluster's types.
+//! Blocking operations on the local disk that return the same types as the cluster.
 
 use super::path::{Kind, Listing, PathData};
 use hadal_client::{ContentSummary, FileStatus, FsStats};
@@ -19,7 +19,7 @@ use std::time::Duration;
 /// The block size that Hadoop reports for local files (`fs.local.block.size`).
 const BLOCK_SIZE: u64 = 32 << 20;
 
-/// Caches user and group names, since each lookup may ask a directory service.
+/// Caches user and group names, since each lookup may query a directory service.
 #[derive(Default)]
 struct Names {
     users: BTreeMap<u32, String>,
@@ -28,7 +28,7 @@ struct Names {
 
 impl Names {
     fn status(&mut self, name: String, metadata: &Metadata) -> FileStatus {
-        // Like `ls`, show the number of an account that has no name.
+        // Like `ls`, show the numeric ID of an account that has no name.
         let owner = self.users.entry(metadata.uid()).or_insert_with_key(|id| {
             let user = User::from_uid(Uid::from_raw(*id)).ok().flatten();
             user.map_or_else(|| id.to_string(), |user| user.name)
@@ -62,7 +62,8 @@ impl Names {
     }
 }
 
-/// Follows a symbolic link. A broken link describes itself, so that it can be listed and removed.
+/// Returns a path's metadata, following symbolic links. For a broken link, returns the link's own
+/// metadata, so that it can be listed and removed.
 fn metadata(path: &Path) -> io::Result<Metadata> {
     let found = path.metadata().or_else(|_| path.symlink_metadata());
     found.map_err(|error| match error.kind() {
@@ -88,7 +89,7 @@ pub(super) fn list(directory: &PathData) -> io::Result<Listing> {
             }
         };
         let metadata = match metadata(&entry.path()) {
-            // It was removed after the directory was read.
+            // The entry was removed after the directory was read.
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             metadata => metadata?,
         };
@@ -116,7 +117,7 @@ pub(super) fn delete(path: &Path, recursive: bool) -> io::Result<()> {
 /// Renames a file or directory. Fails if the new name exists.
 pub(crate) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     match renameat2(AT_FDCWD, from, AT_FDCWD, to, RenameFlags::RENAME_NOREPLACE) {
-        // Not every file system supports the flag.
+        // Not every file system supports this flag.
         Err(Errno::EINVAL | Errno::ENOSYS) if to.symlink_metadata().is_ok() => {
             Err(ErrorKind::AlreadyExists.into())
         }
@@ -125,13 +126,13 @@ pub(crate) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-/// The ID of a user given by name or number. `None` if this host has no such user.
+/// Resolves a user name or number to a UID. Returns `None` if this host has no such user.
 pub(crate) fn uid(name: &str) -> io::Result<Option<u32>> {
     let user = User::from_name(name)?;
     Ok(user.map(|user| user.uid.as_raw()).or(name.parse().ok()))
 }
 
-/// The ID of a group given by name or number. `None` if this host has no such group.
+/// Resolves a group name or number to a GID. Returns `None` if this host has no such group.
 pub(crate) fn gid(name: &str) -> io::Result<Option<u32>> {
     let group = Group::from_name(name)?;
     Ok(group.map(|group| group.gid.as_raw()).or(name.parse().ok()))
@@ -163,7 +164,8 @@ pub(super) fn is_accessible(path: &Path, wanted: AccessFlags) -> io::Result<bool
     }
 }
 
-/// Symbolic links below `top` count as files, and are not followed.
+/// Summarizes the tree at `top`. Symbolic links inside it are counted as files and are not
+/// followed.
 pub(super) fn summary(top: &Path) -> io::Result<ContentSummary> {
     let (mut directories, mut files, mut length) = (0, 0, 0);
     let mut left = vec![(top.to_owned(), metadata(top)?)];
@@ -200,7 +202,7 @@ pub(super) fn capacity(path: &Path) -> io::Result<FsStats> {
     })
 }
 
-/// Whether both paths exist and lead to the same inode.
+/// Returns whether both paths exist and refer to the same inode.
 pub(super) fn is_same_file(one: &str, other: &str) -> bool {
     let identity = |path| std::fs::metadata(path).map(|it| (it.dev(), it.ino()));
     matches!((identity(one), identity(other)), (Ok(one), Ok(other)) if one == other)

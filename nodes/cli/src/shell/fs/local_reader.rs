@@ -1,4 +1,5 @@
-//! Reads local files ahead of the network, on threads of their own.
+//! Reads ahead in local files on background threads, so that disk reads overlap with network
+//! transfers.
 
 use bytes::Bytes;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
@@ -9,16 +10,16 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
-/// Bytes read at once.
+/// Number of bytes to read at a time.
 const PIECE_BYTES: usize = 1 << 20;
-/// Pieces read ahead per file.
+/// Number of pieces to read ahead per file.
 const READ_AHEAD: usize = 4;
-/// Buffers kept for reuse, because fresh memory costs page faults.
+/// Number of buffers to keep for reuse, because fresh memory incurs page faults.
 const KEPT: usize = 64;
 
 static BUFFERS: LazyLock<Arc<Buffers>> = LazyLock::new(Arc::default);
 
-/// Buffers of [`PIECE_BYTES`] not in use.
+/// A pool of idle buffers, each [`PIECE_BYTES`] long.
 #[derive(Default)]
 struct Buffers(Mutex<Vec<Vec<u8>>>);
 
@@ -44,7 +45,7 @@ impl Drop for Piece {
     }
 }
 
-/// Reads the next piece; shorter than [`PIECE_BYTES`] only at the end of the file.
+/// Reads the next piece, which is shorter than [`PIECE_BYTES`] only at the end of the file.
 fn next_piece(file: &mut impl Read) -> io::Result<Bytes> {
     let kept = {
         let mut kept = BUFFERS.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -66,7 +67,7 @@ fn next_piece(file: &mut impl Read) -> io::Result<Bytes> {
     Ok(Bytes::from_owner(piece))
 }
 
-/// A local file, or standard input, being read.
+/// Reads a local file or standard input.
 pub(super) struct LocalReader {
     /// `None` for standard input.
     file: Option<Arc<File>>,
@@ -75,12 +76,12 @@ pub(super) struct LocalReader {
 }
 
 impl LocalReader {
-    /// Opens a file. This blocks: a pipe waits for its writer.
+    /// Opens a file. This may block, for example until a pipe has a writer.
     pub(super) fn open(path: &Path) -> io::Result<(Self, Metadata)> {
         let file = File::open(path)?;
         let metadata = file.metadata()?;
         if metadata.len() > PIECE_BYTES as u64 {
-            // Only advice: reading works without it, too.
+            // This is only a hint, so ignore any failure.
             let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_SEQUENTIAL);
         }
         let reader = Self {
@@ -97,15 +98,15 @@ impl LocalReader {
         }
     }
 
-    /// Continues at `position`. Call it only before the first read or after the last, because the
-    /// reading thread shares the file's offset.
+    /// Seeks to `position`. Call this only before the first read or after the last one, because the
+    /// reader thread shares the file offset.
     pub(super) fn seek(&mut self, position: u64) -> io::Result<()> {
         let file = self.file.as_mut().ok_or(io::ErrorKind::NotSeekable)?;
         self.pieces = None;
         file.seek(SeekFrom::Start(position)).map(drop)
     }
 
-    /// The next bytes, or `None` at the end.
+    /// Returns the next bytes, or `None` at the end of the file.
     pub(super) async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let pieces = self.pieces.get_or_insert_with(|| match &self.file {
             Some(file) => read_ahead(Arc::clone(file)),
@@ -117,7 +118,7 @@ impl LocalReader {
 
 fn read_ahead(mut file: impl Read + Send + 'static) -> mpsc::Receiver<io::Result<Bytes>> {
     let (pieces, receiver) = mpsc::channel(READ_AHEAD);
-    // The thread ends at the end of the file, at an error, or when the receiver is gone.
+    // The thread exits at the end of the file, on an error, or when the receiver is dropped.
     drop(spawn_blocking(move || {
         loop {
             let piece = next_piece(&mut file);

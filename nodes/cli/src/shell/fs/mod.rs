@@ -18,8 +18,8 @@ use path::{PathData, absolute};
 use std::sync::{Arc, Mutex, PoisonError};
 use system::{Client, FileSystem};
 
-/// Finds the file system of an argument. A nameservice is connected on first use, so a command on
-/// local paths needs neither a cluster nor a certificate.
+/// Resolves arguments to file systems. It connects to a nameservice on first use, so a command that
+/// uses only local paths needs neither a cluster nor a certificate.
 pub(crate) struct FileSystems {
     config: Config,
     /// The URI given with `-fs` or `fs.defaultFS`.
@@ -36,7 +36,7 @@ impl FileSystems {
         }
     }
 
-    /// The path that `written` names, taken literally. Its status is not looked up.
+    /// Resolves `written` as a literal path, without looking up its status.
     pub(crate) fn resolve(&self, written: &str) -> Result<PathData, Failure> {
         if written.is_empty() {
             return Err(Failure::empty_path());

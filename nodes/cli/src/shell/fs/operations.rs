@@ -1,5 +1,5 @@
-//! The operations on a [`PathData`]. Each dispatches on the path's file system, so that a command is
-//! written only once. Errors name the path as the user wrote it.
+//! The operations on a [`PathData`]. Each dispatches on the path's file system, so that a command
+//! is written only once. Errors name the path as the user wrote it.
 
 use super::local;
 use super::path::{Kind, Listing, PathData};
@@ -15,7 +15,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 impl PathData {
-    /// The local file `path`, called `shown` in output.
+    /// Creates a local path that is displayed as `shown`.
     pub(crate) fn local(shown: &str, path: &str) -> Result<Self, Failure> {
         let base = match path.chars().next() {
             None => return Err(Failure::empty_path()),
@@ -36,7 +36,7 @@ impl PathData {
         done.map_err(io::Error::other).flatten().at(&self.shown)
     }
 
-    /// This path with its current status.
+    /// Returns this path with a freshly fetched status.
     pub(crate) async fn refresh(self) -> Result<Self, Failure> {
         let found = match self.fs.client() {
             Some(client) => client.dfs.try_file_status(&self.path).await.at(&self.shown),
@@ -49,7 +49,8 @@ impl PathData {
         Ok(Self { status, ..self })
     }
 
-    /// A path that keeps meaning this file if it is renamed. Local files have no such path.
+    /// Returns a path that still refers to this file after a rename. Local files have no such path,
+    /// so theirs is returned unchanged.
     pub(crate) fn pinned(&self) -> Result<Self, Failure> {
         let mut pinned = self.clone();
         if !self.fs.is_local() {
@@ -79,7 +80,7 @@ impl PathData {
         })
     }
 
-    /// Creates this directory, and with `parents` the missing ones above it.
+    /// Creates this directory. If `parents` is set, also creates any missing parent directories.
     pub(crate) async fn mkdir(&self, parents: bool) -> Result<(), Failure> {
         match self.fs.client() {
             Some(client) => {
@@ -92,8 +93,8 @@ impl PathData {
         }
     }
 
-    /// Creates an empty file, and with `parents` the missing directories above it. Fails if the
-    /// path exists.
+    /// Creates an empty file, and fails if the path already exists. If `parents` is set, also
+    /// creates any missing parent directories.
     pub(crate) async fn create_empty(&self, parents: bool) -> Result<(), Failure> {
         let Some(client) = self.fs.client() else {
             if let Some(parent) = self.parent().filter(|_| parents) {
@@ -114,7 +115,7 @@ impl PathData {
         closed
     }
 
-    /// Removes this path. A local symbolic link is removed itself, never its target.
+    /// Removes this path. For a local symbolic link, removes the link and never its target.
     pub(crate) async fn delete(&self, recursive: bool) -> Result<(), Failure> {
         if self.path == "/" {
             let problem = "Cannot remove the root directory";
@@ -133,7 +134,7 @@ impl PathData {
         }
     }
 
-    /// Renames this path. Fails if `target` exists or is on another file system.
+    /// Renames this path. Fails if `target` exists or is on a different file system.
     pub(crate) async fn rename(&self, target: &Self) -> Result<(), Failure> {
         if self.fs != target.fs {
             let problem = "Does not match target filesystem";
@@ -167,7 +168,7 @@ impl PathData {
         set.at(&self.shown)
     }
 
-    /// `None` keeps the current owner or group.
+    /// Sets the owner and group. `None` leaves a value unchanged.
     pub(crate) async fn set_owner(
         &self,
         owner: Option<&str>,
@@ -183,7 +184,7 @@ impl PathData {
         set.at(&self.shown)
     }
 
-    /// Times are in ms since 1970. `None` keeps the current one.
+    /// Sets the timestamps, in milliseconds since the Unix epoch. `None` leaves a value unchanged.
     pub(crate) async fn set_times(
         &self,
         modified_ms: Option<u64>,
@@ -198,7 +199,7 @@ impl PathData {
         set.await.at(&self.shown)
     }
 
-    /// Shortens this file. Returns `false` if its last block is still being recovered.
+    /// Truncates this file. Returns `false` if its last block is still being recovered.
     pub(crate) async fn truncate(&self, length: u64) -> Result<bool, Failure> {
         let Some(client) = self.fs.client() else {
             let cut = move |path: &Path| File::options().write(true).open(path)?.set_len(length);
@@ -208,7 +209,7 @@ impl PathData {
         done.at(&self.shown)
     }
 
-    /// Whether the user may read this path, or with `write` write it.
+    /// Returns whether the user has read access to this path, or write access if `write` is set.
     pub(crate) async fn is_accessible(&self, write: bool) -> Result<bool, Failure> {
         let Some(client) = self.fs.client() else {
             let access = if write {
@@ -228,7 +229,7 @@ impl PathData {
         }
     }
 
-    /// Counts and sizes of everything at and below this path.
+    /// Returns the counts and sizes of this path and everything under it.
     pub(crate) async fn summary(&self) -> Result<ContentSummary, Failure> {
         match self.fs.client() {
             Some(client) => client.dfs.content_summary(&self.path).await.at(&self.shown),
@@ -236,7 +237,7 @@ impl PathData {
         }
     }
 
-    /// Capacity and usage of the file system that holds this path.
+    /// Returns the capacity and usage of the file system that holds this path.
     pub(crate) async fn capacity(&self) -> Result<FsStats, Failure> {
         match self.fs.client() {
             Some(client) => client.dfs.fs_stats().await.at(&self.shown),
@@ -244,7 +245,7 @@ impl PathData {
         }
     }
 
-    /// The checksum of this file. Local files have none.
+    /// Returns this file's checksum, or `None` for a local file.
     pub(crate) async fn checksum(&self) -> Result<Option<FileChecksum>, Failure> {
         let Some(client) = self.fs.client() else {
             return Ok(None);
@@ -253,21 +254,21 @@ impl PathData {
         checksum.at(&self.shown).map(Some)
     }
 
-    /// Whether both paths name the same file, also through local links.
+    /// Returns whether both paths refer to the same file, including through local links.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.fs == other.fs
             && (self.path == other.path
                 || self.fs.is_local() && local::is_same_file(&self.path, &other.path))
     }
 
-    /// Whether `directory` is above this path.
+    /// Returns whether `directory` is an ancestor of this path.
     pub(crate) fn is_below(&self, directory: &Self) -> bool {
         std::iter::successors(self.parent(), Self::parent).any(|above| above.is_same(directory))
     }
 }
 
-/// Whether a name from the NameNode is a single path component. It becomes part of local paths, so
-/// it must not lead elsewhere.
+/// Returns whether a name from the NameNode is a single path component. Such names become part of
+/// local paths, so they must not escape their directory.
 fn is_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && !name.contains(['/', '\0'])
 }

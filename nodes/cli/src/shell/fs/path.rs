@@ -1,4 +1,4 @@
-//! Paths with the rules of Hadoop's `Path` and `PathData`.
+//! Paths that follow the rules of Hadoop's `Path` and `PathData`.
 
 use super::system::FileSystem;
 use crate::common::paths::{join, name_of, normalize, parent_of};
@@ -7,21 +7,22 @@ use crate::shell::failure::Failure;
 use hadal_client::FileStatus;
 use hadal_config::config::Cluster;
 
-/// A path on some file system, with its status. Its operations are in [`super::fs`].
+/// A path on any file system, along with its status. Its operations are defined in [`super::fs`].
 #[derive(Clone)]
 pub(crate) struct PathData {
     pub(crate) fs: FileSystem,
-    /// As the user wrote it, or derived from that.
+    /// The path to display, which is what the user wrote or is derived from it.
     pub(crate) shown: String,
-    /// Absolute and normalized.
+    /// The absolute, normalized path.
     pub(crate) path: String,
-    /// `None` if it does not exist, or has not been looked up.
+    /// `None` if the path does not exist or has not been looked up.
     pub(crate) status: Option<FileStatus>,
     pub(crate) kind: Kind,
 }
 
-/// What a local listing says about an entry beyond its status, which follows symbolic links.
-/// Arguments are always `Regular`: the user named them, so links are followed and pipes are read.
+/// The type of an entry in a local listing. The status does not show this, because it follows
+/// symbolic links. Command-line arguments are always `Regular`, because the user named them
+/// explicitly, so links are followed and pipes are read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     Regular,
@@ -33,7 +34,7 @@ pub(crate) enum Kind {
 }
 
 impl PathData {
-    /// A path that has not been looked up.
+    /// Creates a path without looking up its status.
     pub(crate) fn new(fs: FileSystem, shown: &str, path: String) -> Self {
         Self {
             fs,
@@ -44,7 +45,7 @@ impl PathData {
         }
     }
 
-    /// The path `name` below this one.
+    /// Returns the child path with the given name.
     pub(crate) fn child(&self, name: &str) -> Self {
         Self::new(
             self.fs.clone(),
@@ -53,7 +54,7 @@ impl PathData {
         )
     }
 
-    /// The entry of this directory with this `status`.
+    /// Returns the entry in this directory that `status` describes.
     pub(crate) fn entry(&self, status: FileStatus, kind: Kind) -> Self {
         let child = self.child(&status.name);
         Self {
@@ -63,7 +64,7 @@ impl PathData {
         }
     }
 
-    /// The directory above, shown as a URI. `None` for the root.
+    /// Returns the parent directory, displayed as a URI, or `None` for the root.
     pub(crate) fn parent(&self) -> Option<Self> {
         let path = parent_of(&self.path)?;
         let shown = format!("{}{path}", self.fs.prefix());
@@ -75,8 +76,9 @@ impl PathData {
         format!("{}{}", self.fs.prefix(), self.path)
     }
 
-    /// This path as a match of the argument `written`. FsShell shows it normalized, but in the
-    /// argument's form: a URI, an absolute path or a relative one.
+    /// Sets the display form of a path that matched the argument `written`. FsShell shows a match
+    /// normalized, but in the same form as the argument: a URI, an absolute path or a relative
+    /// path.
     pub(crate) fn matched_by(self, written: &str) -> Result<Self, Failure> {
         let prefix = &written[..uri::path_start(written)];
         let shown = if prefix.ends_with(':') {
@@ -93,28 +95,28 @@ impl PathData {
         })
     }
 
-    /// Whether it is a symbolic link that was found inside a local directory.
+    /// Returns whether this is a symbolic link found inside a local directory.
     pub(crate) fn is_link(&self) -> bool {
         matches!(self.kind, Kind::Link { .. })
     }
 
-    /// Last component; empty for the root.
+    /// The last component, which is empty for the root.
     pub(crate) fn name(&self) -> &str {
         name_of(&self.path)
     }
 
-    /// Whether it is an existing directory.
+    /// Returns whether this is an existing directory.
     pub(crate) fn is_dir(&self) -> bool {
         self.status.as_ref().is_some_and(|status| status.is_dir)
     }
 
-    /// Whether it was written in a form that only a directory can have.
+    /// Returns whether the path was written in a form that can only refer to a directory.
     pub(crate) fn represents_directory(&self) -> bool {
         matches!(name_of(&self.shown), "" | "." | "..")
     }
 
-    /// FsShell's error for a path that cannot be created because its directory is missing. It
-    /// adds the full URI, since the missing directory is often the user's home.
+    /// Builds FsShell's error for a path that cannot be created because its parent is missing. The
+    /// error includes the full URI, because the missing parent is often the user's home directory.
     pub(crate) fn parent_missing(&self) -> Failure {
         let (message, qualified) = (Failure::not_found(&self.shown).message(), self.qualified());
         if qualified == self.shown {
@@ -124,7 +126,7 @@ impl PathData {
         }
     }
 
-    /// Its status, or FsShell's error if it does not exist.
+    /// Returns the status, or FsShell's error if the path does not exist.
     pub(crate) fn require(&self) -> Result<&FileStatus, Failure> {
         self.status
             .as_ref()
@@ -140,8 +142,8 @@ fn join_shown(shown: &str, name: &str) -> String {
     }
 }
 
-/// The absolute path in `cluster` that `written` names. Relative paths start at `home`. A URI
-/// must name `cluster`.
+/// Resolves `written` to an absolute path in `cluster`. Relative paths are resolved against `home`.
+/// A URI must refer to `cluster`.
 pub(crate) fn absolute(written: &str, home: &str, cluster: &Cluster) -> Result<String, Failure> {
     if written.is_empty() {
         return Err(Failure::empty_path());
@@ -150,7 +152,7 @@ pub(crate) fn absolute(written: &str, home: &str, cluster: &Cluster) -> Result<S
     Ok(normalize(home, path))
 }
 
-/// The relative path from `base` to `path`, both normalized.
+/// Returns the relative path from `base` to `path`. Both must be normalized.
 fn relative(base: &str, path: &str) -> String {
     let [base, path] = [base, path].map(|it| it.split('/').filter(|name| !name.is_empty()));
     let shared = base
@@ -170,9 +172,9 @@ fn relative(base: &str, path: &str) -> String {
 /// The contents of a directory.
 #[derive(Default)]
 pub(crate) struct Listing {
-    /// In name order.
+    /// The entries, sorted by name.
     pub(crate) entries: Vec<PathData>,
-    /// Lossy forms of local names that are not UTF-8. No verb can address them.
+    /// Local names that are not valid UTF-8, converted lossily. Commands cannot operate on them.
     pub(crate) invalid: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Reads a file of any file system from start to end.
+//! Reads a file sequentially from any file system.
 
 use super::local_reader::LocalReader;
 use super::path::PathData;
@@ -14,7 +14,7 @@ pub(crate) struct Reader {
     source: Source,
     /// Offset of the next byte.
     pub(crate) position: u64,
-    /// Length when the file was opened. 0 for pipes and standard input.
+    /// The file's length when it was opened. This is 0 for pipes and standard input.
     pub(crate) length: u64,
     /// `None` for standard input.
     pub(crate) inode: Option<InodeId>,
@@ -26,7 +26,7 @@ enum Source {
 }
 
 impl Reader {
-    /// Opens a file whose status has been looked up.
+    /// Opens a file. Its status must already have been looked up.
     pub(crate) async fn open(path: &PathData) -> Result<Self, Failure> {
         if path.is_dir() {
             return Err(Failure::is_directory(&path.shown));
@@ -61,20 +61,20 @@ impl Reader {
         }
     }
 
-    /// Skips to `position`. Call it before the first read.
+    /// Seeks to `position`. Must be called before the first read.
     pub(crate) fn start_at(&mut self, position: u64) -> Result<(), Failure> {
         debug_assert_eq!(self.position, 0);
         self.position = position;
         match &mut self.source {
             Source::Cluster(_, file) => file.seek(position),
-            // A pipe cannot seek, not even to its start.
+            // A pipe cannot seek, even to offset 0.
             Source::Local(_) if position == 0 => {}
             Source::Local(file) => file.seek(position).at(&self.shown)?,
         }
         Ok(())
     }
 
-    /// The next bytes, or `None` at the end.
+    /// Returns the next bytes, or `None` at the end of the file.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         let bytes = match &mut self.source {
             Source::Cluster(_, file) => file.read_chunk().await.at(&self.shown)?,
@@ -84,8 +84,8 @@ impl Reader {
         Ok(bytes)
     }
 
-    /// After the end was reached, continues with the bytes appended since, even if the file has
-    /// been renamed. Fails with [`Failure::NotFound`] if the cluster has deleted it.
+    /// Resumes reading after the end of the file to pick up newly appended bytes, even if the file
+    /// has been renamed. Fails with [`Failure::NotFound`] if the file was deleted from the cluster.
     pub(crate) async fn resume(&mut self) -> Result<(), Failure> {
         match &mut self.source {
             Source::Cluster(dfs, file) => {

@@ -9,15 +9,15 @@ use std::sync::Arc;
 /// A connection to one nameservice.
 pub(crate) struct Client {
     pub(crate) dfs: Dfs,
-    /// The configuration as this nameservice sees it.
+    /// The configuration, narrowed to this nameservice.
     pub(crate) config: Config,
-    /// The user named in the certificate.
+    /// The user named in the client certificate.
     pub(crate) user: String,
 }
 
 impl Client {
-    /// Removes a file that will not be completed, unless it has changed since `stream` wrote it:
-    /// another file may have its path by now.
+    /// Removes an abandoned file, unless it has changed since `stream` wrote it. Its path may
+    /// belong to a different file by now.
     pub(crate) async fn discard(&self, stream: DfsOutputStream<TokioRuntime>) {
         let file = stream.written_file();
         drop(stream);
@@ -32,14 +32,14 @@ impl Client {
 pub(crate) enum FileSystem {
     Local,
     Cluster {
-        /// Scheme and authority as the user spelled them, for messages.
+        /// The scheme and authority as the user wrote them, for use in messages.
         uri: Arc<str>,
         client: Arc<Client>,
     },
 }
 
 impl FileSystem {
-    /// Scheme and authority. Appending an absolute path gives a URI.
+    /// Returns the scheme and authority. Appending an absolute path yields a URI.
     pub(crate) fn prefix(&self) -> &str {
         match self {
             Self::Local => "file:",
@@ -47,7 +47,7 @@ impl FileSystem {
         }
     }
 
-    /// The connection, or `None` for the local disk.
+    /// Returns the connection, or `None` for the local disk.
     pub(crate) fn client(&self) -> Option<&Client> {
         match self {
             Self::Local => None,
@@ -59,7 +59,8 @@ impl FileSystem {
         matches!(self, Self::Local)
     }
 
-    /// Where relative paths start: the process's working directory, or the user's home.
+    /// Returns the base for relative paths: the process's working directory on the local disk, or
+    /// the user's home directory in the cluster.
     pub(crate) fn working_directory(&self) -> Result<String, Failure> {
         if let Some(client) = self.client() {
             return Ok(home_of(&client.user));
@@ -71,7 +72,7 @@ impl FileSystem {
 }
 
 impl PartialEq for FileSystem {
-    /// Two spellings of one nameservice are the same file system.
+    /// Two different URIs for the same nameservice compare equal.
     fn eq(&self, other: &Self) -> bool {
         self.client().map(std::ptr::from_ref) == other.client().map(std::ptr::from_ref)
     }

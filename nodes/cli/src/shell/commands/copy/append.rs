@@ -1,4 +1,4 @@
-//! `-appendToFile`: appends local files, or standard input, to a file.
+//! `-appendToFile`: appends local files or standard input to a file.
 
 use super::local_writer::LocalWriter;
 use super::source::local_argument;
@@ -10,7 +10,7 @@ use crate::shell::fs::path::PathData;
 use hadal_client::AppendOptions;
 use std::fs::File;
 
-/// Runs the verb.
+/// Runs `-appendToFile`.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     let (sources, last) = match &shell.args.args[..] {
         [sources @ .., last] if !sources.is_empty() => (sources, last),
@@ -35,7 +35,7 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     let _unfinished = shell.interrupt.begin()?;
     if target.status.is_none() {
         match target.create_empty(true).await {
-            // Another command has just created it. Its bytes come first.
+            // Another command just created the file, so append after its data.
             Err(Failure::Exists(_)) => {}
             created => created?,
         }
@@ -45,7 +45,7 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
 
 async fn open(written: &str, target: &PathData) -> Result<Reader, Failure> {
     let source = local_argument(written).await?;
-    // The reader would never reach the end of a file that grows as it is read.
+    // Appending a file to itself would never finish, because it would grow as it is read.
     if source.is_same(target) {
         return Err(Failure::between(
             &source.shown,
@@ -79,7 +79,7 @@ async fn append(shell: &Shell, readers: Vec<Reader>, target: &PathData) -> Resul
         Ok(())
     });
     let appended = appended.await;
-    // After a failure, keep what was appended so far, as Hadoop does, but close the file.
+    // On failure, keep the data appended so far, as Hadoop does, but still close the file.
     let closed = match output {
         Output::Cluster(mut stream) => stream.close().await.at(&target.shown),
         Output::Local(writer) => writer.finish().await.at(&target.shown).map(drop),

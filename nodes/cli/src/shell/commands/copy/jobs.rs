@@ -1,16 +1,16 @@
-//! Copies several files at once, up to a limit.
+//! Copies several files concurrently, up to a limit.
 
 use std::future::Future;
 use tokio::task::JoinSet;
 
-/// The running tasks.
+/// A bounded set of running tasks.
 pub(super) struct Jobs {
     set: JoinSet<()>,
     limit: usize,
 }
 
 impl Jobs {
-    /// Allows at most `limit` tasks at once.
+    /// Creates a set that runs at most `limit` tasks at once.
     pub(super) fn new(limit: usize) -> Self {
         Self {
             set: JoinSet::new(),
@@ -18,7 +18,7 @@ impl Jobs {
         }
     }
 
-    /// Starts a task as soon as there is room.
+    /// Starts a task, first waiting until fewer than the limit are running.
     pub(super) async fn start(&mut self, job: impl Future<Output = ()> + Send + 'static) {
         while self.set.len() >= self.limit {
             self.one_ends().await;
@@ -26,7 +26,7 @@ impl Jobs {
         self.set.spawn(tracing::Instrument::in_current_span(job));
     }
 
-    /// Returns when all have ended.
+    /// Waits for all tasks to finish.
     pub(super) async fn finish(mut self) {
         while !self.set.is_empty() {
             self.one_ends().await;

@@ -1,8 +1,9 @@
-//! The local target of a download.
+//! The local destination of a download.
 //!
-//! A regular file appears completely or not at all: it is written beside its place under a temporary name. As with
-//! `cp`, an existing file keeps its owner and mode. Pipes and devices are written directly. So are files that cannot
-//! be replaced without losing their hard links or their owner.
+//! A regular file is written under a temporary name in the same directory, so it appears either
+//! complete or not at all. As with `cp`, an existing file keeps its owner and mode. Pipes and
+//! devices are written in place, as are files that cannot be replaced without losing their hard
+//! links or their owner.
 
 use super::local_writer::LocalWriter;
 use super::temporary::temporary_name;
@@ -15,25 +16,25 @@ use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use tokio::task::spawn_blocking;
 
-/// The target of a file.
+/// How to write a local file.
 #[derive(Debug)]
 pub(super) enum LocalTarget {
-    /// A new file, under a temporary name until it is complete.
+    /// Write a new file under a temporary name, and rename it once it is complete.
     Beside {
-        /// The temporary name.
+        /// The temporary path.
         partial: PathBuf,
-        /// The final name.
+        /// The final path.
         to: PathBuf,
-        /// Metadata of the existing file, which is replaced.
+        /// Metadata of the file being replaced, if there is one.
         replaced: Option<Metadata>,
     },
-    /// The existing file is written directly.
+    /// Write the existing file in place.
     Through(PathBuf),
 }
 
 impl LocalTarget {
-    /// The target for the file `path`, called `shown` in errors. With `overwrite`, an existing
-    /// file may be replaced.
+    /// Chooses how to write the file at `path`, which appears as `shown` in errors. An existing
+    /// file is replaced only if `overwrite` is set.
     pub(super) fn new(path: &Path, shown: &str, overwrite: bool) -> Result<Self, Failure> {
         let failed = |error| Failure::local(shown, &error);
         let there = match std::fs::metadata(path) {
@@ -51,7 +52,7 @@ impl LocalTarget {
             }
             None => {}
         }
-        // A symbolic link stays, and the file that it points to is replaced.
+        // Keep a symbolic link, and replace the file that it points to.
         let to = match &there {
             Some(_) => path.canonicalize().map_err(failed)?,
             None => path.to_owned(),
@@ -75,7 +76,8 @@ impl LocalTarget {
         })
     }
 
-    /// A writer for the target. A new file exists from now on, until [`LocalTarget::finish`].
+    /// Returns a writer for the target. Any temporary file exists from now until
+    /// [`LocalTarget::finish`].
     pub(super) fn writer(&self) -> io::Result<LocalWriter> {
         Ok(match self {
             Self::Beside { partial, .. } => {
@@ -89,8 +91,8 @@ impl LocalTarget {
         })
     }
 
-    /// Finishes the file according to `outcome`, the result of writing it: sets its attributes and renames it, or
-    /// removes it.
+    /// Finishes the file based on `outcome`, the result of writing it. On success, sets its
+    /// attributes and renames it. On failure, removes it.
     pub(super) async fn finish(
         self,
         shown: &str,
@@ -100,7 +102,7 @@ impl LocalTarget {
         let finished = spawn_blocking(move || {
             let named = outcome.map(|written| self.complete(&written, keep));
             if let (Self::Beside { partial, .. }, Err(_) | Ok(Err(_))) = (&self, &named) {
-                // The reason matters more than a failed clean-up.
+                // Ignore a cleanup failure, because the original error matters more.
                 drop(std::fs::remove_file(partial));
             }
             named
@@ -122,7 +124,7 @@ impl LocalTarget {
             replaced,
         } = self
         else {
-            // Pipes and devices keep their times and their owner.
+            // Leave the timestamps and owner of pipes and devices unchanged.
             return if written.metadata()?.is_file() {
                 keep(written)
             } else {
@@ -136,7 +138,7 @@ impl LocalTarget {
         let own = written.metadata()?;
         let same_owner = (own.uid(), own.gid()) == (replaced.uid(), replaced.gid());
         if !same_owner && fchown(written, Some(replaced.uid()), Some(replaced.gid())).is_err() {
-            // Only root may give a file to another owner. So the existing file receives the bytes.
+            // Only root can change a file's owner, so copy the data into the existing file instead.
             let mut through = OpenOptions::new().write(true).truncate(true).open(to)?;
             io::copy(&mut File::open(partial)?, &mut through)?;
             keep(&through)?;

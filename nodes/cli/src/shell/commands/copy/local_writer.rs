@@ -1,4 +1,4 @@
-//! Writes local files behind the network, on threads of their own.
+//! Writes local files on background threads, so that disk writes overlap with network transfers.
 
 use bytes::{Buf, Bytes};
 use std::fs::File;
@@ -6,19 +6,20 @@ use std::io::{self, IoSlice, Write};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-/// Bytes collected before they are written, because network pieces are small and system calls are not free.
+/// Number of bytes to batch per write. Data arrives from the network in small pieces, and system
+/// calls are not free.
 const BATCH_BYTES: usize = 1 << 20;
-/// Most pieces collected: what one `writev` takes.
+/// Maximum number of pieces per batch, which is the limit for a single `writev`.
 const BATCH_PIECES: usize = 1024;
-/// Batches that may wait for the disk.
+/// Maximum number of batches queued for the disk.
 const BATCHES: usize = 4;
 
-/// Opens the file to write. It may block: a pipe waits for its reader.
+/// Opens the file for writing. This may block, for example until a pipe has a reader.
 type Open = Box<dyn FnOnce() -> io::Result<File> + Send>;
 
 /// A file being written.
 pub(super) struct LocalWriter {
-    /// Opens the file. Taken when there is something to write.
+    /// Opens the file. Consumed by the first write to disk.
     open: Option<Open>,
     batch: Vec<Bytes>,
     batch_bytes: usize,
@@ -31,7 +32,7 @@ struct Thread {
 }
 
 impl LocalWriter {
-    /// A writer for the file that `open` opens.
+    /// Creates a writer that opens its file by calling `open`.
     pub(super) fn new(open: impl FnOnce() -> io::Result<File> + Send + 'static) -> Self {
         Self {
             open: Some(Box::new(open)),
@@ -41,7 +42,7 @@ impl LocalWriter {
         }
     }
 
-    /// Takes bytes to write. An error may belong to earlier bytes.
+    /// Queues bytes for writing. Any error returned may come from an earlier write.
     pub(super) async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
         self.batch_bytes += bytes.len();
         self.batch.push(bytes);
@@ -69,11 +70,11 @@ impl LocalWriter {
         Ok(())
     }
 
-    /// Writes the remaining bytes and returns the complete file.
+    /// Writes the remaining bytes and returns the finished file.
     pub(super) async fn finish(mut self) -> io::Result<File> {
         let batch = self.take_batch();
         let outcome = match self.thread.take() {
-            // A small file: write it in one go.
+            // The file is small, so write it in one go.
             None => {
                 let open = self.open.take().ok_or_else(ended_early)?;
                 spawn_blocking(move || {
@@ -83,7 +84,7 @@ impl LocalWriter {
                 })
             }
             Some(thread) => {
-                // If the thread has already ended, its result says why.
+                // If the thread has already exited, its result has the error.
                 drop(thread.batches.send(batch).await);
                 drop(thread.batches);
                 thread.outcome

@@ -8,7 +8,7 @@ use crate::shell::fs::Reader;
 use crate::shell::fs::path::PathData;
 use bytes::Bytes;
 
-/// Runs the verb.
+/// Runs `-getmerge`.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     let (last, sources) = shell.args.args.split_last().expect("two arguments");
     let target = local_argument(last).await?;
@@ -21,11 +21,12 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
             files.push(source);
             continue;
         }
-        // A directory stands for the files directly in it.
+        // A directory expands to the files that it directly contains.
         let children = shell.children(&source).await?;
         files.extend(children.into_iter().filter(|child| !child.is_dir()));
     }
-    // Missing sources were reported. An incomplete result would look like a complete one.
+    // Missing sources have already been reported. Stop here, because a partial result could be
+    // mistaken for a complete one.
     if shell.exit_code() != 0 {
         return Ok(());
     }

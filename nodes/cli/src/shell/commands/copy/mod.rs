@@ -1,4 +1,4 @@
-//! The verbs that copy data, between any two file systems.
+//! Commands that copy data between any two file systems.
 
 mod append;
 mod jobs;

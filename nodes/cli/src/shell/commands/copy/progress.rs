@@ -1,4 +1,4 @@
-//! A progress bar on standard error, for people only.
+//! A progress bar on standard error, shown only in interactive use.
 
 use crate::common::console::Console;
 use crate::shell::context::Shell;
@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Interval between two updates.
+/// Interval between redraws.
 const REDRAW: Duration = Duration::from_millis(100);
 
-/// The bytes copied so far. Clones share the bar. Without a terminal there is none.
+/// Tracks the bytes copied so far. Clones share one bar. There is no bar without a terminal.
 #[derive(Clone)]
 pub(super) struct Progress(Option<Arc<Bar>>);
 
@@ -47,7 +47,7 @@ impl Progress {
         })))
     }
 
-    /// A file of this many bytes is to be copied.
+    /// Adds a file of `bytes` bytes to the total.
     pub(super) fn expect(&self, bytes: u64) {
         if let Some(bar) = &self.0 {
             bar.found.fetch_add(1, Ordering::Relaxed);
@@ -55,14 +55,14 @@ impl Progress {
         }
     }
 
-    /// Bytes were copied.
+    /// Records that `bytes` more bytes were copied.
     pub(super) fn add(&self, bytes: usize) {
         if let Some(bar) = &self.0 {
             bar.bar.inc(bytes as u64);
         }
     }
 
-    /// A file is done.
+    /// Records that a file has finished.
     pub(super) fn file_done(&self) {
         if let Some(bar) = &self.0 {
             let done = bar.files.fetch_add(1, Ordering::Relaxed) + 1;
@@ -71,7 +71,8 @@ impl Progress {
         }
     }
 
-    /// Prints the error, if there is one. The bar is hidden meanwhile, so that the line stays whole.
+    /// Prints the error, if any. Hides the bar while printing, so that it does not garble the
+    /// message.
     pub(super) fn report(&self, shell: &Shell, outcome: Result<(), Failure>) {
         let Err(failure) = outcome else { return };
         match &self.0 {

@@ -5,8 +5,8 @@ use crate::shell::failure::Failure;
 use crate::shell::fs::path::PathData;
 use percent_encoding::percent_decode_str;
 
-/// Looks up a `<localsrc>` or `<localdst>`: a plain path, taken literally, or a `file:` URI. As in
-/// FsShell, a URI is percent-decoded, and messages show only its path.
+/// Resolves a `<localsrc>` or `<localdst>` argument, which is either a literal path or a `file:`
+/// URI. As in FsShell, a URI is percent-decoded, and messages show only its path.
 pub(super) async fn local_argument(written: &str) -> Result<PathData, Failure> {
     let path = if uri::is_local(written) {
         let encoded = uri::local_path_of(written).map_err(Failure::Usage)?;

@@ -22,17 +22,17 @@ use std::time::{Duration, UNIX_EPOCH};
 /// Options for writing files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct CopyFlags {
-    /// Replace an existing file.
+    /// Overwrite an existing file.
     pub(super) overwrite: bool,
-    /// Write to the cluster without a temporary name.
+    /// Write to the cluster directly, without a temporary name.
     pub(super) direct: bool,
     /// Store a single replica.
     pub(super) one_replica: bool,
-    /// Which attributes of the source are preserved.
+    /// Which attributes of the source to preserve.
     pub(super) preserve: Preserve,
 }
 
-/// Which attributes of a source its copy gets.
+/// Selects the attributes that a copy inherits from its source.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Preserve {
     pub(super) times: bool,
@@ -48,12 +48,12 @@ impl Preserve {
         permission: true,
     };
 
-    /// Those of `-p` if it was `given`, otherwise none.
+    /// Returns the attributes that `-p` preserves if `given` is true, and none otherwise.
     pub(super) fn all_if(given: bool) -> Self {
         if given { Self::ALL } else { Self::default() }
     }
 
-    /// The letters of `cp -p[topax]`.
+    /// Parses the letters in `cp -p[topax]`.
     pub(super) fn parse(letters: &str) -> Result<Self, Failure> {
         let mut preserve = Self::default();
         for letter in letters.chars() {
@@ -74,13 +74,13 @@ impl Preserve {
     }
 }
 
-/// The attributes of a source that are preserved.
+/// The source attributes to apply to a copy.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Attributes {
     pub(super) permission: Option<u16>,
     pub(super) owner: Option<String>,
     pub(super) group: Option<String>,
-    /// Times of the last change and the last access, in ms since 1970.
+    /// Modification and access times, in milliseconds since the Unix epoch.
     pub(super) times: Option<(u64, u64)>,
 }
 
@@ -94,7 +94,7 @@ impl Attributes {
         }
     }
 
-    /// Removes the attributes that are not preserved.
+    /// Keeps only the attributes selected by `preserve`.
     pub(super) fn only(self, preserve: Preserve) -> Self {
         Self {
             permission: self.permission.filter(|_| preserve.permission),
@@ -104,7 +104,7 @@ impl Attributes {
         }
     }
 
-    /// Sets them on a file or directory.
+    /// Applies the attributes to a file or directory.
     pub(super) async fn apply(&self, target: &PathData) -> Result<(), Failure> {
         if *self == Self::default() {
             return Ok(());
@@ -135,7 +135,7 @@ impl Attributes {
             let times = FileTimes::new().set_modified(at(modified_ms));
             file.set_times(times.set_accessed(at(accessed_ms)))?;
         }
-        // The cluster's accounts need not exist on this host. `supergroup` rarely does.
+        // The cluster's users and groups may not exist on this host. `supergroup` rarely does.
         let owner = self.owner.as_deref().map_or(Ok(None), local::uid)?;
         let group = self.group.as_deref().map_or(Ok(None), local::gid)?;
         if owner.is_some() || group.is_some() {
@@ -163,7 +163,7 @@ impl Output {
     }
 }
 
-/// A new file, which appears under its name completely or not at all.
+/// A new file that appears under its final name only once it is complete.
 pub(super) struct TargetFile<'a> {
     shell: &'a Shell,
     target: &'a PathData,
@@ -174,16 +174,16 @@ pub(super) struct TargetFile<'a> {
     _unfinished: Unfinished,
 }
 
-/// Where the bytes go until the file is complete.
+/// Where the data is written until the file is complete.
 enum Staging {
-    /// A temporary path, or with `-d` the final one.
+    /// A temporary path, or the final path if `-d` is given.
     Cluster(String),
     Local(Box<LocalTarget>),
 }
 
 impl<'a> TargetFile<'a> {
-    /// Creates the file, which gets `attributes` when it is complete. With `has_data`, its first
-    /// block is allocated in the same call.
+    /// Creates the file. `attributes` are applied once it is complete. If `has_data` is set, the
+    /// first block is allocated in the same call.
     pub(super) async fn create(
         shell: &'a Shell,
         target: &'a PathData,
@@ -204,7 +204,8 @@ impl<'a> TargetFile<'a> {
                     options.replication = Some(1);
                 }
                 let path = temporary.unwrap_or_else(|| target.path.clone());
-                // A signal must not interrupt this call, or it could leave an untracked file.
+                // Do not let a signal interrupt this call, or it could leave an untracked file
+                // behind.
                 let created = client.dfs.create(&path, &options).await.at(&target.shown);
                 let stream = created.map_err(|failure| failure.renamed(&path, &target.path))?;
                 (Output::Cluster(Box::new(stream)), Staging::Cluster(path))
@@ -231,8 +232,8 @@ impl<'a> TargetFile<'a> {
         self.output.write(bytes, &self.target.shown).await
     }
 
-    /// Completes the file if `outcome`, the result of producing its content, is a success.
-    /// Otherwise removes it.
+    /// Completes the file if writing its contents succeeded, according to `outcome`. Otherwise,
+    /// removes it.
     pub(super) async fn finish(self, outcome: Result<(), Failure>) -> Result<(), Failure> {
         let (target, interrupt) = (self.target, &self.shell.interrupt);
         match (self.output, self.staging, target.fs.client()) {
@@ -241,12 +242,12 @@ impl<'a> TargetFile<'a> {
                     outcome?;
                     let closing = async { stream.close().await.at(&target.shown) };
                     interrupt.unless_stopped(closing).await?;
-                    // Address the file by its inode, in case its path changes meanwhile.
+                    // Refer to the file by inode, in case its path changes in the meantime.
                     let file = PathData {
                         path: inode_path(stream.written_file().inode),
                         ..target.clone()
                     };
-                    // A complete file is kept even if its attributes cannot be set.
+                    // Keep a complete file even if its attributes cannot be set.
                     let applied = self.attributes.apply(&file).await;
                     if path != target.path {
                         let renamed = client.dfs.rename(&file.path, &target.path, self.overwrite);
@@ -276,8 +277,8 @@ impl<'a> TargetFile<'a> {
     }
 }
 
-/// A temporary path in the same directory. `None` if it would be too long: the file is then written under its final
-/// name.
+/// Returns a temporary path in the same directory. Returns `None` if that path would be too long,
+/// in which case the file is written under its final name.
 fn temporary_path(path: &str) -> Option<String> {
     let directory = parent_of(path).unwrap_or("/");
     let temporary = join(directory, &temporary_name(name_of(path)));

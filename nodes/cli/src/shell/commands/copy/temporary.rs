@@ -1,12 +1,12 @@
-//! The temporary names of files, in the cluster and on the local disk.
+//! Temporary file names, both in the cluster and on the local disk.
 
 use hadal_proto::client::NAME_LEN_MAX;
 
-/// The suffix, Hadoop's.
+/// The same suffix that Hadoop uses.
 const SUFFIX: &str = "._COPYING_";
 
-/// A unique temporary name for a file to be called `name`: `.NAME.RANDOM._COPYING_`. Spark and Hive skip names that
-/// begin with a dot. A long `name` is cut, so that every file has a valid temporary name.
+/// Returns a unique temporary name for `name`, in the form `.NAME.RANDOM._COPYING_`. Spark and Hive
+/// skip names that start with a dot. A long `name` is truncated so that the result is always valid.
 pub(super) fn temporary_name(name: &str) -> String {
     let random = getrandom::u64().expect("the operating system gives random numbers");
     let random = format!(".{random:016x}{SUFFIX}");

@@ -1,5 +1,5 @@
-//! `-put`, `-get`, `-cp` and their relatives: copy or move files and trees between any two file
-//! systems. The verbs differ only in how they read their arguments.
+//! `-put`, `-get`, `-cp` and related commands, which copy or move files and trees between any two
+//! file systems. They differ only in how they interpret their arguments.
 
 use super::jobs::Jobs;
 use super::progress::Progress;
@@ -14,11 +14,11 @@ use crate::shell::fs::Reader;
 use crate::shell::fs::path::{Kind, PathData};
 use std::sync::Arc;
 
-/// Most copies at once from the local disk to the local disk. Each holds a reading and a writing
-/// thread that wait for each other, so they must never use up the pool.
+/// Maximum number of concurrent local-to-local copies. Each one holds a reader thread and a writer
+/// thread that wait for each other, so they must never exhaust the thread pool.
 const LOCAL_COPIES_MAX: usize = session::BLOCKING_THREADS_MAX / 4;
 
-/// Runs `-put` and `-copyFromLocal`, or with `moves` `-moveFromLocal`.
+/// Runs `-put` or `-copyFromLocal`, or `-moveFromLocal` if `moves` is set.
 pub(crate) async fn put(shell: &Arc<Shell>, moves: bool) -> Result<(), Failure> {
     let (arguments, last) = split_destination(shell);
     let flags = CopyFlags {
@@ -46,7 +46,7 @@ pub(crate) async fn put(shell: &Arc<Shell>, moves: bool) -> Result<(), Failure> 
     copier.run(sources, &destination).await
 }
 
-/// Runs `-get` and `-copyToLocal`, or with `moves` `-moveToLocal`.
+/// Runs `-get` or `-copyToLocal`, or `-moveToLocal` if `moves` is set.
 pub(crate) async fn get(shell: &Arc<Shell>, moves: bool) -> Result<(), Failure> {
     let (arguments, last) = split_destination(shell);
     if shell.args.has("crc") {
@@ -79,7 +79,7 @@ pub(crate) async fn cp(shell: &Arc<Shell>) -> Result<(), Failure> {
     copier.run(sources, &destination).await
 }
 
-/// The sources and the destination, which defaults to the working directory.
+/// Splits the arguments into sources and a destination, which defaults to the working directory.
 fn split_destination(shell: &Shell) -> (&[String], &str) {
     match &shell.args.args[..] {
         [sources @ .., last] if !sources.is_empty() => (sources, last),
@@ -99,14 +99,15 @@ fn common_flags(shell: &Shell) -> CopyFlags {
 struct Transfer {
     source: PathData,
     target: PathData,
-    /// Whether the target has to be looked up. It cannot exist in a directory just created.
+    /// Whether the target needs to be looked up. It cannot exist if its parent directory was just
+    /// created.
     may_exist: bool,
 }
 
 struct Copier {
     shell: Arc<Shell>,
     flags: CopyFlags,
-    /// Whether each source is removed once its copy is complete.
+    /// Whether to remove each source once its copy is complete.
     moves: bool,
     threads: usize,
     progress: Progress,
@@ -161,8 +162,8 @@ impl Copier {
             }
         }
         jobs.finish().await;
-        // Directories come last and bottom up: creating files in them changes their times, and
-        // only an empty one can be removed.
+        // Finish directories last, from the bottom up. Creating files changes a directory's
+        // timestamps, and a directory must be empty before it can be removed.
         while let Some(directory) = directories.pop().filter(|_| !self.shell.is_over()) {
             self.report(self.leave(&directory).await);
         }
@@ -178,7 +179,7 @@ impl Copier {
         }
     }
 
-    /// Creates the target of a directory, and returns the transfers for its entries.
+    /// Creates the target directory and returns the transfers for the source directory's entries.
     async fn enter(&self, transfer: &Transfer) -> Result<Vec<Transfer>, Failure> {
         let source = &transfer.source;
         if source.is_link() && source.is_below(source) {
@@ -190,7 +191,7 @@ impl Copier {
         let target = self.look_up_target(transfer).await?;
         match &target.status {
             Some(status) if !status.is_dir => return Err(Failure::not_directory(&target.shown)),
-            // Like `mv`, a move does not merge trees.
+            // As with `mv`, a move does not merge trees.
             Some(_) if self.moves => return Err(Failure::exists(&target.shown)),
             Some(_) => {}
             None => target.mkdir(false).await?,
@@ -216,7 +217,7 @@ impl Copier {
         Ok(Attributes::of(source.require()?).only(self.flags.preserve))
     }
 
-    /// Starts copying a file as soon as a job is free.
+    /// Starts copying a file as soon as a job slot is free.
     async fn start(self: &Arc<Self>, jobs: &mut Jobs, transfer: Transfer) {
         match transfer.source.require() {
             Ok(status) => self.progress.expect(status.length),
@@ -234,7 +235,8 @@ impl Copier {
 
     async fn file(&self, transfer: &Transfer) -> Result<(), Failure> {
         let source = &transfer.source;
-        // A pipe named on the command line is read to its end. Inside a tree it could block forever.
+        // Skip special files inside a tree, where a pipe could block forever. A pipe named on the
+        // command line is read to the end.
         if matches!(source.kind, Kind::Special | Kind::Link { to_special: true }) {
             let problem = "neither a file nor a directory";
             return Err(Failure::path(&source.shown, problem));
@@ -273,7 +275,7 @@ impl Copier {
         target: &PathData,
         attributes: &Attributes,
     ) -> Result<(), Failure> {
-        // Standard input and pipes may have no data yet, or ever.
+        // Standard input and pipes may have no data yet, and may never get any.
         let has_data = reader.length > 0;
         let mut file =
             TargetFile::create(&self.shell, target, self.flags, attributes, has_data).await?;
@@ -289,7 +291,7 @@ impl Copier {
     }
 }
 
-/// Removes a file that was copied, unless it has changed since it was listed.
+/// Removes a source file after it is copied, unless it has changed since it was listed.
 async fn remove_copied(source: &PathData) -> Result<(), Failure> {
     let current = source.pinned()?.refresh().await?;
     let (before, now) = (source.require()?, current.require()?);
