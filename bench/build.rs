@@ -1,4 +1,4 @@
-//! Records which compiler built the harness: a figure without it cannot be compared.
+//! Records the compiler version, because results from different compilers are not comparable.
 
 use std::process::Command;
 

@@ -1,5 +1,5 @@
-//! `background`: what clients notice while DataNodes copy, move and scan replicas, with the share of the disk's time that this work gets
-//! by default, and without a limit.
+//! `background`: client latency while DataNodes replicate, move and scan blocks. Measured both with
+//! the default limit on background disk time and with no limit.
 
 use crate::cluster::{Cluster, Shape, in_words, runtime};
 use crate::load::{closed, deal};
@@ -12,25 +12,28 @@ use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs};
 use std::time::{Duration, Instant};
 
-/// Bytes of all files together, by default and at most: 3 GiB did not fit on the DataNodes. One file is one block.
+/// The default and maximum total size of the files; 3 GiB did not fit on the DataNodes. Each file
+/// has one block.
 const TOTAL_BYTES: u64 = 2 << 30;
 const FILE_BYTES: u64 = 16 << 20;
 const CHUNK: usize = 1 << 20;
 const DATANODES: u16 = 3;
-/// Callers that write small files, the size of those, and how many are written in a second. This leaves the machine spare capacity.
+/// The small-file load: number of callers, file size and files per second. It is light enough not
+/// to saturate the machine.
 const CALLERS: usize = 8;
 const SMALL_BYTES: usize = 64 << 10;
 const WRITES: f64 = 50.0;
 /// Calls to the NameNode per second.
 const CALLS: f64 = 100.0;
-/// How long the load runs before a run is measured.
+/// How long the load runs before measurement starts.
 const WARM_UP: Duration = Duration::from_millis(500);
-/// How often a run looks whether the background work is over.
+/// How often a run checks whether the background work has finished.
 const LOOK: Duration = Duration::from_millis(100);
 const ROOT: &str = "/bench/background";
 
-/// The default rates of re-replication are meant for thousands of DataNodes, and the balancer's bandwidth is limited. Here the DataNodes
-/// are to be the limit. Their capacity is small, so that the files fill a noticeable part.
+/// Lifts the re-replication throttles, which are tuned for thousands of DataNodes, and the
+/// balancer's bandwidth limit, so that the DataNodes are the bottleneck. Volumes are kept small so
+/// that the files fill a significant fraction of them.
 const LIMITED: &[(&str, &str)] = &[
     ("HADAL_NAMENODE__REPLICATION_INTERVAL", "50ms"),
     ("HADAL_NAMENODE__REPLICATION_WORK_MULTIPLIER", "1000"),
@@ -46,13 +49,14 @@ const UNLIMITED: &[(&str, &str)] = &[
     LIMITED[4],
     ("HADAL_DATANODE__BACKGROUND_SHARE", "100"),
 ];
-/// Lets a DataNode read all its replicas again and again.
+/// Makes a DataNode scan all its replicas continuously.
 const SCANNING: &[(&str, &str)] = &[("scan_rate", "\"1TiB\""), ("scan_period", "\"1s\"")];
 
-/// Runs the measurement, on its own clusters.
+/// Runs the benchmark on dedicated clusters.
 ///
 /// # Errors
-/// When a cluster does not start, a client fails, or the background work ends before the measurement begins.
+/// Fails if a cluster does not start, a client fails, or the background work finishes before
+/// measurement starts.
 pub fn run(settings: &Settings) -> Result<Question> {
     ensure!(
         settings.cluster.is_none(),
@@ -107,7 +111,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     })
 }
 
-/// The p99 of each run.
+/// The p99 latency of each run.
 #[derive(Default)]
 struct Measured {
     writes: Vec<Run>,
@@ -126,7 +130,7 @@ impl Measured {
     }
 }
 
-/// Measures without background work, and beside each kind of it.
+/// Measures latency with no background work, and then during each kind of background work.
 async fn measure_all(
     cluster: &mut Cluster,
     settings: &Settings,
@@ -150,7 +154,7 @@ async fn measure_all(
         };
         let base = format!("{ROOT}/copies-{run}");
         copies.add(measure(cluster, &dfs, &base, time, is_copying).await?);
-        // No client is there now, so the rest does not take long.
+        // The client load has stopped, so the remaining replication finishes quickly.
         await_replication(cluster, &dfs, &paths, DATANODES).await?;
     }
     let mut datanodes = DATANODES;
@@ -181,7 +185,7 @@ async fn measure_all(
     ])
 }
 
-/// Waits until so many DataNodes serve.
+/// Waits until `datanodes` DataNodes are in service.
 async fn await_datanodes(cluster: &Cluster, dfs: &Dfs, datanodes: u16) -> Result<()> {
     let serving = cluster.await_stats(dfs, "all DataNodes serve", |stats| {
         stats.live_datanodes == u64::from(datanodes)
@@ -191,7 +195,7 @@ async fn await_datanodes(cluster: &Cluster, dfs: &Dfs, datanodes: u16) -> Result
     serving.await.map(drop)
 }
 
-/// Sets the replication of the files, and waits until they have exactly so many replicas.
+/// Sets the replication factor of the files and waits until they have exactly that many replicas.
 async fn await_replication(
     cluster: &Cluster,
     dfs: &Dfs,
@@ -231,7 +235,8 @@ async fn fill(dfs: &Dfs, paths: Vec<String>) -> Result<()> {
     Ok(())
 }
 
-/// Measures small files and mkdirs for this long, or until the background work no longer `goes_on`. Returns their latencies.
+/// Returns the latencies of small-file writes and mkdirs, measured for `time` or until `goes_on`
+/// reports that the background work has finished.
 async fn measure(
     cluster: &Cluster,
     dfs: &Dfs,

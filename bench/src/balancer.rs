@@ -1,4 +1,4 @@
-//! `balancer`: how fast blocks move to a DataNode that was added.
+//! `balancer`: how fast the balancer moves blocks to a newly added DataNode.
 
 use crate::cluster::{Cluster, Shape, in_words, runtime};
 use crate::disk;
@@ -9,14 +9,14 @@ use bytes::Bytes;
 use hadal_client::CreateOptions;
 use serde::Deserialize;
 
-/// Bytes of all files together, and of one file, which is one block.
+/// The total size of the files, and the size of each one. Each file has one block.
 const TOTAL_BYTES: u64 = 768 << 20;
 const FILE_BYTES: u64 = 16 << 20;
 const CHUNK: usize = 1 << 20;
 const ROOT: &str = "/bench/balancer";
 
-/// The balancer's bandwidth is unlimited, as it is what is measured. The capacities are small, so that the files fill a
-/// noticeable part.
+/// Lifts the balancer's bandwidth limit, since bandwidth is what we measure. Volumes are kept small
+/// so that the files fill a significant fraction of them.
 const SET: &[(&str, &str)] = &[
     ("HADAL_DATANODE__BALANCE_BANDWIDTH", "1TiB"),
     ("HADAL_DATANODE__VOLUME_CAPACITY", "3GiB"),
@@ -31,10 +31,10 @@ struct Told {
     moving_ms: u64,
 }
 
-/// Runs the measurement.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When a cluster does not come up, or is not balanced in the end.
+/// Fails if a cluster does not start or does not end up balanced.
 pub fn run(settings: &Settings) -> Result<Question> {
     ensure!(
         settings.cluster.is_none(),

@@ -1,4 +1,5 @@
-//! `block-report`: the block manager in this process, with DataNodes that send what real ones would.
+//! `block-report`: runs the block manager in process, with fake DataNodes that send realistic
+//! reports.
 
 use crate::cpu::own_seconds;
 use crate::fake_datanode::{FakeDatanode, Traffic, namespace};
@@ -13,24 +14,24 @@ use hadal_proto::decode;
 use hadal_types::{Block, BlockId, FormatVersion, GenerationStamp, HaState, InodeId, Tick, TxId};
 use std::time::{Duration, Instant};
 
-/// Blocks of one storage.
+/// Blocks per storage.
 const BLOCKS: [usize; 2] = [100_000, 1_000_000];
-/// DataNodes, one storage each; every block has a replica on each.
+/// The number of DataNodes. Each has one storage, which holds a replica of every block.
 const DATANODES: usize = 3;
-/// Repeated reports of each DataNode in a run.
+/// The number of repeated reports that each DataNode sends per run.
 const REPORTS: usize = 2;
-/// Replicas that vanish unreported before the digest report that must find them.
+/// The number of replicas that are silently dropped for the next digest report to detect.
 const CHANGES: u64 = 10;
-/// How long unmeasured digest reports are made after full reports.
+/// How long to send unmeasured digest reports after the full reports.
 const SETTLED: Duration = Duration::from_millis(100);
 const FIRST_BLOCK: u64 = 1 << 30;
 const STAMP: u64 = 1001;
 const BLOCK_BYTES: u64 = 128 << 20;
 
-/// Runs the measurement.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the block manager refuses a report, or does not count what was reported.
+/// Fails if the block manager rejects a report or does not account for every reported replica.
 pub fn run(settings: &Settings) -> Result<Question> {
     let sizes = given_or(&settings.blocks, &BLOCKS);
     let datanodes = settings.datanodes.unwrap_or(DATANODES);
@@ -104,7 +105,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     })
 }
 
-/// The cost of digest reports of some storages.
+/// The cost of sending digest reports for a set of storages.
 struct Digested {
     latencies: Latencies,
     traffic: Traffic,
@@ -148,7 +149,7 @@ fn block(number: u64) -> Block {
     }
 }
 
-/// A standby that has loaded its image, with registered DataNodes.
+/// A standby's block manager, with the image loaded and the DataNodes registered.
 struct World {
     manager: BlockManager,
     datanodes: usize,
@@ -187,7 +188,8 @@ impl World {
         answer.with_context(|| format!("a request of {datanode}"))
     }
 
-    /// Checks that every block is known on every DataNode. Otherwise less work was measured than claimed.
+    /// Checks that the block manager knows every replica. If it does not, the benchmark measured
+    /// less work than it claims.
     fn check(&self, blocks: &[Block]) -> Result<()> {
         for block in blocks {
             let live = self
@@ -204,7 +206,7 @@ impl World {
         Ok(())
     }
 
-    /// Each DataNode sends `times` full reports of its storage.
+    /// Sends `times` full reports from each DataNode.
     fn reports(&mut self, datanodes: &mut [FakeDatanode], times: usize) -> Result<Run> {
         let calls: Vec<Vec<(String, Vec<Bytes>)>> = (0..times)
             .map(|_| {
@@ -235,8 +237,9 @@ impl World {
         })
     }
 
-    /// Makes unmeasured digest reports until the allocator has returned the memory of the full reports. It does so with
-    /// a delay, during some later allocation, which took ten times as long as a digest report.
+    /// Sends unmeasured digest reports until the allocator has released the memory used by the full
+    /// reports. The allocator defers that work to a later allocation, where it was seen to take ten
+    /// times as long as a digest report.
     fn settle(&mut self, datanodes: &mut [FakeDatanode]) -> Result<()> {
         let begun = Instant::now();
         while begun.elapsed() < SETTLED {
@@ -246,7 +249,7 @@ impl World {
         Ok(())
     }
 
-    /// Every DataNode reports by digest.
+    /// Sends a digest report from each DataNode.
     fn digest(&mut self, datanodes: &mut [FakeDatanode]) -> Result<Digested> {
         let (mut latencies, mut traffic) = (Latencies::default(), Traffic::default());
         let cpu = own_seconds()?;
@@ -272,7 +275,7 @@ impl World {
 mod tests {
     use super::*;
 
-    /// First and repeated reports of several DataNodes.
+    /// Covers first and repeated reports from several DataNodes.
     #[test]
     fn every_replica_of_every_report_is_counted() {
         let settings = Settings {
@@ -287,8 +290,8 @@ mod tests {
             .iter()
             .filter_map(|row| Some(row.latency.as_ref()?.samples))
             .collect();
-        // Each measured run has one first report of each DataNode, then four of each, and digest reports of one
-        // DataNode and of all.
+        // Each measured run has one first report and four repeated reports per DataNode. Digest
+        // reports come from one DataNode at first, and then from all of them.
         assert_eq!(samples, [3 * 5, 3 * 5 * 4, 3, 3 * 5, 3 * 5]);
         let median = |figure: &str| {
             let row = question.rows.iter().find(|row| row.figure == figure);

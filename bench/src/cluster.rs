@@ -1,4 +1,5 @@
-//! The cluster that is measured: real processes started with the `hadal` binary, or a cluster that is already running.
+//! The cluster under test: either real processes started from the `hadal` binary, or a cluster that
+//! is already running.
 
 mod clients;
 mod processors;
@@ -22,16 +23,17 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-/// The first port tried for a new cluster, the distance to the next attempt, and the number of attempts.
+/// The first base port to try for a new cluster, the step between attempts, and the number of
+/// attempts.
 const PORT_BASE: u16 = 21_000;
 pub(crate) const PORTS: u16 = 100;
 const PORT_TRIES: u16 = 100;
-/// NameNodes that have not settled their roles and caught up after this time never will.
+/// How long to wait for the NameNodes to settle into their roles and catch up.
 const SETTLE_WAIT: Duration = Duration::from_secs(300);
-/// The interval at which the NameNode's counts are checked while waiting, and the time limit.
+/// The poll interval and timeout for waiting on NameNode statistics.
 const STATS_LOOK: Duration = Duration::from_millis(20);
 const STATS_WAIT: Duration = Duration::from_secs(600);
-/// The NameNode of a cluster with only one.
+/// The NameNode's ID in a single-NameNode cluster.
 const NAMENODE: &str = "nn1";
 
 #[derive(Deserialize)]
@@ -46,18 +48,18 @@ struct Process {
     state: String,
 }
 
-/// The size and the settings of a new cluster.
+/// The size and settings of a new cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// NameNodes.
+    /// The number of NameNodes.
     pub namenodes: u16,
-    /// DataNodes.
+    /// The number of DataNodes.
     pub datanodes: u16,
-    /// Settings of all daemons, as `HADAL_SECTION__KEY`.
+    /// Settings for all daemons, as `HADAL_SECTION__KEY` environment variables.
     pub set: &'static [(&'static str, &'static str)],
 }
 
-/// The settings of a [`Shape`] as text, for the notes of a question.
+/// Formats the settings of a [`Shape`] for a benchmark's notes.
 #[must_use]
 pub fn in_words(set: &[(&str, &str)]) -> String {
     let words: Vec<String> = set
@@ -67,7 +69,7 @@ pub fn in_words(set: &[(&str, &str)]) -> String {
     words.join(" ")
 }
 
-/// `cluster.mtu` in words, for the notes of a table.
+/// Describes `cluster.mtu` for a benchmark's notes.
 #[must_use]
 pub fn datagrams(mtu: u16) -> String {
     match mtu {
@@ -87,33 +89,34 @@ impl Default for Shape {
     }
 }
 
-/// The cluster that is measured.
+/// The cluster under test.
 pub struct Cluster {
     binary: PathBuf,
     shape: Shape,
-    /// `cluster.mtu`, if this is a new cluster.
+    /// `cluster.mtu`, if the benchmark started this cluster.
     mtu: Option<u16>,
     port_base: String,
     dir: PathBuf,
     config: Config,
     processes: Vec<(String, i32)>,
-    /// The directory of a new cluster. At the end the cluster is stopped and the directory removed.
+    /// The cluster's directory, if the benchmark started it. On drop, the cluster is stopped and
+    /// the directory is removed.
     own: Option<TempDir>,
 }
 
 impl Cluster {
-    /// Uses the running cluster that the settings name, or starts a new one.
+    /// Uses the running cluster named in `settings`, or starts a new one.
     ///
     /// # Errors
-    /// When the binary cannot be built, or the cluster does not come up.
+    /// Fails if the binary cannot be built or the cluster does not start.
     pub fn open(settings: &Settings) -> Result<Self> {
         Self::open_with(settings, 1)
     }
 
-    /// As [`Cluster::open`]; a new cluster has this many NameNodes.
+    /// Like [`Cluster::open`], but a new cluster gets `namenodes` NameNodes.
     ///
     /// # Errors
-    /// As [`Cluster::open`].
+    /// See [`Cluster::open`].
     pub fn open_with(settings: &Settings, namenodes: u16) -> Result<Self> {
         let shape = Shape {
             namenodes,
@@ -122,10 +125,10 @@ impl Cluster {
         Self::open_shape(settings, shape)
     }
 
-    /// As [`Cluster::open`]; a new cluster has this shape.
+    /// Like [`Cluster::open`], but a new cluster gets the given `shape`.
     ///
     /// # Errors
-    /// As [`Cluster::open`].
+    /// See [`Cluster::open`].
     pub fn open_shape(settings: &Settings, shape: Shape) -> Result<Self> {
         ensure!(
             settings.cluster.is_none() || settings.mtu.is_none(),
@@ -170,7 +173,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Runs the binary on this cluster's directory. Its output is in the error if it fails.
+    /// Runs the binary against this cluster's directory. If it fails, the error includes its
+    /// output.
     fn hadal(&self, arguments: &[&str]) -> Result<Output> {
         let output = Command::new(&self.binary)
             .args(arguments)
@@ -199,10 +203,10 @@ impl Cluster {
         self.hadal(&arguments).map(|_| ())
     }
 
-    /// Adds DataNodes, up to `datanodes` in all.
+    /// Adds DataNodes until there are `datanodes` in total.
     ///
     /// # Errors
-    /// When they do not start.
+    /// Fails if the new DataNodes do not start.
     pub fn grow(&mut self, datanodes: u16) -> Result<()> {
         self.shape.datanodes = datanodes;
         self.up(&[])?;
@@ -213,7 +217,7 @@ impl Cluster {
     /// Kills a daemon with SIGKILL.
     ///
     /// # Errors
-    /// When it is not running.
+    /// Fails if the daemon is not running.
     pub fn kill(&self, id: &str) -> Result<()> {
         self.hadal(&["dev", "kill", id]).map(|_| ())
     }
@@ -222,7 +226,7 @@ impl Cluster {
         self.dir.join("conf").join(format!("{id}.toml"))
     }
 
-    /// The data directory of a daemon.
+    /// Returns a daemon's data directory.
     pub fn data(&self, id: &str) -> PathBuf {
         self.dir.join("data").join(id)
     }
@@ -230,7 +234,7 @@ impl Cluster {
     /// Makes a DataNode accept its emptied data directory as a new disk.
     ///
     /// # Errors
-    /// When it is not empty.
+    /// Fails if the directory is not empty.
     pub fn accept_new_disk(&self, id: &str) -> Result<()> {
         let config = self.config_file(id);
         let (config, data) = (config.display().to_string(), self.data(id));
@@ -243,7 +247,7 @@ impl Cluster {
     /// Runs the binary as a client of this cluster and returns its output.
     ///
     /// # Errors
-    /// When the command fails.
+    /// Returns an error if the command fails.
     pub fn client_command(&self, arguments: &[&str]) -> Result<Vec<u8>> {
         let output = Command::new(&self.binary)
             .args(arguments)
@@ -258,10 +262,11 @@ impl Cluster {
         Ok(output.stdout)
     }
 
-    /// Starts the binary as a client of this cluster, and does not wait for it. Its output is lost.
+    /// Spawns the binary as a client of this cluster without waiting for it. Its output is
+    /// discarded.
     ///
     /// # Errors
-    /// When it does not start.
+    /// Fails if the process cannot be spawned.
     pub fn start_client(&self, arguments: &[&str]) -> Result<Child> {
         Command::new(&self.binary)
             .args(arguments)
@@ -272,10 +277,11 @@ impl Cluster {
             .with_context(|| format!("cannot run {}", self.binary.display()))
     }
 
-    /// Waits until the counts of the only NameNode satisfy a condition.
+    /// Waits until the statistics of the cluster's only NameNode satisfy `wanted`.
     ///
     /// # Errors
-    /// When they do not within ten minutes. Copying a large DataNode takes minutes.
+    /// Times out after ten minutes. The timeout is long because re-replicating a large DataNode
+    /// takes minutes.
     pub async fn await_stats(
         &self,
         dfs: &Dfs,
@@ -284,7 +290,7 @@ impl Cluster {
     ) -> Result<NamenodeStats> {
         let until = Instant::now() + STATS_WAIT;
         loop {
-            // It may still be starting.
+            // The NameNode may still be starting.
             let stats = self.namenode_stats(dfs, NAMENODE).await;
             match stats {
                 Ok(stats) if wanted(&stats) => return Ok(stats),
@@ -294,10 +300,10 @@ impl Cluster {
         }
     }
 
-    /// Id and state of every NameNode.
+    /// Returns the ID and state of every NameNode.
     ///
     /// # Errors
-    /// When the cluster cannot be asked.
+    /// Fails if the cluster status cannot be queried.
     pub fn namenode_states(&self) -> Result<Vec<(String, String)>> {
         let processes = self.processes_now()?.into_iter();
         let namenodes = processes.filter(|process| process.id.starts_with("nn"));
@@ -306,10 +312,10 @@ impl Cluster {
             .collect())
     }
 
-    /// The process id of a daemon.
+    /// Returns a daemon's process ID.
     ///
     /// # Errors
-    /// When it is not running.
+    /// Fails if the daemon is not running.
     pub fn pid(&self, id: &str) -> Result<nix::unistd::Pid> {
         let processes = self.processes_now()?;
         let process = processes.iter().find(|process| process.id == id);
@@ -321,15 +327,15 @@ impl Cluster {
     /// Stops a daemon with SIGTERM.
     ///
     /// # Errors
-    /// When it is not running.
+    /// Fails if the daemon is not running.
     pub fn stop(&self, id: &str) -> Result<()> {
         self.hadal(&["dev", "stop", id]).map(|_| ())
     }
 
-    /// Begins a new journal after the newest image of a NameNode that is stopped.
+    /// Starts a new journal that continues from a stopped NameNode's latest image.
     ///
     /// # Errors
-    /// When the JournalNodes do not accept it.
+    /// Fails if the JournalNodes reject the request.
     pub fn begin_journal(&self, id: &str) -> Result<()> {
         let config = self.config_file(id);
         let config = config.display().to_string();
@@ -341,33 +347,33 @@ impl Cluster {
     /// Restarts a daemon that was killed.
     ///
     /// # Errors
-    /// When it does not start.
+    /// Fails if the daemon does not start.
     pub fn start_again(&self, id: &str) -> Result<()> {
         self.hadal(&["dev", "start", id]).map(|_| ())
     }
 
-    /// `haadmin -failover`.
+    /// Runs `haadmin -failover`.
     ///
     /// # Errors
-    /// When the role does not move.
+    /// Returns an error if the failover does not succeed.
     pub fn failover(&self, from: &str, to: &str) -> Result<()> {
         let order = ["haadmin", "-failover", from, to];
         self.client_command(&order).map(|_| ())
     }
 
-    /// The log of a daemon.
+    /// Reads a daemon's log.
     ///
     /// # Errors
-    /// When there is no log.
+    /// Fails if the log does not exist.
     pub fn log(&self, id: &str) -> Result<String> {
         let path = self.dir.join("logs").join(format!("{id}.log"));
         std::fs::read_to_string(&path).with_context(|| path.display().to_string())
     }
 
-    /// Changes settings of a daemon (as TOML, so strings need quotes) and restarts it.
+    /// Changes a daemon's settings and restarts it. Values are TOML, so strings must be quoted.
     ///
     /// # Errors
-    /// When its configuration has no such key, or it does not start.
+    /// Fails if a key is missing from the daemon's configuration or the daemon does not start.
     pub fn reconfigure(&self, id: &str, settings: &[(&str, &str)]) -> Result<()> {
         let path = self.config_file(id);
         let mut config = std::fs::read_to_string(&path)?;
@@ -385,7 +391,7 @@ impl Cluster {
     /// Makes the active NameNode save an image.
     ///
     /// # Errors
-    /// When one of the three commands for it fails.
+    /// Returns an error if any of the three `dfsadmin` commands fails.
     pub fn save_namespace(&self) -> Result<()> {
         for words in [
             &["dfsadmin", "-safemode", "enter"][..],
@@ -397,10 +403,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// The statistics of a NameNode.
+    /// Fetches a NameNode's statistics.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// Fails if the NameNode does not respond.
     pub async fn namenode_stats(&self, dfs: &Dfs, id: &str) -> Result<NamenodeStats> {
         let members = &self.config.cluster.namenodes;
         let member = members.iter().find(|member| member.id == id);
@@ -413,10 +419,10 @@ impl Cluster {
         }
     }
 
-    /// Checks that a NameNode is still active in this epoch.
+    /// Checks that a NameNode is still active in `epoch`.
     ///
     /// # Errors
-    /// When there was a failover. The error quotes the reason from its log.
+    /// Fails if a failover has occurred. The error quotes the reason from the NameNode's log.
     pub async fn ensure_active(&self, dfs: &Dfs, id: &str, epoch: Epoch) -> Result<()> {
         if self.namenode_stats(dfs, id).await?.epoch == epoch {
             return Ok(());
@@ -429,11 +435,11 @@ impl Cluster {
         )
     }
 
-    /// Waits until one NameNode is active and another one is a standby that has applied everything and is out of safe
-    /// mode. Returns their ids. Must be called in a runtime with several threads.
+    /// Waits until one NameNode is active and another is a standby that has caught up and left safe
+    /// mode. Returns their IDs. Must be called from a multi-threaded runtime.
     ///
     /// # Errors
-    /// When that does not happen.
+    /// Fails if the NameNodes do not reach that state in time.
     pub async fn settled(&self, dfs: &Dfs) -> Result<(String, String)> {
         let give_up = Instant::now() + SETTLE_WAIT;
         loop {
@@ -477,10 +483,10 @@ impl Cluster {
         running.collect()
     }
 
-    /// CPU seconds used so far by all daemons and this process.
+    /// Returns the CPU seconds used so far by all daemons and this process.
     ///
     /// # Errors
-    /// When a daemon has ended.
+    /// Fails if a daemon has exited.
     pub fn cpu_seconds(&self) -> Result<f64> {
         let mut seconds = own_seconds()?;
         for (id, pid) in &self.processes {
@@ -490,10 +496,11 @@ impl Cluster {
         Ok(seconds)
     }
 
-    /// The settings that the cluster runs with, where they differ from the defaults.
+    /// Describes the cluster and any settings that differ from the defaults.
     ///
     /// # Errors
-    /// Never in practice: the configuration was read from such a form.
+    /// Fails if the configuration cannot be serialized as TOML. This should not happen, since it
+    /// was parsed from TOML.
     pub fn values(&self) -> Result<String> {
         let flat = |config: &Config| -> Result<Vec<(String, String)>> {
             let table = toml::Table::try_from(config)?;
@@ -550,10 +557,11 @@ impl Drop for Cluster {
     }
 }
 
-/// The runtime for clients. It has two workers, as a client has two kinds of work: calls and block streams.
+/// Builds the client runtime. It has two workers because a client has two kinds of work: RPCs and
+/// block streams.
 ///
 /// # Errors
-/// When threads cannot be made.
+/// Fails if the threads cannot be spawned.
 pub fn runtime() -> Result<Runtime> {
     Ok(tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -561,21 +569,22 @@ pub fn runtime() -> Result<Runtime> {
         .build()?)
 }
 
-/// The runtime for many small calls. It has one worker, as each end of a connection is handled by one thread anyway.
-/// With two workers tokio wakes the other one for every answer, which costs 3 us per call.
+/// Builds a runtime for workloads of many small RPCs. One worker is enough, because a single thread
+/// handles each end of a connection anyway. With two workers, tokio wakes the second one for every
+/// response, which costs 3 us per call.
 ///
 /// # Errors
-/// When it cannot be made.
+/// Fails if the runtime cannot be created.
 pub fn one_worker() -> Result<Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?)
 }
 
-/// The `hadal` binary beside this one. Built if missing.
+/// Returns the path of the `hadal` binary next to this executable, building it if it is missing.
 ///
 /// # Errors
-/// When it cannot be built.
+/// Fails if the binary cannot be built.
 pub fn binary() -> Result<PathBuf> {
     let own = std::env::current_exe()?;
     let beside = own
@@ -603,10 +612,10 @@ pub fn binary() -> Result<PathBuf> {
     Ok(beside)
 }
 
-/// The first port of a range that is free at its start, or the given port.
+/// Returns the given port or, if there is none, the base of a range whose first ports are free.
 ///
 /// # Errors
-/// When no range is free.
+/// Fails if no range is free.
 pub fn free_ports(given: Option<u16>) -> Result<u16> {
     if let Some(base) = given {
         return Ok(base);

@@ -1,21 +1,22 @@
-//! Two results side by side.
+//! Compares two results side by side.
 
 use crate::report::{Better, Document, Row, number};
 use comfy_table::{CellAlignment, Table, presets};
 
-/// A row of both results, or of only one of them.
+/// A row that appears in one or both results.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Pair<'a> {
-    /// Question.
+    /// The name of the benchmark.
     pub question: &'a str,
-    /// In the first result.
+    /// The row from the first result, if present.
     pub first: Option<&'a Row>,
-    /// In the second.
+    /// The row from the second result, if present.
     pub second: Option<&'a Row>,
 }
 
 impl Pair<'_> {
-    /// How many times better the second result is. More than 1 is better, whatever the unit.
+    /// Returns how many times better the second result is. A value above 1 is an improvement,
+    /// regardless of the unit.
     #[must_use]
     pub fn gain(&self) -> Option<f64> {
         let (first, second) = (self.first?, self.second?);
@@ -27,8 +28,8 @@ impl Pair<'_> {
     }
 }
 
-/// Pairs the rows with the same question, figure and load. Rows of the first result come first, then those that only
-/// the second one has.
+/// Pairs up rows that have the same benchmark, figure and load. Rows from the first result come
+/// first, followed by rows that appear only in the second.
 #[must_use]
 pub fn pairs<'a>(first: &'a Document, second: &'a Document) -> Vec<Pair<'a>> {
     let left: Vec<(&str, &Row)> = rows(first).collect();
@@ -68,8 +69,8 @@ fn rows(document: &Document) -> impl Iterator<Item = (&str, &Row)> {
     })
 }
 
-/// The comparison as a table. `times` says how many times better B is than A. The columns for p99 and CPU are plain
-/// ratios B / A, where less is better.
+/// Formats the comparison as a table. The `times` column shows how many times better B is than A.
+/// The p99 and CPU columns are plain B / A ratios, so lower is better.
 #[must_use]
 pub fn table(first: &Document, second: &Document) -> String {
     let mut table = Table::new();

@@ -1,13 +1,15 @@
-//! `cores`: which thread of a daemon would limit it, with one, two and four shards.
+//! `cores`: finds the thread that would be a daemon's bottleneck with one, two and four shards.
 //!
-//! A machine with two cores cannot show the throughput of four shards. But the work per CPU second of the busiest
-//! thread shows what a machine with enough cores would reach.
+//! A two-core machine cannot show the throughput of four shards. However, the work done per CPU
+//! second of the busiest thread predicts what a machine with enough cores would achieve.
 //!
-//! The daemon has one core, and everybody else the rest. So its shards always find work when their turn comes, as they
-//! would with a core each and as many clients as they can serve. On all cores four shards would sleep and wake for
-//! nearly each call.
+//! The daemon is pinned to one core, and all other processes share the rest. As a result, its
+//! shards always have work when they are scheduled, just as they would with a core each and enough
+//! clients to saturate them. If four shards ran on all cores, they would sleep and wake for almost
+//! every call.
 //!
-//! The clusters take turns, for calls and reads several times in each run, so that a machine which gets slower or faster changes all figures alike.
+//! The clusters take turns (several times per run for calls and reads), so that drift in the
+//! machine's speed affects all results equally.
 
 use crate::cluster::{Cluster, PORTS, Shape, one_worker, runtime, use_all_processors};
 use crate::cpu::ThreadTimes;
@@ -25,10 +27,10 @@ use hadal_client::{CreateOptions, Dfs};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Display, Formatter};
 
-/// A number of shards, with the settings for it.
+/// A shard count and the settings that select it.
 type Shards = (u16, &'static [(&'static str, &'static str)]);
 
-/// As many reports at a time as there are DataNodes.
+/// Allows all DataNodes to report concurrently.
 const REPORT_SLOTS: (&str, &str) = ("HADAL_NAMENODE__REPORT_SLOTS", "32");
 
 const SHARDS: [Shards; 3] = [
@@ -57,7 +59,7 @@ const SHARDS: [Shards; 3] = [
         ],
     ),
 ];
-/// Connections, and the callers on each.
+/// The number of connections and of callers per connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Clients {
     connections: usize,
@@ -76,9 +78,10 @@ impl Display for Clients {
     }
 }
 
-/// The loads of a NameNode, each with its number of passes over the files. Tasks make one call at a time, so each call has a
-/// datagram of its own. Services have many under way, which share datagrams and cost much less: it takes several passes to keep
-/// the busiest thread at work for some tenths of a second.
+/// The NameNode workloads, each with its number of passes over the files. Tasks make one call at a
+/// time, so each call gets its own datagram. Services keep many calls in flight, which share
+/// datagrams and are much cheaper, so they need several passes to occupy the busiest thread for a
+/// few tenths of a second.
 const TASKS: (Clients, usize) = (
     Clients {
         connections: 128,
@@ -93,7 +96,8 @@ const SERVICES: (Clients, usize) = (
     },
     5,
 );
-/// The load of a DataNode. With one file at a time on each connection, four shards would often run out of work.
+/// The DataNode workload. With only one file in flight per connection, four shards would often be
+/// idle.
 const STREAMS: Clients = Clients {
     connections: 32,
     callers: 4,
@@ -102,21 +106,22 @@ const REPORTERS: Clients = Clients {
     connections: 32,
     callers: 1,
 };
-/// Files that are asked about in each pass. There are as many mkdirs as questions.
+/// The number of files queried per pass. The number of mkdirs calls equals the number of queries.
 const NAMES: usize = 40_000;
-/// The turns that a cluster takes for one run of calls.
+/// The number of turns each cluster takes during one run of calls.
 const PARTS: usize = 8;
-/// Files of one block each, and their size.
+/// The number and size of the single-block files.
 const FILES: usize = 1_000;
 const FILE_BYTES: usize = 1 << 20;
-/// How often each file is read. One pass keeps a shard of four at work for only a quarter of a second.
+/// How many times each file is read. With four shards, one pass occupies each shard for only a
+/// quarter of a second.
 const READ_PASSES: usize = 4;
-/// Files of one block each whose replicas are reported.
+/// The number of single-block files whose replicas are reported.
 const REPORTED_FILES: usize = 500_000;
 const ROOT: &str = "/bench/cores";
 const GIB: f64 = (1u64 << 30) as f64;
 
-/// What is measured.
+/// The operation being measured.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Work {
     FileStatus,
@@ -138,18 +143,19 @@ impl Work {
     }
 }
 
-/// One run, and its busiest thread.
+/// The result of one run, including its busiest thread.
 struct Sample {
     work: Work,
     busiest: String,
-    /// Work per CPU second of that thread.
+    /// Work per CPU second of the busiest thread.
     rate: f64,
     /// CPU seconds of the process per unit of work.
     cost: f64,
 }
 
 impl Sample {
-    /// Process `pid` did this `amount` of work since its threads had these times.
+    /// Creates a sample for process `pid`, which has done `amount` units of work since `before` was
+    /// read.
     fn since(before: &ThreadTimes, pid: i32, work: Work, amount: f64) -> Result<Self> {
         let (busiest, seconds, all) = ThreadTimes::read(pid)?.since(before);
         Ok(Self {
@@ -161,15 +167,15 @@ impl Sample {
     }
 }
 
-/// A run on one cluster that is ready to begin.
+/// A run on one cluster, prepared but not yet started.
 struct Job {
     work: Work,
     amount: f64,
-    /// The other clusters have their turn after each part.
+    /// The other clusters take their turns between parts.
     parts: VecDeque<LocalBoxFuture<'static, Result<Measured>>>,
 }
 
-/// The samples of each work, load and number of shards. The first of each is the warm-up.
+/// Samples keyed by operation, load and shard count. The first sample for each key is the warm-up.
 #[derive(Default)]
 struct Samples(BTreeMap<(Work, Clients, u16), Vec<Sample>>);
 
@@ -227,10 +233,10 @@ impl Samples {
     }
 }
 
-/// Runs the measurement, on its own clusters.
+/// Runs the benchmark on dedicated clusters.
 ///
 /// # Errors
-/// When a cluster does not come up, or an operation fails.
+/// Returns an error if a cluster does not start or an operation fails.
 pub fn run(settings: &Settings) -> Result<Question> {
     ensure!(
         settings.cluster.is_none(),
@@ -276,7 +282,8 @@ fn measure(settings: &Settings) -> Result<Question> {
     })
 }
 
-/// Measures one daemon of each cluster under a load. `prepare` gets clients and the number of the round.
+/// Measures one daemon in each cluster under load. `prepare` receives the clients and the round
+/// number.
 async fn in_turn(
     clusters: &[(u16, Cluster)],
     (daemon, load): (&str, Clients),
@@ -303,7 +310,7 @@ async fn in_turn(
         for mut jobs in [first, second] {
             let before = jobs.iter().map(|(_, pid, _)| ThreadTimes::read(*pid));
             let before: Vec<_> = before.collect::<Result<_>>()?;
-            // All have the same number of parts.
+            // All jobs have the same number of parts.
             for turn in (0..jobs.len()).cycle() {
                 let (.., job) = &mut jobs[turn];
                 let Some(part) = job.parts.pop_front() else {
@@ -320,7 +327,7 @@ async fn in_turn(
     Ok(())
 }
 
-/// Prepares calls to the NameNode: questions about `count` new files, and mkdirs.
+/// Prepares the NameNode jobs: status queries for `count` new files, and mkdirs.
 async fn calls(
     clients: &[Dfs],
     round: usize,
@@ -360,8 +367,9 @@ async fn calls(
     ])
 }
 
-/// Prepares writes and reads of the DataNode's blocks. The files stay: their deletion would fall into the next run. The writes are
-/// one part, because a caller has too few files for several.
+/// Prepares the DataNode jobs: block writes and reads. The files are not deleted, because the
+/// deletion would spill into the next run. The writes form a single part, because each caller has
+/// too few files to split them up.
 async fn blocks(clients: &[Dfs], round: usize) -> Result<[Job; 2]> {
     let content = Bytes::from(vec![0x5A; FILE_BYTES]);
     let paths = (0..FILES).map(|number| format!("{ROOT}/r{round}/f{number}"));
@@ -400,7 +408,8 @@ async fn read((dfs, content): (Dfs, Bytes), path: String) -> Result<()> {
     Ok(())
 }
 
-/// Measures the first reports after each of several starts of the NameNode. Replaces the namespace.
+/// Restarts the NameNode several times and measures the first block reports after each restart.
+/// Replaces the namespace.
 fn reports(cluster: &Cluster, settings: &Settings) -> Result<Vec<Sample>> {
     let runtime = runtime()?;
     let (info, _) = runtime.block_on(cluster.as_datanode("nn1", "dn0"))?;

@@ -1,4 +1,4 @@
-//! CPU time of this process and of others.
+//! Measures the CPU time of this process and of other processes.
 
 use anyhow::{Context, Result};
 use nix::errno::Errno;
@@ -8,20 +8,22 @@ use nix::sys::time::TimeValLike;
 use nix::unistd::{Pid, SysconfVar, sysconf};
 use std::collections::BTreeMap;
 
-/// User and system time of this process so far in seconds, over all threads, including the kernel's I/O workers.
+/// Returns the user and system time that this process has used, in seconds. Covers all threads,
+/// including the kernel's I/O workers.
 ///
 /// # Errors
-/// What the kernel said.
+/// Returns any error from the kernel.
 pub fn own_seconds() -> Result<f64> {
     let usage = getrusage(UsageWho::RUSAGE_SELF)?;
     let us = usage.user_time().num_microseconds() + usage.system_time().num_microseconds();
     Ok(us as f64 / 1e6)
 }
 
-/// User and system time of process `pid` so far in seconds, accurate to a clock tick (10 ms).
+/// Returns the user and system time that process `pid` has used, in seconds, accurate to one clock
+/// tick (10 ms).
 ///
 /// # Errors
-/// When the process is gone.
+/// Fails if the process has exited.
 pub fn process_seconds(pid: i32) -> Result<f64> {
     let path = format!("/proc/{pid}/stat");
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
@@ -30,10 +32,10 @@ pub fn process_seconds(pid: i32) -> Result<f64> {
     Ok(ticks as f64 / per_second as f64)
 }
 
-/// Lets a process run on these processors only. So do the threads that it starts later.
+/// Restricts a process to the given CPUs. Threads that it spawns later inherit the restriction.
 ///
 /// # Errors
-/// When the process is gone.
+/// Fails if the process has exited.
 pub fn confine(pid: i32, processors: &[usize]) -> Result<()> {
     let mut set = CpuSet::new();
     for processor in processors {
@@ -43,7 +45,7 @@ pub fn confine(pid: i32, processors: &[usize]) -> Result<()> {
     for task in std::fs::read_dir(&tasks).with_context(|| format!("cannot read {tasks}"))? {
         let thread = task?.file_name().to_string_lossy().parse()?;
         match sched_setaffinity(Pid::from_raw(thread), &set) {
-            // It ended meanwhile.
+            // The thread may have exited in the meantime.
             Ok(()) | Err(Errno::ESRCH) => {}
             Err(error) => return Err(error.into()),
         }
@@ -51,21 +53,21 @@ pub fn confine(pid: i32, processors: &[usize]) -> Result<()> {
     Ok(())
 }
 
-/// How long the threads of a process have run so far, in seconds.
+/// The CPU time that each thread of a process has used, in seconds.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ThreadTimes(BTreeMap<String, f64>);
 
 impl ThreadTimes {
-    /// Reads `/proc/PID/task/*/schedstat`. Its first number is the CPU time in nanoseconds.
+    /// Reads `/proc/PID/task/*/schedstat`, whose first field is the CPU time in nanoseconds.
     ///
     /// # Errors
-    /// When the process is gone.
+    /// Fails if the process has exited.
     pub fn read(pid: i32) -> Result<Self> {
         let tasks = format!("/proc/{pid}/task");
         let mut times = BTreeMap::new();
         for task in std::fs::read_dir(&tasks).with_context(|| format!("cannot read {tasks}"))? {
             let task = task?.path();
-            // A thread may have ended meanwhile.
+            // The thread may have exited in the meantime.
             let (Ok(stat), Ok(name)) = (
                 std::fs::read_to_string(task.join("schedstat")),
                 std::fs::read_to_string(task.join("comm")),
@@ -80,7 +82,8 @@ impl ThreadTimes {
         Ok(Self(times))
     }
 
-    /// The thread that ran most since `before` and its seconds, and the seconds of all threads.
+    /// Returns the name of the busiest thread since `before`, its CPU seconds, and the total for
+    /// all threads.
     #[must_use]
     pub fn since(&self, before: &Self) -> (String, f64, f64) {
         let mut busiest = (String::new(), 0.0);
@@ -96,8 +99,8 @@ impl ThreadTimes {
     }
 }
 
-/// `utime + stime` in a line of `/proc/PID/stat`. The command's name is in brackets and may itself contain spaces and
-/// brackets.
+/// Parses `utime + stime` from a `/proc/PID/stat` line. The command name is in parentheses and may
+/// itself contain spaces and parentheses.
 fn parse_ticks(stat: &str) -> Option<u64> {
     let (_, rest) = stat.rsplit_once(')')?;
     // `rest` starts with field 3, the state. utime is field 14 and stime field 15.

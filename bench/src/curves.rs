@@ -1,4 +1,5 @@
-//! `curves`: how costs grow. Measures at several sizes, and writes tables, pictures and the cost model of `SCALE.md`.
+//! `curves`: how costs scale. Measures at several sizes and generates tables, charts and the cost
+//! model in `SCALE.md`.
 
 use crate::growth::{self, Series};
 use crate::report::{Document, Question, Row, number};
@@ -8,27 +9,27 @@ use anyhow::{Context, Result};
 use std::fmt::Write as _;
 use std::path::Path;
 
-/// Sizes for measurements of blocks per storage and of files in memory.
+/// Sizes for the blocks-per-storage and memory benchmarks.
 const MANY: [usize; 3] = [100_000, 1_000_000, 10_000_000];
-/// Sizes for images and restarts.
+/// Sizes for the image and restart benchmarks.
 const FILES: [usize; 3] = [100_000, 1_000_000, 5_000_000];
 const CALLERS: [usize; 4] = [1, 16, 64, 256];
 const BEGIN: &str = "<!-- figures: hadal-bench curves -->";
 const END: &str = "<!-- end of figures -->";
 
-/// Whether single components or a whole cluster are measured.
+/// Selects whether to measure individual components or a whole cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Part {
-    /// Reports, images, restarts and memory, in this process.
+    /// Reports, images, restarts and memory, measured in process.
     Core,
     /// Calls to a development cluster.
     Cluster,
 }
 
-/// Runs all measurements of one part.
+/// Runs all the benchmarks in one part.
 ///
 /// # Errors
-/// The errors of the measurements.
+/// Returns an error if any benchmark fails.
 pub fn measure(part: Part, settings: &Settings) -> Result<Vec<Question>> {
     let scaled = |sizes: &[usize]| -> Vec<usize> {
         match settings.files {
@@ -64,24 +65,24 @@ pub fn measure(part: Part, settings: &Settings) -> Result<Vec<Question>> {
     ])
 }
 
-/// One picture.
+/// The definition of one chart.
 struct Curve {
     file: &'static str,
     title: &'static str,
     size: &'static str,
     figure: &'static str,
     question: &'static str,
-    /// The figures that are drawn, one line each.
+    /// The figures to plot, one line each.
     lines: &'static [&'static str],
     value: fn(&Row) -> Option<f64>,
 }
 
-/// The CPU nanoseconds per item of a row that counts millions.
+/// Returns CPU nanoseconds per item for a row whose CPU time is per million items.
 fn ns_of_a_million(row: &Row) -> Option<f64> {
     Some(row.cpu.as_ref()?.seconds * 1e3)
 }
 
-/// The CPU microseconds per item of a row that counts thousands.
+/// Returns CPU microseconds per item for a row whose CPU time is per thousand items.
 fn us_of_a_thousand(row: &Row) -> Option<f64> {
     Some(row.cpu.as_ref()?.seconds * 1e3)
 }
@@ -174,7 +175,7 @@ const CURVES: [Curve; 8] = [
     },
 ];
 
-/// The size at which a row was measured: the first number in its load.
+/// Returns the size at which a row was measured, which is the first number in its load description.
 fn size_of(row: &Row) -> Option<f64> {
     let digits: String = row.load.chars().take_while(char::is_ascii_digit).collect();
     digits.parse().ok()
@@ -198,10 +199,11 @@ fn series(document: &Document, curve: &Curve) -> Vec<Series> {
     curve.lines.iter().filter_map(of).collect()
 }
 
-/// Writes the tables, pictures and the document to `out`, and the figures to the model `model` if it exists.
+/// Writes the tables, charts and JSON document to `out`, and updates the figures in `model` if that
+/// file exists.
 ///
 /// # Errors
-/// When a file cannot be written.
+/// Fails if a file cannot be written.
 pub fn save(document: &Document, out: &Path, model: &Path) -> Result<()> {
     std::fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
     document.save(&out.join("curves.json"))?;
@@ -241,14 +243,14 @@ pub fn save(document: &Document, out: &Path, model: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Whether the load average at the start shows that something else was running.
+/// Returns whether the initial load average indicates that something else was running.
 fn busy(document: &Document) -> bool {
     let load = document.environment.load_average.split(' ').next();
     load.and_then(|load| load.parse::<f64>().ok())
         .is_some_and(|load| load > 0.2)
 }
 
-/// The text with new figures between the marks.
+/// Replaces the text between the markers with `figures`.
 fn with_figures(text: &str, figures: &str) -> Option<String> {
     let begin = text.find(BEGIN)? + BEGIN.len();
     let end = begin + text[begin..].find(END)?;
@@ -260,10 +262,11 @@ const AT_BLOCKS: f64 = 1e9;
 const AT_REPLICAS: f64 = 3e9;
 const AT_DATANODES: f64 = 5_000.0;
 const AT_STORAGES: f64 = 50_000.0;
-/// Seconds between two reports of a storage.
+/// The interval between a storage's reports, in seconds.
 const REPORT_PERIOD: f64 = 6.0 * 3_600.0;
 
-/// The table of the model: costs per item at the largest measured size, and the resulting totals.
+/// Builds the cost model table: per-item costs at the largest measured size, and the extrapolated
+/// totals.
 fn figures(document: &Document) -> String {
     let largest = |question: &str, figure: &str| -> Option<&Row> {
         let question = document.questions.iter().find(|it| it.name == question)?;
@@ -450,7 +453,7 @@ mod tests {
             text.starts_with("before") && text.ends_with("behind\n") && !text.contains("old\n")
         );
         assert!(text.contains("digests confirm locations"), "{text}");
-        // Again, over existing files.
+        // Save again, overwriting the existing files.
         save(&document, &out, &model).unwrap();
         assert_eq!(
             std::fs::read_to_string(&model)

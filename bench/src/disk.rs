@@ -1,5 +1,5 @@
-//! `disk`: what the device, and the way to it through a shard, can do. This is the limit for everything that is
-//! durable.
+//! `disk`: the performance of the storage device when accessed through a shard. This is the upper
+//! bound for all durable operations.
 
 use crate::cpu::own_seconds;
 use crate::report::{Better, Question, Row, Run};
@@ -12,17 +12,17 @@ use hadal_shard::{ShardBuf, ShardDisk, ShardFile, ShardHandle, ShardOptions, run
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// The size of the file that is written and read.
+/// The size of the test file.
 const BULK_BYTES: u64 = 1 << 30;
-/// Bytes of one request.
+/// Bytes per request.
 const CHUNK_BYTES: usize = 1 << 20;
-/// Requests in flight: as many as a block stream has, and a single one.
+/// Queue depths to measure: that of a block stream, and a single request.
 const IN_FLIGHT: [usize; 2] = [8, 1];
-/// Durable appends in each run.
+/// Durable appends per run.
 const APPENDS: usize = 3000;
 /// The size of an edit in bytes.
 const RECORD_BYTES: usize = 200;
-/// Edits in one append: a small and a large group commit.
+/// Edits per append, for a small and a large group commit.
 const RECORDS: [usize; 2] = [16, 256];
 const GIB: f64 = (1u64 << 30) as f64;
 
@@ -33,10 +33,10 @@ enum Direction {
     Read,
 }
 
-/// Runs the measurement.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the device or the file system does not support direct I/O.
+/// Fails if the device or file system does not support direct I/O.
 pub fn run(settings: &Settings) -> Result<Question> {
     let bytes = settings.bytes.unwrap_or(BULK_BYTES);
     ensure!(
@@ -63,10 +63,11 @@ pub fn run(settings: &Settings) -> Result<Question> {
     })
 }
 
-/// Only bulk writing and reading, as the limit row of another question, which may use another `--bytes`.
+/// Measures only bulk writes and reads, as the limit rows for another benchmark. Ignores `--bytes`,
+/// which that benchmark may use for its own purposes.
 ///
 /// # Errors
-/// As [`run`].
+/// See [`run`].
 pub fn limit(settings: &Settings) -> Result<Vec<Row>> {
     limit_with(settings, BULK_BYTES)
 }
@@ -82,10 +83,10 @@ fn limit_with(settings: &Settings, bytes: u64) -> Result<Vec<Row>> {
     Ok(rows.into_iter().map(limit).collect())
 }
 
-/// Only the group commit, as the limit row of another question.
+/// Measures only the group commit, as the limit row for another benchmark.
 ///
 /// # Errors
-/// As [`run`].
+/// See [`run`].
 pub fn append_limit(settings: &Settings) -> Result<Row> {
     let row = measure(settings, |disk, path, runs| async move {
         append_row(&disk, &path, RECORDS[1], runs).await
@@ -96,7 +97,7 @@ pub fn append_limit(settings: &Settings) -> Result<Row> {
     })
 }
 
-/// Runs `body` on a shard, with a file that is removed afterwards in any case.
+/// Runs `body` on a shard with a temporary file, which is removed even if `body` fails.
 fn measure<T, F>(
     settings: &Settings,
     body: impl FnOnce(ShardDisk, PathBuf, usize) -> F,
@@ -144,7 +145,7 @@ async fn bulk_rows(
                 latencies: None,
                 cpu: Some((own_seconds()? - cpu) / (bytes as f64 / GIB)),
             };
-            // The first round is a warm-up. It also allocates the blocks of the file.
+            // The first round is a warm-up, which also allocates the file's blocks.
             if round > 0 {
                 measured.push(run);
             }
@@ -179,7 +180,7 @@ async fn bulk(
         }
         let mut buf: ShardBuf = disk.buf(CHUNK_BYTES).await;
         if direction == Direction::Write {
-            // Like a receiver, fill the buffer once.
+            // Fill the buffer once, as a block receiver would.
             buf.as_mut()[..CHUNK_BYTES].fill(offset as u8);
         }
         requests.push(async move {

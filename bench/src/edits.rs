@@ -1,4 +1,5 @@
-//! `edits`: sends records to the journal writer, with three JournalNode processes on one device.
+//! `edits`: sends records through the journal writer to three JournalNode processes that share one
+//! device.
 
 use crate::cluster::{binary, free_ports};
 use crate::cpu::{own_seconds, process_seconds};
@@ -20,11 +21,11 @@ use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// JournalNodes.
+/// The number of JournalNodes.
 const JOURNALNODES: u16 = 3;
 /// The number of callers. Each has one record in flight.
 const CALLERS: [usize; 4] = [1, 64, 1024, 4096];
-/// The size of a record in bytes. Its frame takes 24 more.
+/// The size of a record in bytes, excluding 24 bytes of framing.
 const RECORD_BYTES: usize = 200;
 /// The number of batches in flight.
 const BATCHES_IN_FLIGHT: usize = 4;
@@ -87,7 +88,7 @@ impl Journalnodes {
             .collect()
     }
 
-    /// CPU seconds used so far by the JournalNodes and this process.
+    /// Returns the CPU seconds used so far by the JournalNodes and this process.
     fn cpu_seconds(&self) -> Result<f64> {
         let mut seconds = own_seconds()?;
         for (name, _, child) in &self.0 {
@@ -99,10 +100,10 @@ impl Journalnodes {
     }
 }
 
-/// Runs the measurement.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the JournalNodes do not start, or no majority of them is left.
+/// Fails if the JournalNodes do not start or the quorum is lost.
 pub fn run(settings: &Settings) -> Result<Question> {
     let callers = given_or(&settings.threads, &CALLERS);
     ensure!(
@@ -124,7 +125,8 @@ pub fn run(settings: &Settings) -> Result<Question> {
         let (nodes, identity) = (&nodes, &identity);
         async move { rows(&shard, nodes, identity, callers, settings).await }
     })?;
-    // If a JournalNode failed, only its log says why, and the directory is about to be removed.
+    // Attach the logs to the error. They are the only record of why a JournalNode failed, and the
+    // directory is about to be removed.
     let (mut rows, batches) = measured.with_context(|| logs(dir.path(), &nodes))?;
     drop(nodes);
     rows.push(disk::append_limit(settings)?);
@@ -211,7 +213,8 @@ struct Load {
 async fn load(journal: &Rc<JournalDriver>, callers: usize, time: Duration) -> Result<Load> {
     let record = [0x5A; RECORD_BYTES];
     let start = Instant::now();
-    // When each waiting caller became ready; and for each batch in flight its last record and its callers.
+    // `waiting` holds the time at which each waiting caller became ready. `in_flight` holds the
+    // last txid and the callers of each outstanding batch.
     let mut waiting: VecDeque<Instant> = vec![start; callers].into();
     let mut in_flight: VecDeque<(TxId, Vec<Instant>)> = VecDeque::new();
     let mut latencies = Latencies::default();
@@ -249,8 +252,8 @@ async fn load(journal: &Rc<JournalDriver>, callers: usize, time: Duration) -> Re
     })
 }
 
-/// The most records in one batch. If all callers waited for the same batch, the JournalNodes would be idle while the
-/// next one is made.
+/// Returns the maximum number of records per batch. If all callers waited on the same batch, the
+/// JournalNodes would sit idle while the next one was built.
 fn batch_records(callers: usize) -> usize {
     callers.div_ceil(2)
 }

@@ -1,4 +1,4 @@
-//! `endurance`: does the active role stay where it is while clients take all that the cluster can give?
+//! `endurance`: checks that no failover occurs while clients saturate the cluster.
 
 use crate::cluster::{Cluster, Shape, runtime};
 use crate::report::{Better, Question, Row, Run};
@@ -10,9 +10,9 @@ use hadal_client::{CreateOptions, Dfs};
 use std::time::Instant;
 
 const ROOT: &str = "/bench/endurance";
-/// Callers of the NameNode.
+/// The number of callers that load the NameNode.
 const CALLERS: usize = 64;
-/// Callers that write and read files, and the size of those.
+/// The number of callers that write and read files, and the file size.
 const WRITERS: usize = 2;
 const FILE_BYTES: usize = 4 << 20;
 const SHARDS: &[(&str, &str)] = &[
@@ -20,10 +20,12 @@ const SHARDS: &[(&str, &str)] = &[
     ("HADAL_DATANODE__SHARDS", "2"),
 ];
 
-/// Runs the measurement, on its own cluster. Callers delete what they make, so it can go on for hours.
+/// Runs the benchmark on a dedicated cluster. Callers delete what they create, so it can run for
+/// hours.
 ///
 /// # Errors
-/// When the cluster does not start, a call fails, a file comes back changed, or the active role moves.
+/// Returns an error if the cluster does not start, a call fails, a file reads back differently, or
+/// a failover occurs.
 pub fn run(settings: &Settings) -> Result<Question> {
     ensure!(
         settings.cluster.is_none(),

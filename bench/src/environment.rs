@@ -1,4 +1,5 @@
-//! The machine and the software of a measurement. Absolute figures mean nothing without them.
+//! Describes the hardware and software that a benchmark ran on. Absolute numbers are meaningless
+//! without this context.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -16,33 +17,34 @@ const LIBRARIES: [&str; 7] = [
 ];
 const LOCK: &str = include_str!("../../Cargo.lock");
 
-/// The machine and the build.
+/// The machine and build that produced a result.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Environment {
     /// Kernel release.
     pub kernel: String,
-    /// Processors this process may use.
+    /// The number of CPUs available to this process.
     pub cores: usize,
-    /// Processor model.
+    /// CPU model.
     pub processor: String,
     /// Memory in MiB.
     pub memory_mib: u64,
-    /// File system of the measured directory, and its device.
+    /// The file system and device of the benchmark directory.
     pub filesystem: String,
-    /// Load averages over 1, 5 and 15 minutes at the start. Above 0.2 something else was running.
+    /// The 1, 5 and 15-minute load averages when the benchmark started. A value above 0.2 means
+    /// that something else was running.
     pub load_average: String,
     /// The version of this crate, and the commit if known.
     pub hadal: String,
-    /// Compiler.
+    /// Compiler version.
     pub rustc: String,
-    /// Optimised build.
+    /// Whether this is an optimized build.
     pub optimised: bool,
-    /// The versions of the libraries in question.
+    /// Versions of the libraries that affect the results.
     pub libraries: BTreeMap<String, String>,
 }
 
 impl Environment {
-    /// Describes this machine, for measurements in `dir`.
+    /// Describes this machine, for a benchmark that runs in `dir`.
     #[must_use]
     pub fn read(dir: &Path) -> Self {
         let text = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
@@ -79,7 +81,7 @@ impl Environment {
         }
     }
 
-    /// Everything in one line.
+    /// Formats the environment as a single line.
     #[must_use]
     pub fn line(&self) -> String {
         let libraries: Vec<String> = self
@@ -103,7 +105,8 @@ impl Environment {
     }
 }
 
-/// The type and the device of the file system with `dir`: that of the longest mount point above it.
+/// Returns the type and device of the file system that contains `dir`, using the longest matching
+/// mount point.
 fn filesystem(mounts: &str, dir: &Path) -> String {
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let mut best = (0, "unknown".to_owned());
@@ -120,7 +123,7 @@ fn filesystem(mounts: &str, dir: &Path) -> String {
     best.1
 }
 
-/// Version of a package in a lock file.
+/// Looks up a package's version in a lock file.
 fn locked(lock: &str, package: &str) -> Option<String> {
     let name = format!("name = \"{package}\"");
     let mut lines = lock.lines().skip_while(|line| *line != name).skip(1);

@@ -1,4 +1,5 @@
-//! `fairness`: what others notice while one ordinary user counts, lists, renames and deletes very large trees.
+//! `fairness`: the impact on other clients when one unprivileged user counts, lists, renames and
+//! deletes very large trees.
 
 use crate::cluster::{Cluster, Shape, runtime};
 use crate::fake_datanode::FakeDatanode;
@@ -18,39 +19,43 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tokio::task::{JoinHandle, JoinSet};
 
-/// The directory of the superuser, whose calls are measured, and that of the other user.
+/// The directories of the superuser, whose calls are measured, and of the heavy user.
 const QUIET: &str = "/bench/quiet";
 const LARGE: &str = "/bench/large";
-/// A tree that is renamed all the time.
+/// A tree that is renamed continuously.
 const MOVED: &str = "/bench/large/moved";
-/// The number of directories of the other user, in trees of equal size. One is deleted in each run, and one is renamed.
+/// The number of directories that the heavy user owns, split into trees of equal size. Each run
+/// deletes one tree, and one more tree is used for renames.
 const DIRECTORIES: usize = 5_000_000;
-/// How many directories one call creates, each below the previous one.
+/// The number of nested directories that each call creates.
 const CHAIN: usize = 50;
-/// The number of callers that create them.
+/// The number of callers that create the directories.
 const MAKERS: usize = 64;
-/// Callers whose mkdirs are measured, and their calls per second in all. This load leaves the machine spare capacity.
+/// The number of callers whose mkdirs latency is measured, and their combined calls per second.
+/// This load is light enough not to saturate the machine.
 const CALLERS: usize = 16;
 const RATE: f64 = 400.0;
-/// The standby makes no images. So many directories are due for one, and `standby` measures what that costs.
+/// Disables checkpoints on the standby. Creating this many directories would trigger one, and the
+/// `standby` benchmark already measures that cost.
 const CALM: (&str, &str) = ("HADAL_NAMENODE__CHECKPOINT_TXNS", "1000000000000");
 /// The interval between heartbeats.
 const HEARTBEAT: Duration = Duration::from_millis(5);
-/// How many calls of each kind the other user has in flight.
+/// How many calls of each kind the heavy user keeps in flight.
 const COUNTS: usize = 6;
 const LISTINGS: usize = 16;
-/// How long the load runs before a run is measured.
+/// How long the load runs before measurement starts.
 const WARM_UP: Duration = Duration::from_millis(500);
-/// How much lower the priority of the other user's program is. Its work would be done on another machine; here it would take
-/// processors from the NameNode.
+/// The nice value for the heavy user's client. It would normally run on another machine, but here
+/// it competes with the NameNode for CPU time.
 const NICENESS: i32 = 10;
-/// A tree that is not deleted within this time never will be. The delete may have to wait for all of the user's content summaries.
+/// The timeout for deleting a tree. The delete may have to wait for all of the user's content
+/// summaries.
 const GIVE_UP: Duration = Duration::from_secs(300);
 
-/// Runs the measurement, on its own cluster.
+/// Runs the benchmark on a dedicated cluster.
 ///
 /// # Errors
-/// When the cluster does not start, a call fails, or the active role moves.
+/// Returns an error if the cluster does not start, a call fails, or a failover occurs.
 pub fn run(settings: &Settings) -> Result<Question> {
     ensure!(
         settings.cluster.is_none(),
@@ -96,7 +101,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
                 (Other::start(&cluster, run)?, delete)
             };
             let base = format!("{QUIET}/{run}-beside");
-            // The run covers the check of the user's rights, and the beginning of the removal.
+            // The run covers the permission check and the start of the removal.
             let deleted = async {
                 let deleted = tokio::time::timeout(GIVE_UP, delete).await;
                 deleted.context("the tree is not deleted")???;
@@ -145,7 +150,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     })
 }
 
-/// The runtime of the other user's program.
+/// Builds the runtime for the heavy user's client.
 fn elsewhere() -> Result<Runtime> {
     let lower_priority = || {
         if let Err(error) = rustix::process::nice(NICENESS) {
@@ -161,7 +166,7 @@ fn elsewhere() -> Result<Runtime> {
         .build()?)
 }
 
-/// The p99 of each run.
+/// The p99 latency of each run.
 #[derive(Default)]
 struct Measured {
     calls: Vec<Run>,
@@ -180,7 +185,8 @@ impl Measured {
     }
 }
 
-/// Creates this many trees for the other user, and the one that is renamed, with this many directories each.
+/// Creates `trees` trees for the heavy user, plus the one to be renamed. Each has `directories`
+/// directories.
 async fn fill(cluster: &Cluster, directories: usize, trees: usize) -> Result<()> {
     let chain: String = (0..CHAIN - 1).map(|_| "/d").collect();
     let chains = directories.div_ceil(CHAIN);
@@ -202,7 +208,7 @@ async fn fill(cluster: &Cluster, directories: usize, trees: usize) -> Result<()>
     Ok(())
 }
 
-/// Measures mkdirs and heartbeats until `end`. Returns their latencies.
+/// Returns the latencies of mkdirs and heartbeats, measured until `end` completes.
 async fn measure(
     cluster: &Cluster,
     admin: &Dfs,
@@ -221,7 +227,7 @@ async fn measure(
     Ok((calls.end().await?, heartbeats))
 }
 
-/// A DataNode without blocks that only sends heartbeats.
+/// A fake DataNode that has no blocks and only sends heartbeats.
 struct Heartbeats {
     stop: Arc<AtomicBool>,
     task: JoinHandle<Result<Latencies>>,
@@ -270,7 +276,7 @@ impl Heartbeats {
     }
 }
 
-/// Counts the calls of the other user that were answered.
+/// Counts the heavy user's completed calls.
 #[derive(Default)]
 struct Work {
     counts: u64,
@@ -286,7 +292,7 @@ impl Work {
     }
 }
 
-/// The other user deletes the tree of this run.
+/// Starts deleting this run's tree as the heavy user.
 fn start_delete(cluster: &Cluster, run: usize) -> Result<JoinHandle<Result<()>>> {
     let dfs = cluster.clients(1, false)?.remove(0);
     Ok(tokio::spawn(async move {
@@ -296,7 +302,7 @@ fn start_delete(cluster: &Cluster, run: usize) -> Result<JoinHandle<Result<()>>>
     }))
 }
 
-/// The calls that the other user makes again and again.
+/// The tasks that issue the heavy user's calls in a loop.
 struct Other {
     stop: Arc<AtomicBool>,
     done: Arc<[AtomicU64; 3]>,
@@ -354,7 +360,8 @@ impl Other {
     }
 }
 
-/// Lists the first of these directories that exists. They are deleted and renamed meanwhile.
+/// Lists the first of `paths` that exists. The directories are being deleted and renamed
+/// concurrently.
 async fn list_one_of(dfs: &Dfs, paths: [&str; 3]) -> Result<()> {
     for path in paths {
         match dfs.list(path).await {
@@ -368,7 +375,8 @@ async fn list_one_of(dfs: &Dfs, paths: [&str; 3]) -> Result<()> {
     Ok(())
 }
 
-/// Treats "busy, try again" as an answer: a user who asks for too much gets that.
+/// Treats "busy, try again" as success, since that is the expected response to a user who sends too
+/// many requests.
 fn come_again<T>(outcome: Result<T, ClientError>) -> Result<()> {
     match outcome {
         Err(error) if error.class() == Some(hadal_client::FaultClass::Busy) => Ok(()),

@@ -1,20 +1,21 @@
-//! Fills a namespace with empty files as fast as one program can.
+//! Fills a namespace with empty files as fast as a single client process can.
 
 use crate::cluster::Cluster;
 use crate::load::{closed, deal};
 use anyhow::Result;
 use hadal_client::CreateOptions;
 
-/// The number of callers, and of the connections that they share.
+/// The number of callers, and the number of connections they share.
 const CALLERS: usize = 1_024;
 const CONNECTIONS: usize = 4;
-/// The number of files in a directory.
+/// The number of files per directory.
 const FILES_PER_DIR: usize = 1_000;
 
-/// Creates and completes the files number `from` to `to` below `base`. Must be called in a runtime.
+/// Creates and completes the files numbered `from..to` under `base`. Must be called from within a
+/// runtime.
 ///
 /// # Errors
-/// When a call fails.
+/// Returns an error if a call fails.
 pub async fn files(cluster: &Cluster, base: &str, from: usize, to: usize) -> Result<()> {
     if from >= to {
         return Ok(());

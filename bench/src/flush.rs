@@ -1,5 +1,5 @@
-//! `flush`: a program that writes a log. Each record is flushed, durably or only for readers, before the next is
-//! written.
+//! `flush`: simulates an application that writes a log. Each record is synced to disk or made
+//! visible to readers before the next one is written.
 
 use crate::cluster::{Cluster, runtime};
 use crate::disk;
@@ -12,7 +12,7 @@ use hadal_client::{CreateOptions, Dfs};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// Files written at the same time: one log, and those of a busy program.
+/// The number of files written concurrently: a single log, and a busy application's logs.
 const FILES: [usize; 2] = [1, 16];
 /// The size of a record in bytes.
 const RECORD_BYTES: usize = 512;
@@ -33,10 +33,10 @@ impl Flush {
     }
 }
 
-/// Runs the measurement.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the cluster does not come up, or a record cannot be written.
+/// Fails if the cluster does not start or a record cannot be written.
 pub fn run(settings: &Settings) -> Result<Question> {
     let cluster = Cluster::open(settings)?;
     let files = given_or(&settings.threads, &FILES);
@@ -102,7 +102,7 @@ async fn runs_of(
     Ok(measured)
 }
 
-/// Writes one file for the duration of a run.
+/// Writes to one file for the duration of a run.
 async fn write(dfs: Dfs, path: String, flush: Flush, time: Duration) -> Result<Latencies> {
     let record = Bytes::from(vec![0x5A; RECORD_BYTES]);
     let mut file = dfs.create(&path, &CreateOptions::default()).await?;

@@ -1,6 +1,6 @@
-//! `goals`: the goals for Hadal, and what it achieves. Two slower measurements are benchmarks of their
-//! own: failover with a million files (`failover --files`), and what an image costs the callers of
-//! the active NameNode (`standby`).
+//! `goals`: compares Hadal's results with its performance goals. Two slower measurements are run
+//! separately: failover with a million files (`failover --files`), and the impact of a checkpoint
+//! on the active NameNode's callers (`standby`).
 
 use crate::report::{Better, Document, Question, Row, number};
 use crate::settings::Settings;
@@ -11,15 +11,15 @@ use anyhow::{Context, Result};
 use comfy_table::{CellAlignment, Table, presets};
 use std::path::Path;
 
-/// Sizes for reports, images and restarts.
+/// Sizes for the block report, image and restart benchmarks.
 const SIZES: [usize; 2] = [1_000_000, 5_000_000];
-/// The number of files for the measurement of memory.
+/// The number of files for the memory benchmark.
 const IN_MEMORY: usize = 10_000_000;
-/// How often the active NameNode is killed.
+/// How many times the active NameNode is killed.
 const KILLS: usize = 10;
 
-/// Runs every measurement that has a goal, at the goal's size. If one fails, its error is printed, and the table shows
-/// what is missing.
+/// Runs every benchmark that has a goal, at the size that the goal specifies. If a benchmark fails,
+/// its error is printed and the table marks its results as missing.
 #[must_use]
 pub fn measure(settings: &Settings) -> Vec<Question> {
     let with = |change: fn(&mut Settings)| {
@@ -58,13 +58,13 @@ pub fn measure(settings: &Settings) -> Vec<Question> {
     questions
 }
 
-/// Which rows are compared.
+/// Which value to compare with the goal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Take {
     Median,
-    /// The sum over the rows with these figures.
+    /// The sum of all matching rows.
     Sum,
-    /// The best row with this figure.
+    /// The best of the matching rows.
     Best,
     Worst,
     P50,
@@ -72,12 +72,12 @@ enum Take {
     Cpu,
 }
 
-/// A goal.
+/// A performance target and the rows that measure it.
 struct Goal {
     work: &'static str,
     question: &'static str,
     figures: &'static [&'static str],
-    /// Texts that must be in the row's load.
+    /// Substrings that the row's load description must contain.
     load: &'static [&'static str],
     take: Take,
     goal: f64,
@@ -163,7 +163,7 @@ impl Goal {
             .filter(|question| question.name == self.question)
             .flat_map(|question| &question.rows)
             .filter(|row| {
-                // The spaces let a pattern with a leading space match whole words only.
+                // Pad with spaces so that a pattern with a leading space matches only whole words.
                 let load = format!(" {} ", row.load);
                 self.figures.contains(&&*row.figure)
                     && self.load.iter().all(|part| load.contains(part))
@@ -183,7 +183,7 @@ impl Goal {
         }
     }
 
-    /// Which part of the goal is reached; 1 or more means all of it.
+    /// Returns the fraction of the goal achieved. A value of 1 or more means that the goal is met.
     fn reached(&self, value: f64) -> f64 {
         match self.better {
             Better::Higher => value / self.goal,
@@ -192,13 +192,13 @@ impl Goal {
     }
 }
 
-/// Whether every goal has a measured value.
+/// Returns whether every goal has a measured value.
 #[must_use]
 pub fn is_complete(document: &Document) -> bool {
     GOALS.iter().all(|goal| goal.value(document).is_some())
 }
 
-/// A table of the goals and the measured values.
+/// Formats the goals and measured values as a table.
 #[must_use]
 pub fn table(document: &Document) -> String {
     let mut table = Table::new();
@@ -235,10 +235,10 @@ pub fn table(document: &Document) -> String {
     table.to_string()
 }
 
-/// Writes `goals.md` and `goals.json` to a directory.
+/// Writes `goals.md` and `goals.json` to `out`.
 ///
 /// # Errors
-/// When they cannot be written.
+/// Fails if the files cannot be written.
 pub fn save(document: &Document, out: &Path) -> Result<()> {
     std::fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
     document.save(&out.join("goals.json"))?;
@@ -276,7 +276,7 @@ mod tests {
         assert!(text.contains("not measured"), "{text}");
     }
 
-    /// 61 callers are not one caller, and 11 000 000 is not 1 000 000.
+    /// "61 callers" must not match 1 caller, and 11,000,000 must not match 1,000,000.
     #[test]
     fn a_load_is_matched_by_whole_numbers() {
         let mut one = row("mkdirs", &[1.0, 2.0, 3.0], Better::Higher);

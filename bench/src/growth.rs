@@ -1,4 +1,4 @@
-//! Charts of figures against the size at which they were measured.
+//! Charts that plot results against problem size.
 
 use crate::report::number;
 use svg::node::element::{Circle, Line, Polyline, Text};
@@ -12,10 +12,10 @@ const BOTTOM: f64 = 50.0;
 const LEGEND: f64 = 18.0;
 const COLOURS: [&str; 5] = ["#4a7ba6", "#b5543a", "#5c8a3c", "#7d5ba6", "#8a7a3c"];
 
-/// A line: its name and its points (size, value), in order of size.
+/// A named series of (size, value) points, sorted by size.
 pub type Series = (String, Vec<(f64, f64)>);
 
-/// Draws several series in one chart. Sizes have a logarithmic scale, values start at 0.
+/// Draws several series in one chart. The size axis is logarithmic, and the value axis starts at 0.
 #[must_use]
 pub fn draw(title: &str, size: &str, figure: &str, series: &[Series]) -> svg::Document {
     let points = || series.iter().flat_map(|(_, points)| points.iter().copied());

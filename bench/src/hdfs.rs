@@ -1,8 +1,9 @@
-//! `hdfs`: Hadal compared with Apache HDFS, the way users run them.
+//! `hdfs`: compares Hadal with Apache HDFS in a realistic deployment.
 //!
-//! Each system has three hosts, which are network namespaces on a bridge with Ethernet's MTU. The
-//! load comes from unmodified Java programs with Hadoop's native library. Both clusters run all the
-//! time, and take turns under load, so that a slow minute of the machine hits both.
+//! Each system runs on three hosts, which are network namespaces on a bridge with a standard
+//! Ethernet MTU. The load comes from unmodified Java programs that use Hadoop's native library.
+//! Both clusters stay up throughout and take turns under load, so that a temporary slowdown of the
+//! machine affects both.
 
 mod apache;
 mod block_reports;
@@ -25,14 +26,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The pause between rounds, in which the DataNodes delete what the last one wrote.
+/// The pause between rounds, which lets the DataNodes delete the previous round's data.
 const SETTLE: Duration = Duration::from_secs(6);
 
 /// A running cluster of either system.
 struct System {
-    /// Its logs and data.
+    /// The directory for the cluster's logs and data.
     dir: PathBuf,
-    /// The configuration for its clients.
+    /// The client configuration directory.
     conf: PathBuf,
     servers: Vec<Process>,
 }
@@ -43,11 +44,13 @@ impl System {
     }
 }
 
-/// Runs the comparison. `settings.operations` selects workloads, and `settings.mtu` the network.
-/// `keep` gets each table as soon as it is complete, so that a late failure loses little.
+/// Runs the comparison. `settings.operations` selects the workloads, and `settings.mtu` selects the
+/// network. Each table is passed to `keep` as soon as it is complete, so that a late failure does
+/// not lose earlier results.
 ///
 /// # Errors
-/// When it is not run by root, a cluster does not start, Maven cannot download a program, or a workload fails.
+/// Returns an error if the process is not running as root, a cluster does not start, Maven cannot
+/// download a program, or a workload fails.
 pub fn run(settings: &Settings, mut keep: impl FnMut(Table) -> Result<()>) -> Result<()> {
     let java = Java::new()?;
     for setup in plan::setups(&settings.operations, settings.mtu)? {
@@ -130,7 +133,8 @@ fn run_section(
     Ok(rows)
 }
 
-/// What `work`, which returns its seconds, costs these servers and the disk under `dir`.
+/// Runs `work`, which returns its duration in seconds, and measures the load it puts on `servers`
+/// and on the disk that holds `dir`.
 fn measure(servers: &[i32], dir: &Path, work: impl FnOnce() -> Result<f64>) -> Result<Measurement> {
     let pids = || servers.iter().copied();
     let cpu = || pids().map(process_seconds).sum::<Result<f64>>();
@@ -152,7 +156,7 @@ fn measure(servers: &[i32], dir: &Path, work: impl FnOnce() -> Result<f64>) -> R
     })
 }
 
-/// The reads and writes that the device under `dir` has completed.
+/// Returns the number of reads and writes completed by the device that holds `dir`.
 fn disk_requests(dir: &Path) -> Result<u64> {
     let device = dir.metadata()?.dev();
     let path = format!(
@@ -162,7 +166,7 @@ fn disk_requests(dir: &Path) -> Result<u64> {
     );
     let text = std::fs::read_to_string(&path)
         .with_context(|| format!("cannot read {path}: --dir must be on a block device"))?;
-    // The first and the fifth field, as in the kernel's Documentation/block/stat.rst.
+    // Sum the first and fifth fields; see Documentation/block/stat.rst in the kernel sources.
     text.split_whitespace()
         .step_by(4)
         .take(2)

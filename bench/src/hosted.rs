@@ -1,5 +1,5 @@
-//! A Hadal cluster on separate [`Hosts`]. It has the default settings, apart from the audit log,
-//! which HDFS does not write either.
+//! A Hadal cluster spread across separate [`Hosts`]. It uses the default settings, except that the
+//! audit log is disabled to match HDFS.
 
 use crate::hosts::{Host, Hosts, Process, all_datanodes, finish, retry};
 use anyhow::Result;
@@ -46,7 +46,7 @@ impl<'a> HostedCluster<'a> {
         Ok(cluster)
     }
 
-    /// The `hadal` program on a host, with that host's configuration.
+    /// Builds a command that runs `hadal` on a host, with that host's configuration.
     pub(crate) fn hadal(&self, host: Host) -> Command {
         let mut command = self.hosts.command(host, &self.binary);
         command.env("HADAL_CONFIG", self.config(host));
@@ -78,7 +78,8 @@ impl<'a> HostedCluster<'a> {
     }
 }
 
-/// As for HDFS, a second NameNode is configured and never started.
+/// Generates a host's configuration. As with HDFS, a second NameNode is configured but never
+/// started.
 fn settings(hosts: &Hosts, dir: &Path, host: Host) -> String {
     let members = |kind, on: &[Host], port| {
         let member = |host: &Host| {

@@ -1,4 +1,4 @@
-//! Hosts on one Ethernet switch, made of network namespaces, and the processes on them.
+//! Uses network namespaces to simulate hosts on an Ethernet switch, and runs processes on them.
 
 use anyhow::{Context, Result, bail, ensure};
 use std::ffi::OsStr;
@@ -9,22 +9,22 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// How long a cluster may take to come up. Java starts slowly on a small machine.
+/// How long to wait for a cluster to start. Java starts slowly on a small machine.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// A host, by the last byte of its address.
+/// A host, identified by the last byte of its IP address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Host(pub(crate) u8);
 
 impl Host {
-    /// Each runs a JournalNode and a DataNode of both systems.
+    /// The hosts that run a JournalNode and a DataNode for each system.
     pub(crate) const SERVERS: [Self; 3] = [Self(1), Self(2), Self(3)];
-    /// It also runs the active NameNodes.
+    /// The server host that also runs the active NameNodes.
     pub(crate) const FIRST: Self = Self::SERVERS[0];
-    /// It runs no server.
+    /// The host that runs only clients.
     pub(crate) const CLIENT: Self = Self(4);
-    /// It has the bridge, and no address.
+    /// The namespace that holds the bridge. It has no address.
     pub(crate) const SWITCH: Self = Self(0);
 
     fn all() -> impl Iterator<Item = Self> {
@@ -39,15 +39,16 @@ impl Host {
         format!("hadal-bench-{}-{}", std::process::id(), self.0)
     }
 
-    /// `ip netns exec` mounts the files in here over those in `/etc`.
+    /// `ip netns exec` mounts the files in this directory over those in `/etc`.
     fn etc(self) -> PathBuf {
         Path::new("/etc/netns").join(self.namespace())
     }
 }
 
-/// The network. It is removed when this is dropped.
+/// The simulated network, which is torn down on drop.
 pub(crate) struct Hosts {
-    /// For Unix sockets. HDFS refuses a directory below a world-writable one such as `/tmp`.
+    /// The directory for Unix sockets. HDFS rejects paths under a world-writable directory such as
+    /// `/tmp`.
     sockets: tempfile::TempDir,
 }
 
@@ -77,7 +78,8 @@ impl Hosts {
             ip(format!("-n {name} address add {}/24 dev eth0", host.ip()))?;
             ip(format!("-n {name} link set eth0 up"))?;
             ip(format!("-n {name} link set lo up"))?;
-            // HDFS insists on resolving its DataNodes, and Java on resolving the machine's name.
+            // HDFS must be able to resolve its DataNodes, and Java must be able to resolve the
+            // machine's hostname.
             let mut names = String::from("127.0.0.1 localhost\n");
             for other in Host::all() {
                 let alias = if other == host {
@@ -93,7 +95,8 @@ impl Hosts {
         Ok(hosts)
     }
 
-    /// A program on a host. Hadoop's clients in it act as the superuser.
+    /// Builds a command that runs `program` on a host. Any Hadoop client that it runs acts as the
+    /// superuser.
     #[expect(
         clippy::unused_self,
         reason = "the namespace exists only as long as `self`"
@@ -107,7 +110,7 @@ impl Hosts {
         command
     }
 
-    /// Runs `work` in a host's network. The sockets that it opens stay there.
+    /// Runs `work` in a host's network namespace. Any sockets that it opens stay in that namespace.
     #[expect(
         clippy::unused_self,
         reason = "the namespace exists only as long as `self`"
@@ -119,7 +122,8 @@ impl Hosts {
         Ok(std::thread::scope(|scope| scope.spawn(enter).join()).expect("it does not panic")?)
     }
 
-    /// The socket for short-circuit reads of a system's DataNode. The hosts share one file system.
+    /// Returns the path of a DataNode's socket for short-circuit reads. The path is unique because
+    /// all hosts share one file system.
     pub(crate) fn socket(&self, system: &str, host: Host) -> String {
         format!("{}/{system}{}", self.sockets.path().display(), host.0)
     }
@@ -128,7 +132,7 @@ impl Hosts {
 impl Drop for Hosts {
     fn drop(&mut self) {
         for host in Host::all().chain([Host::SWITCH]) {
-            // Creating them may have failed halfway.
+            // Ignore errors, because setup may have failed partway through.
             drop(finish(Command::new("ip").args([
                 "netns",
                 "delete",
@@ -139,11 +143,11 @@ impl Drop for Hosts {
     }
 }
 
-/// A process that is killed when this is dropped.
+/// A child process that is killed on drop.
 pub(crate) struct Process(pub(crate) Child);
 
 impl Process {
-    /// Starts a process whose standard error goes to `log`.
+    /// Spawns a process with its standard error redirected to `log`.
     pub(crate) fn start(command: &mut Command, log: &Path) -> Result<Self> {
         let child = command.stderr(File::create(log)?).spawn();
         Ok(Self(
@@ -158,13 +162,13 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         drop(self.0.kill());
         drop(self.0.wait());
     }
 }
 
-/// Runs a program to its end, and returns what it printed.
+/// Runs a command to completion and returns its output.
 pub(crate) fn finish(command: &mut Command) -> Result<String> {
     let output = command
         .output()
@@ -178,7 +182,7 @@ pub(crate) fn finish(command: &mut Command) -> Result<String> {
     Ok(printed.into_owned())
 }
 
-/// Runs a program until it succeeds and prints `wanted`.
+/// Reruns a command until it succeeds and prints `wanted`.
 pub(crate) fn retry(command: &mut Command, wanted: &str) -> Result<()> {
     let deadline = Instant::now() + START_TIMEOUT;
     loop {
@@ -192,7 +196,7 @@ pub(crate) fn retry(command: &mut Command, wanted: &str) -> Result<()> {
     }
 }
 
-/// What `dfsadmin -report` of either system prints once the cluster is complete.
+/// Returns the text that `dfsadmin -report` prints, in both systems, once all DataNodes are up.
 pub(crate) fn all_datanodes() -> String {
     format!("Live datanodes ({})", Host::SERVERS.len())
 }

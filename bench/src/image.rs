@@ -1,4 +1,4 @@
-//! `image`: writes the namespace as an image and reads it back, in this process.
+//! `image`: saves the namespace as an image and loads it back, in process.
 
 use crate::cpu::own_seconds;
 use crate::report::{Better, Question, Row, Run};
@@ -14,18 +14,18 @@ use hadal_shard::Cores;
 use hadal_types::{Block, BlockId, CallId, ClientId, GenerationStamp, InodeId, Tick};
 use std::time::Instant;
 
-/// The number of files, with one block each.
+/// The number of single-block files.
 const FILES: [usize; 2] = [100_000, 1_000_000];
-/// The number of files in a directory.
+/// The number of files per directory.
 const FILES_PER_DIR: usize = 100;
 const BLOCK_BYTES: u64 = 128 << 20;
 pub(crate) const NOW: Tick = Tick::from_ms(1_000_000);
 pub(crate) const WALL_MS: u64 = 1_700_000_000_000;
 
-/// Runs the measurement.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the namespace read back differs from the one written.
+/// Fails if the loaded namespace differs from the saved one.
 pub fn run(settings: &Settings) -> Result<Question> {
     let sizes = match settings.files {
         None => FILES.to_vec(),
@@ -113,23 +113,23 @@ fn run_of(inodes: f64, start: Instant, cpu: f64) -> Result<Run> {
     })
 }
 
-/// The block of file `number` in the namespace made by [`build`].
+/// Returns the block of file `number` in the namespace created by [`build`].
 pub(crate) fn block_of(number: u64) -> Block {
     Block {
-        // The first block ids and stamps after those that HDFS reserves.
+        // Block IDs and generation stamps start right after the ranges that HDFS reserves.
         id: BlockId((1 << 30) + 1 + number),
         generation_stamp: GenerationStamp(1001 + number),
         length: BLOCK_BYTES - number % 1000,
     }
 }
 
-/// The path of file `number` in the namespace made by [`build`].
+/// Returns the path of file `number` in the namespace created by [`build`].
 pub(crate) fn path_of(number: usize) -> String {
     let directory = number / FILES_PER_DIR;
     format!("/directory-{directory:06}/part-{number:08}")
 }
 
-/// A namespace as replayed edits create it: directories of files, each with one closed block.
+/// Builds a namespace by replaying edits. It consists of directories of closed, single-block files.
 pub(crate) fn build(files: usize) -> Namesystem {
     let mut namesystem =
         Namesystem::format(NamesystemConfig::default(), BlockConfig::default(), 42);
@@ -199,7 +199,7 @@ pub(crate) fn build(files: usize) -> Namesystem {
     namesystem
 }
 
-/// Saves the namespace as a NameNode does: on all cores.
+/// Saves the namespace using all cores, as a NameNode does.
 pub(crate) fn save(namesystem: &Namesystem) -> Result<Vec<(Section, Bytes)>> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     Ok(runtime.block_on(async {
@@ -212,7 +212,7 @@ pub(crate) fn save(namesystem: &Namesystem) -> Result<Vec<(Section, Bytes)>> {
     }))
 }
 
-/// Loads an image as a NameNode does when it starts: on all cores.
+/// Loads an image using all cores, as a NameNode does at startup.
 pub(crate) fn load(image: &[(Section, Bytes)], blocks: BlockConfig) -> Result<Namesystem> {
     let config = NamesystemConfig::default();
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;

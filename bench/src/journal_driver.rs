@@ -1,5 +1,5 @@
-//! A minimal driver for [`hadal_qjournal::writer::Writer`]. It does what a NameNode does towards its JournalNodes, and
-//! runs on one shard.
+//! A minimal single-shard driver for [`hadal_qjournal::writer::Writer`]. It talks to the
+//! JournalNodes the way a NameNode does.
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
@@ -25,11 +25,11 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use store_journal::Batch;
 
-/// The interval between attempts to reach a JournalNode that is starting, and the time limit.
+/// The retry interval and timeout for connecting to a JournalNode that is still starting.
 const RETRY: Duration = Duration::from_millis(50);
 const START_WAIT: Duration = Duration::from_secs(20);
 
-/// Batches that wait for one append stream.
+/// Batches queued for one append stream.
 #[derive(Default)]
 struct Queue {
     batches: RefCell<VecDeque<(BatchHead, Bytes)>>,
@@ -62,10 +62,11 @@ pub struct JournalDriver {
 }
 
 impl JournalDriver {
-    /// Connects to newly started JournalNodes, formats them for a new namespace, claims the first epoch, and starts a
-    /// segment.
+    /// Connects to newly started JournalNodes, formats them for a new namespace, claims the first
+    /// epoch, and starts a segment.
+    ///
     /// # Errors
-    /// When a JournalNode refuses, or does not answer in time.
+    /// Fails if a JournalNode rejects a request or does not respond in time.
     pub async fn start(
         clock: ShardClock,
         net: &QuicNet,
@@ -129,7 +130,7 @@ impl JournalDriver {
         Ok(driver)
     }
 
-    /// Calls the writer, and then carries out whatever it asks for.
+    /// Calls the writer and then processes all of its outputs.
     fn with<T>(self: &Rc<Self>, act: impl FnOnce(&mut Writer, &Self) -> T) -> T {
         let done = act(&mut self.writer.borrow_mut(), self);
         loop {
@@ -177,7 +178,7 @@ impl JournalDriver {
         }
     }
 
-    /// Waits for the next event of the writer.
+    /// Waits for the writer's next event.
     async fn event(&self) -> Event {
         loop {
             let mark = self.wake.mark();
@@ -189,10 +190,10 @@ impl JournalDriver {
         }
     }
 
-    /// Encodes the next edits and submits them. Returns the txid of the last one.
+    /// Encodes and submits the next edits. Returns the txid of the last one.
     ///
     /// # Errors
-    /// When the writer does not accept them, as it lost its role or its window is full.
+    /// Fails if the writer rejects the edits because it has been deposed or its window is full.
     pub fn append<P: AsRef<[u8]>>(
         self: &Rc<Self>,
         payloads: impl IntoIterator<Item = P>,
@@ -214,7 +215,7 @@ impl JournalDriver {
     /// Waits until more edits are durable on a majority. Returns the txid of the last one.
     ///
     /// # Errors
-    /// When another writer has a newer epoch, or no majority is left.
+    /// Fails if another writer has claimed a newer epoch or the quorum is lost.
     pub async fn committed(&self) -> Result<TxId> {
         loop {
             match self.event().await {
@@ -226,10 +227,11 @@ impl JournalDriver {
         }
     }
 
-    /// Ends the segment, starts the next one, and lets the JournalNodes purge older ones. No edit may be in flight.
+    /// Finalizes the segment, starts the next one, and lets the JournalNodes purge older segments.
+    /// Must not be called while edits are in flight.
     ///
     /// # Errors
-    /// As [`JournalDriver::committed`].
+    /// See [`JournalDriver::committed`].
     pub async fn roll_and_purge(self: &Rc<Self>) -> Result<()> {
         self.with(|writer, driver| writer.roll(driver.clock.now()))?;
         loop {
@@ -267,7 +269,7 @@ async fn connect(net: &QuicNet, name: &str, address: SocketAddr) -> Result<Link>
     })
 }
 
-/// Calls the writer whenever its next time-out is due.
+/// Calls the writer whenever its next timeout expires.
 async fn keep_time(driver: Rc<JournalDriver>) {
     loop {
         let mark = driver.wake.mark();
@@ -294,7 +296,7 @@ async fn call(driver: Rc<JournalDriver>, jn: Jn, id: RequestId, request: Request
     driver.with(|writer, driver| writer.handle_reply(driver.clock.now(), jn, id, outcome));
 }
 
-/// Opens an append stream and sends batches on it until it ends.
+/// Opens an append stream and sends batches on it until it closes.
 async fn feed(
     driver: Rc<JournalDriver>,
     jn: Jn,

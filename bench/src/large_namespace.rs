@@ -1,4 +1,4 @@
-//! A NameNode with an image of many files, and DataNodes without disks that report the blocks of these files.
+//! Sets up a NameNode with a large image, along with diskless DataNodes that report its blocks.
 
 use crate::cluster::Cluster;
 use crate::fake_datanode::{FakeDatanode, homes};
@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 const NAMENODE: &str = "nn1";
 
-/// The DataNodes of a NameNode that runs with an image of many files.
+/// The fake DataNodes for a NameNode that was started from a large image.
 pub struct LargeNamespace {
     info: NamespaceInfo,
     files: usize,
@@ -26,10 +26,11 @@ pub struct LargeNamespace {
 }
 
 impl LargeNamespace {
-    /// Replaces the namespace of a cluster with one NameNode and one DataNode. The DataNode is killed.
+    /// Replaces the namespace of a cluster that has one NameNode and one DataNode. Kills the
+    /// DataNode.
     ///
     /// # Errors
-    /// When the NameNode does not take the image.
+    /// Fails if the NameNode cannot load the image.
     pub fn install(
         cluster: &Cluster,
         info: NamespaceInfo,
@@ -59,16 +60,17 @@ impl LargeNamespace {
         })
     }
 
-    /// The replicas of all DataNodes.
+    /// Returns the total number of replicas on all DataNodes.
     #[must_use]
     pub fn replicas(&self) -> usize {
         self.datanodes.iter().map(FakeDatanode::replicas).sum()
     }
 
-    /// Restarts the NameNode, which knows no replica then, and registers all DataNodes. Must be called in a runtime.
+    /// Restarts the NameNode so that it forgets all replicas, and then registers all DataNodes.
+    /// Must be called from within a runtime.
     ///
     /// # Errors
-    /// When it does not start or refuses one.
+    /// Fails if the NameNode does not start or rejects a DataNode.
     pub async fn register(&self, cluster: &Cluster) -> Result<Vec<CallClient<DatanodeProtocol>>> {
         tokio::task::block_in_place(|| {
             cluster.stop(NAMENODE)?;
@@ -88,10 +90,10 @@ impl LargeNamespace {
         Ok(clients)
     }
 
-    /// Has all DataNodes send `count` full reports each, at the same time.
+    /// Sends `count` full reports from each DataNode, with all DataNodes reporting concurrently.
     ///
     /// # Errors
-    /// When one is refused.
+    /// Fails if a report is rejected.
     pub async fn report(
         &mut self,
         clients: &[CallClient<DatanodeProtocol>],
@@ -114,10 +116,10 @@ impl LargeNamespace {
         Ok(())
     }
 
-    /// Verifies what the reports have achieved.
+    /// Verifies that the NameNode has processed the reports.
     ///
     /// # Errors
-    /// When the NameNode does not know all replicas.
+    /// Fails if the NameNode does not know about every replica.
     pub async fn check(&self, cluster: &Cluster) -> Result<()> {
         let admin = cluster.clients(1, true)?.remove(0);
         let stats = cluster.namenode_stats(&admin, NAMENODE).await?;
@@ -132,7 +134,8 @@ impl LargeNamespace {
     }
 }
 
-/// Writes an image of this many files, laid out as in `nodes/daemons/namenode/src/checkpoint/mod.rs`.
+/// Writes an image with `files` files, using the layout in
+/// `nodes/daemons/namenode/src/checkpoint/mod.rs`.
 fn write_image(directory: &Path, info: &NamespaceInfo, files: usize) -> Result<()> {
     let namesystem = build(files);
     let (view, chunks) = (namesystem.view(), save(&namesystem)?);
@@ -143,7 +146,8 @@ fn write_image(directory: &Path, info: &NamespaceInfo, files: usize) -> Result<(
             let disk = shard.disk();
             let mut writer =
                 ImageWriter::create(disk, directory, info, view.txid(), version).await?;
-            // The journal's digest comes first. This image has no journal before it.
+            // The journal digest comes first. No journal precedes this image, so use the default
+            // digest.
             writer.section(SectionId(0), false);
             let digest = LogDigest::default();
             writer.write(Bytes::copy_from_slice(&digest.0)).await?;

@@ -1,11 +1,14 @@
-//! The benchmarks. Every claim about Hadal's performance is a row in one of their tables.
+//! Hadal's benchmarks. Every claim about Hadal's performance is backed by a row in one of their
+//! tables.
 //!
-//! There is one module per question; `README.md` lists them. Each returns a [`report::Question`]. [`report`] prints and stores
-//! them, [`compare`] compares two results, and [`plot`] draws one.
+//! Each benchmark has its own module and returns a [`report::Question`]; `README.md` lists them
+//! all. [`report`] prints and stores results, [`compare`] compares two results, and [`plot`] draws
+//! a chart.
 //!
-//! Each row has a warm-up and at least three runs; the median and the spread are shown. Latencies come from HDR histograms. Loads
-//! are closed loops: a caller sends its next request after the last answer. So a result is the throughput with a certain number of
-//! callers, and the latency under exactly that load.
+//! Each row shows the median and spread of at least three runs, following a warm-up. Latencies come
+//! from HDR histograms. Loads are closed-loop: a caller sends its next request only after receiving
+//! the previous response. A result therefore gives the throughput for a specific number of callers,
+//! and the latency under exactly that load.
 #![forbid(unsafe_code)]
 
 pub mod background;

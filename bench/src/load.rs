@@ -1,4 +1,4 @@
-//! Closed loops: how operations are divided among callers, and how the callers run them.
+//! Closed-loop load generation: divides operations among callers and runs them.
 
 use crate::stats::Latencies;
 use anyhow::{Context, Result};
@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
-/// How many of `operations` each caller makes. The numbers differ by at most one.
+/// Returns how many of the `operations` each caller performs. The counts differ by at most one.
 ///
 /// # Panics
-/// When there are no callers.
+/// Panics if `callers` is zero.
 #[must_use]
 pub fn distribution(operations: usize, callers: usize) -> Vec<usize> {
     assert!(callers > 0, "a load needs at least one caller");
@@ -20,7 +20,8 @@ pub fn distribution(operations: usize, callers: usize) -> Vec<usize> {
         .collect()
 }
 
-/// Divides prepared inputs among callers, in order and evenly. They are prepared so that creating them is not measured.
+/// Divides inputs evenly among callers, preserving their order. Inputs are prepared in advance so
+/// that creating them is not measured.
 #[must_use]
 pub fn deal<T>(inputs: Vec<T>, callers: usize) -> Vec<Vec<T>> {
     let counts = distribution(inputs.len(), callers);
@@ -31,12 +32,12 @@ pub fn deal<T>(inputs: Vec<T>, callers: usize) -> Vec<Vec<T>> {
         .collect()
 }
 
-/// The result of a load.
+/// The result of running a load.
 #[derive(Clone, Debug)]
 pub struct Measured {
-    /// How many operations were completed.
+    /// The number of completed operations.
     pub operations: u64,
-    /// From the moment when all callers were ready until the last one had finished.
+    /// Time from when all callers were ready until the last one finished.
     pub elapsed: Duration,
     /// Latency of each operation.
     pub latencies: Latencies,
@@ -50,11 +51,11 @@ impl Measured {
     }
 }
 
-/// Runs one caller for each element of `inputs`. It makes its operations one after the other. Time is measured from
-/// when all callers are ready until the last one has finished. The first failure fails the whole load.
+/// Runs one caller per element of `inputs`, each performing its operations sequentially. The clock
+/// starts when all callers are ready and stops when the last one finishes.
 ///
 /// # Errors
-/// The error of the operation that failed.
+/// Aborts the whole load and returns the error as soon as an operation fails.
 pub async fn closed<T, C, F>(
     inputs: Vec<Vec<T>>,
     context: impl Fn(usize) -> C,
@@ -70,7 +71,8 @@ where
     for (caller, inputs) in inputs.into_iter().enumerate() {
         let (ready, context, operation) = (Arc::clone(&ready), context(caller), operation.clone());
         callers.spawn(async move {
-            // A histogram per caller would touch a quarter MiB of new memory each while the time is measured.
+            // Use a plain vector, because a histogram per caller would touch 256 KiB of fresh
+            // memory while the clock is running.
             let mut took = Vec::with_capacity(inputs.len());
             ready.wait().await;
             for input in inputs {
@@ -104,7 +106,7 @@ mod tests {
     use super::*;
     use std::sync::Mutex;
 
-    /// With 1, 3 and 64 callers the numbers differ by at most one, and no operation is lost.
+    /// With 1, 3 and 64 callers, the counts differ by at most one and no operation is lost.
     #[test]
     fn operations_are_dealt_out_evenly() {
         for callers in [1, 3, 64] {
@@ -124,7 +126,7 @@ mod tests {
         assert_eq!(dealt, [vec![0, 1, 2, 3], vec![4, 5, 6], vec![7, 8, 9]]);
     }
 
-    /// Every caller makes exactly the operations that it was given.
+    /// Each caller performs exactly the operations assigned to it.
     #[tokio::test]
     async fn callers_make_the_operations_they_were_dealt() {
         for callers in [1, 3, 64] {

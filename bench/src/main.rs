@@ -1,4 +1,5 @@
-//! `hadal-bench QUESTION [--json FILE] [--plot FILE.svg]`, `hadal-bench compare A.json B.json`.
+//! Usage: `hadal-bench BENCHMARK [--json FILE] [--plot FILE.svg]` or
+//! `hadal-bench compare A.json B.json`.
 
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand};
@@ -14,15 +15,17 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Calls make many small allocations. With this allocator and link-time optimisation a mkdirs takes 12 % less CPU time.
+/// RPCs make many small allocations. This allocator and link-time optimization together cut the CPU
+/// time per mkdirs by 12%.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Exit codes, the same as those of `hadal`.
+/// Exit codes, matching those of `hadal`.
 const FAILED: u8 = 1;
 const USAGE: u8 = 255;
 
-/// Measures Hadal: throughput, latency and cost of what it does, beside what the hardware allows.
+/// Measures Hadal's throughput, latency and resource usage, and compares them with the limits of
+/// the hardware.
 #[derive(Parser)]
 #[command(name = "hadal-bench", version)]
 struct Arguments {
@@ -34,47 +37,48 @@ struct Arguments {
 
 #[derive(Subcommand, Clone, Copy, PartialEq, Eq, Debug)]
 enum Measured {
-    /// The device, through a shard.
+    /// Raw disk performance through a shard.
     Disk,
-    /// The transport on loopback.
+    /// QUIC transport performance on loopback.
     Quic,
-    /// One large file, three replicas, written and read back.
+    /// Writing one large file with three replicas and reading it back.
     Pipeline,
-    /// Records to a quorum of JournalNodes.
+    /// Writing edits to a quorum of JournalNodes.
     Edits,
-    /// Operations of the NameNode.
+    /// NameNode metadata operations.
     Namespace,
-    /// Create, 64 KiB, close.
+    /// Creating, writing and closing 64 KiB files.
     SmallFiles,
-    /// Block reports, first and repeated.
+    /// First and repeated block reports.
     BlockReport,
     /// Saving and loading the namespace.
     Image,
-    /// A NameNode's core from its image to serving, by digests and by full reports.
+    /// Time from image load to serving in the NameNode core, with digest reports and with full
+    /// reports.
     Restart,
-    /// Bytes per file with a block and three locations.
+    /// Memory per file with one block and three replica locations.
     Memory,
-    /// From the death of the active NameNode to the next write.
+    /// Time from killing the active NameNode to the next successful write.
     Failover,
-    /// Full load on NameNodes and DataNodes, which must not move the active role.
+    /// Sustained full load on NameNodes and DataNodes, which must not cause a failover.
     Endurance,
-    /// What others feel of a user who counts, lists, renames and deletes very large trees.
+    /// Impact on other clients when one user counts, lists, renames and deletes very large trees.
     Fairness,
-    /// How far a standby is behind, and what its checkpoints cost the active.
+    /// Standby lag, and the impact of checkpoints on the active NameNode.
     Standby,
-    /// Appended records, each flushed.
+    /// Appending records with a flush after each one.
     Flush,
-    /// The loss of a DataNode: replicas made again, a writer that goes on.
+    /// Re-replication and pipeline recovery after a DataNode failure.
     Recovery,
-    /// Blocks moved to a DataNode that was added.
+    /// Moving blocks to a newly added DataNode.
     Balancer,
-    /// What clients notice while DataNodes copy, move and scan replicas.
+    /// Client latency while DataNodes replicate, move and scan blocks.
     Background,
-    /// Work per processor second of a daemon's busiest thread, with 1, 2 and 4 shards.
+    /// Work per CPU second of a daemon's busiest thread, with 1, 2 and 4 shards.
     Cores,
-    /// What a block token costs.
+    /// Cost of signing and verifying block tokens.
     Tokens,
-    /// What metrics and the audit log add to a call.
+    /// Per-call overhead of metrics and the audit log.
     Watching,
 }
 
@@ -82,28 +86,30 @@ enum Measured {
 enum Ask {
     #[command(flatten)]
     One(Measured),
-    /// Every question this version answers.
+    /// Run all the benchmarks listed above.
     All,
-    /// How costs grow: tables, pictures and the figures of the cost model, into `--out`.
+    /// Measure how costs scale, and write tables, charts and the cost model to `--out`.
     Curves,
-    /// The goals and what is measured here, into `--out`.
+    /// Compare results with the performance goals, and write a report to `--out`.
     Goals,
-    /// Hadal compared with Apache HDFS with the same Java programs, into `--out`. Needs root, iproute2, a JDK and Maven.
+    /// Compare Hadal with Apache HDFS using the same Java programs, and write a report to `--out`.
+    /// Requires root, iproute2, a JDK and Maven.
     Hdfs,
-    /// CPU time per GiB between network namespaces, and throughput on bad links, into `--out`. Needs root, iproute2 and a C compiler.
+    /// Measure CPU time per GiB between network namespaces and throughput on degraded links, and
+    /// write a report to `--out`. Requires root, iproute2 and a C compiler.
     Network {
-        /// Another `hadal` program to take turns with.
+        /// Another `hadal` binary to compare against, in alternating runs.
         #[arg(long, value_name = "PROGRAM")]
         baseline: Option<PathBuf>,
     },
-    /// What `memory` starts this program as.
+    /// Internal: the subprocess that `memory` spawns.
     #[command(hide = true)]
     Footprint,
-    /// Ratios of two results.
+    /// Compare two results and print their ratios.
     Compare {
-        /// The result compared with.
+        /// The baseline result.
         first: PathBuf,
-        /// The result compared.
+        /// The result to compare with the baseline.
         second: PathBuf,
     },
 }
@@ -113,16 +119,17 @@ struct Options {
     /// Also write the result as JSON.
     #[arg(long, global = true, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Also draw the result.
+    /// Also plot the result as an SVG chart.
     #[arg(long, global = true, value_name = "FILE.svg")]
     plot: Option<PathBuf>,
-    /// Measured runs of every row, after one warm-up.
+    /// Number of measured runs per row, after one warm-up run.
     #[arg(long, global = true, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..))]
     runs: u16,
-    /// Seconds of one run of a row that is measured by time.
+    /// Duration of each timed run, in seconds.
     #[arg(long, global = true, default_value_t = 2.0)]
     seconds: f64,
-    /// Where curves, goals, hdfs and network are written; the cost model goes to `SCALE.md` in its parent.
+    /// Output directory for curves, goals, hdfs and network. The cost model is written to
+    /// `SCALE.md` in its parent directory.
     #[arg(
         long,
         global = true,
@@ -130,56 +137,61 @@ struct Options {
         default_value = "bench/results"
     )]
     out: PathBuf,
-    /// Curves of the core only, no cluster is started.
+    /// Measure only the in-process curves, without starting a cluster.
     #[arg(long, global = true)]
     core_only: bool,
-    /// Where files and clusters are made: the device that is measured.
+    /// Directory for test files and clusters. This selects the device to measure.
     #[arg(long, global = true, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Bytes of one file (disk, pipeline), as in 2GiB.
+    /// File size, such as 2GiB (disk, pipeline).
     #[arg(long, global = true, value_parser = size)]
     bytes: Option<u64>,
-    /// A running development cluster (pipeline, namespace, small-files).
+    /// Use the running development cluster in this directory (pipeline, namespace, small-files).
     #[arg(long, global = true, value_name = "DIR")]
     cluster: Option<PathBuf>,
-    /// First port of a cluster of its own.
+    /// Base port for clusters that the benchmark starts.
     #[arg(long, global = true)]
     port_base: Option<u16>,
-    /// Callers, one row each (namespace, edits, small-files).
+    /// Numbers of callers, with one row for each (namespace, edits, small-files).
     #[arg(long, global = true, value_delimiter = ',')]
     threads: Vec<usize>,
-    /// Connections that the callers share (namespace, small-files): one by default, as callers in one program share a file system.
+    /// Number of connections that the callers share (namespace, small-files). Defaults to one,
+    /// because callers in the same process share a file system client.
     #[arg(long, global = true)]
     connections: Option<usize>,
-    /// Operations or files per run (namespace, small-files, image); files there are (failover, standby).
+    /// Number of operations or files per run (namespace, small-files, image), or number of existing
+    /// files (failover, standby).
     #[arg(long, global = true)]
     files: Option<usize>,
-    /// Calls per second in all, beside which checkpoints are made (standby): by default half of what the callers can make.
+    /// Total calls per second during checkpoints (standby). Defaults to half the callers' maximum
+    /// rate.
     #[arg(long, global = true)]
     rate: Option<f64>,
-    /// Operations of namespace: mkdirs, create, open, fileStatus, rename, delete. Or workloads of hdfs, or parts of network: cpu, links.
+    /// What to run. For namespace: mkdirs, create, open, fileStatus, rename or delete. For hdfs:
+    /// workload names. For network: cpu or links.
     #[arg(long, global = true, value_delimiter = ',')]
     op: Vec<String>,
-    /// Blocks of one storage, one row each (block-report).
+    /// Numbers of blocks per storage, with one row for each (block-report).
     #[arg(long, global = true, value_delimiter = ',')]
     blocks: Vec<usize>,
-    /// DataNodes that report (block-report).
+    /// Number of reporting DataNodes (block-report).
     #[arg(long, global = true)]
     datanodes: Option<usize>,
-    /// Repeated reports of each DataNode (block-report).
+    /// Number of repeated reports per DataNode (block-report).
     #[arg(long, global = true)]
     reports: Option<usize>,
-    /// Bytes of UDP payload per datagram, in clusters of its own (`cluster.mtu`): 1452 by default, as on Ethernet; 0 for what loopback allows.
-    /// For hdfs: only the network with this MTU, 1500 or 9000.
+    /// UDP payload bytes per datagram (`cluster.mtu`) for clusters that the benchmark starts.
+    /// Defaults to 1452, as on Ethernet; 0 uses the largest size that loopback allows. For hdfs,
+    /// selects the network with this MTU (1500 or 9000).
     #[arg(long, global = true)]
     mtu: Option<u16>,
-    /// Leave what namespace made.
+    /// Keep the files and directories that the namespace benchmark creates.
     #[arg(long, global = true)]
     keep_results: bool,
-    /// Use what an earlier namespace run left.
+    /// Reuse the files left by an earlier namespace run.
     #[arg(long, global = true)]
     use_existing: bool,
-    /// Call namespace as a user whose permissions are checked.
+    /// Run the namespace benchmark as an unprivileged user, so that permissions are checked.
     #[arg(long, global = true)]
     non_super_user: bool,
 }
@@ -241,7 +253,7 @@ fn measure(question: Measured, settings: &Settings) -> Result<Question> {
     }
 }
 
-/// What `all` measures, limits first.
+/// The benchmarks that `all` runs, starting with the hardware limits.
 const ALL: [Measured; 21] = [
     Measured::Disk,
     Measured::Quic,
@@ -266,7 +278,7 @@ const ALL: [Measured; 21] = [
     Measured::Watching,
 ];
 
-/// Prints the machine and the software.
+/// Prints a description of the hardware and software.
 fn begin(environment: &Environment) {
     println!("{}\n", environment.line());
     if !environment.optimised {
@@ -276,7 +288,7 @@ fn begin(environment: &Environment) {
     }
 }
 
-/// Writes the result to the files that were asked for.
+/// Writes the result to the files requested on the command line.
 fn keep(document: &Document, options: &Options) -> Result<()> {
     if let Some(path) = &options.json {
         document.save(path)?;
@@ -334,7 +346,7 @@ fn beside_hdfs(options: &Options, command: String) -> Result<ExitCode> {
     hdfs::run(&settings, |table| {
         println!("{table}");
         results.tables.push(table);
-        // A selection must not replace the published page.
+        // A partial run must not overwrite the published page.
         if settings.operations.is_empty() && settings.mtu.is_none() {
             results.save(&options.out)?;
         }
@@ -357,7 +369,7 @@ fn on_ethernet(
         .map(|question| format!("\n```\n{}```\n", question.table()))
         .collect();
     println!("{tables}");
-    // A selection must not replace the published page.
+    // A partial run must not overwrite the published page.
     if settings.operations.is_empty() {
         let (date, machine) = (chrono::Utc::now().date_naive(), environment.line());
         let page = format!(

@@ -1,4 +1,4 @@
-//! `memory`: how much memory a NameNode's core needs per file with one block and three replicas.
+//! `memory`: how much memory the NameNode core needs per file with one block and three replicas.
 
 use crate::fake_datanode::{FakeDatanode, homes};
 use crate::image::{NOW, block_of, build, save};
@@ -13,7 +13,7 @@ use hadal_proto::decode;
 use hadal_types::{Block, DatanodeUuid, FormatVersion};
 use serde::{Deserialize, Serialize};
 
-/// The number of files, with one block each.
+/// The number of single-block files.
 const FILES: [usize; 2] = [100_000, 1_000_000];
 /// The number of files whose replicas are reported together.
 const BATCH: u64 = 10_000;
@@ -21,18 +21,18 @@ const BATCH: u64 = 10_000;
 /// Bytes per file, measured in a separate process.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Footprint {
-    /// Memory that the kernel gave to the process.
+    /// Resident memory, as reported by the kernel.
     pub resident: f64,
-    /// As counted by the NameNode: inodes, names, directory entries, block lists.
+    /// Inodes, names, directory entries and block lists, as counted by the NameNode.
     pub tree: f64,
-    /// As counted by the NameNode: the block map with locations and digests.
+    /// The block map, including locations and digests, as counted by the NameNode.
     pub map: f64,
 }
 
-/// Runs the measurement. Each size has a process of its own: this program, started again.
+/// Runs the benchmark. Each size is measured in a fresh process, which re-executes this program.
 ///
 /// # Errors
-/// When such a process fails.
+/// Returns an error if a subprocess fails.
 pub fn run(settings: &Settings) -> Result<Question> {
     let sizes = match settings.files {
         None => FILES.to_vec(),
@@ -75,10 +75,10 @@ pub fn run(settings: &Settings) -> Result<Question> {
     })
 }
 
-/// The memory for this many files in this process, which must not have done anything before.
+/// Measures the memory needed for `files` files. Must be called in a fresh process.
 ///
 /// # Errors
-/// When the core returns an error.
+/// Propagates errors from the core.
 pub fn footprint(files: usize) -> Result<Footprint> {
     let before = resident()?;
     let namesystem = grown(files)?;
@@ -90,7 +90,7 @@ pub fn footprint(files: usize) -> Result<Footprint> {
     })
 }
 
-/// The resident memory of this process in bytes.
+/// Returns the resident memory of this process, in bytes.
 fn resident() -> Result<u64> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -98,10 +98,11 @@ fn resident() -> Result<u64> {
     Ok(kib.context("VmRSS of /proc/self/status")? * 1024)
 }
 
-/// A NameNode's core whose files came from edits, and whose locations came from incremental reports.
+/// Builds a NameNode core whose files come from edits and whose block locations come from
+/// incremental reports.
 ///
 /// # Errors
-/// When the core returns an error.
+/// Propagates errors from the core.
 pub fn grown(files: usize) -> Result<Namesystem> {
     let mut namesystem = build(files);
     namesystem.start(NOW);
@@ -112,7 +113,8 @@ pub fn grown(files: usize) -> Result<Namesystem> {
     for fake in &mut fakes {
         let name = fake.name();
         call(&mut namesystem, &name, fake.registration(&info))?;
-        // Before a storage has sent a full report, its changes are kept in a separate list.
+        // Send a full report first. Until a storage has sent one, its changes are kept in a
+        // separate list.
         for part in fake.encoded_report() {
             call(
                 &mut namesystem,
@@ -150,10 +152,11 @@ pub fn grown(files: usize) -> Result<Namesystem> {
     Ok(namesystem)
 }
 
-/// The same namespace after a restart: loaded from its image, with locations confirmed by digests.
+/// Simulates a restart: reloads the namespace from its image and confirms the block locations with
+/// digest reports.
 ///
 /// # Errors
-/// When the core returns an error.
+/// Propagates errors from the core.
 pub fn reloaded(namesystem: Namesystem, files: usize) -> Result<Namesystem> {
     let mut image = save(&namesystem)?;
     let mut source = LocationSource::new(namesystem.view(), &namesystem);

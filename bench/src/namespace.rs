@@ -1,5 +1,5 @@
-//! `namespace`: operations of the NameNode over QUIC from one client process, with the names of Hadoop's
-//! NNThroughputBenchmark.
+//! `namespace`: NameNode operations over QUIC from one client process. Operation names follow
+//! Hadoop's NNThroughputBenchmark.
 
 use crate::cluster::{Cluster, one_worker};
 use crate::load::{Measured, closed, deal};
@@ -9,32 +9,34 @@ use anyhow::{Context, Result, bail, ensure};
 use hadal_client::{CreateOptions, Dfs};
 use std::time::Duration;
 
-/// The number of connections that the callers share. One, as the callers in a program share a file system client, and
-/// as HDFS's client also has one per server and user. (HDFS was measured with 64 callers on 16 connections, which was
-/// better for it.)
+/// The number of connections that the callers share. Callers in one process share a file system
+/// client, and the HDFS client likewise opens one connection per server and user. (HDFS was
+/// measured with 64 callers on 16 connections, which gave it better results.)
 const CONNECTIONS: usize = 1;
-/// The number of callers: one, an odd number that divides nothing evenly, and the number in the goals.
+/// Caller counts: one, an odd number that does not divide the work evenly, and the number used in
+/// the goals.
 const THREADS: [usize; 3] = [1, 3, 64];
-/// Operations in each run.
+/// Operations per run.
 const FILES: usize = 20_000;
-/// The most operations per caller and run, unless set: a single caller need not make 20 000.
+/// The default cap on operations per caller per run, so that a single caller does not have to
+/// perform all 20,000.
 const FILES_PER_THREAD: usize = 2_000;
-/// The number of files in a directory.
+/// The number of files per directory.
 const FILES_PER_DIR: usize = 100;
 const ROOT: &str = "/bench";
-/// How often to look whether the NameNode still removes inodes.
+/// How often to check whether the NameNode is still removing inodes.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// One operation of the NameNode.
+/// A NameNode operation to measure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Operation {
-    /// Creates a directory in an existing one.
+    /// Creates a directory under an existing parent.
     Mkdirs,
     /// Creates and completes a file.
     Create,
     /// Gets block locations, as opening a file does.
     Open,
-    /// `getFileInfo`.
+    /// Calls `getFileInfo`.
     FileStatus,
     /// Renames a file within its directory.
     Rename,
@@ -43,7 +45,8 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// In the order of a run: each operation needs the results of earlier ones.
+    /// All operations, in the order they run. Later operations depend on the results of earlier
+    /// ones.
     pub const ALL: [Self; 6] = [
         Self::Mkdirs,
         Self::Create,
@@ -53,7 +56,7 @@ impl Operation {
         Self::Delete,
     ];
 
-    /// The name in NNThroughputBenchmark.
+    /// Returns the operation's name in NNThroughputBenchmark.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -66,11 +69,11 @@ impl Operation {
         }
     }
 
-    /// The operation with this name.
+    /// Parses an operation name.
     ///
     /// # Errors
-    /// When there is none. The error lists all names, and says which operations of NNThroughputBenchmark are not
-    /// supported.
+    /// Fails if the name is unknown. The error lists the valid names, and points out when the name
+    /// is an NNThroughputBenchmark operation that is not supported here.
     pub fn parse(name: &str) -> Result<Self> {
         if let Some(operation) = Self::ALL
             .into_iter()
@@ -88,13 +91,13 @@ impl Operation {
         bail!("no operation `{name}'; there are: {}", known.join(", "))
     }
 
-    /// Whether it needs existing files.
+    /// Returns whether the operation needs existing files.
     fn needs_files(self) -> bool {
         !matches!(self, Self::Mkdirs | Self::Create)
     }
 }
 
-/// The paths of one run: directories, and a name for each operation.
+/// Generates the paths for one run: the directories, and one name per operation.
 pub(crate) struct Paths {
     base: String,
     files: usize,
@@ -118,8 +121,8 @@ impl Paths {
         })
     }
 
-    /// The inputs of an operation: a path and, for a rename, the new path. `renamed` says that an earlier operation has
-    /// renamed the files.
+    /// Returns the inputs for an operation: a path and, for a rename, the destination. Set
+    /// `renamed` if an earlier operation has already renamed the files.
     pub(crate) fn inputs(&self, operation: Operation, renamed: bool) -> Vec<(String, String)> {
         let here = match operation {
             Operation::Mkdirs => "sub",
@@ -136,10 +139,10 @@ impl Paths {
     }
 }
 
-/// Runs the measurement on a new cluster, or on the one that the settings name.
+/// Runs the benchmark on a new cluster, or on the one named in `settings`.
 ///
 /// # Errors
-/// When the cluster does not come up, or an operation fails.
+/// Returns an error if the cluster does not start or an operation fails.
 pub fn run(settings: &Settings) -> Result<Question> {
     let operations = operations(settings)?;
     let cluster = Cluster::open(settings)?;
@@ -258,7 +261,8 @@ fn rows_of(
     .collect()
 }
 
-/// Deletes what a run made. None of that work falls into the next run.
+/// Deletes everything that a run created, and waits so that the cleanup does not spill into the
+/// next run.
 async fn remove(admin: &Dfs, paths: &Paths) -> Result<()> {
     if admin.delete(&paths.base, true).await? {
         until_removed(admin).await?;
@@ -266,7 +270,8 @@ async fn remove(admin: &Dfs, paths: &Paths) -> Result<()> {
     Ok(())
 }
 
-/// Waits until no more inodes are removed: the NameNode removes a deleted tree in pieces, after its answer.
+/// Waits until the inode count stops falling. The NameNode removes a deleted tree incrementally,
+/// after it has responded.
 pub(crate) async fn until_removed(dfs: &Dfs) -> Result<()> {
     let mut last = u64::MAX;
     loop {
@@ -279,8 +284,8 @@ pub(crate) async fn until_removed(dfs: &Dfs) -> Result<()> {
     }
 }
 
-/// Creates what the operations need, before anything is measured: directories, and files if no measured operation
-/// creates them.
+/// Creates what the operations need before measurement starts: the directories, and also the files
+/// unless a measured operation creates them.
 pub(crate) async fn prepare(
     clients: &[Dfs],
     paths: &Paths,
@@ -302,7 +307,7 @@ pub(crate) async fn prepare(
     Ok(())
 }
 
-/// Runs an operation on all inputs, with one list for each caller.
+/// Runs an operation on all inputs. `inputs` holds one list per caller.
 pub(crate) async fn load(
     operation: Operation,
     inputs: Vec<Vec<(String, String)>>,
@@ -337,7 +342,8 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    /// For 1, 3 and 64 callers all inputs exist before the measurement starts, each of them once.
+    /// Inputs are generated before measurement starts and contain no duplicates, whatever the
+    /// number of callers.
     #[test]
     fn inputs_are_distinct_and_below_prepared_directories() {
         let paths = Paths::new(64, 1, 1001);

@@ -1,4 +1,4 @@
-//! `network`: what the transport costs on Ethernet, and how it copes with bad links.
+//! `network`: the CPU cost of the transport on Ethernet, and how it copes with degraded links.
 
 mod floor;
 mod links;
@@ -21,11 +21,12 @@ const MTUS: [u16; 2] = [1500, 9000];
 const FILE_BYTES: u64 = 512 << 20;
 const GIB: f64 = (1u64 << 30) as f64;
 
-/// Measures the servers' CPU time, then the links. With a `baseline`, which is another `hadal`
-/// program, both take turns.
+/// Measures the servers' CPU time and then throughput on emulated links. If `baseline` names
+/// another `hadal` binary, runs alternate between the two binaries.
 ///
 /// # Errors
-/// When it is not run by root, a cluster does not start, or there is no C compiler.
+/// Fails if the process is not running as root, a cluster does not start, or no C compiler is
+/// available.
 pub fn run(settings: &Settings, baseline: Option<&Path>) -> Result<Vec<Question>> {
     let dir = tempfile::tempdir_in(&settings.dir)?;
     let dir = std::path::absolute(dir.path())?;
@@ -60,7 +61,7 @@ fn cpu_time(settings: &Settings, baseline: Option<&Path>, dir: &Path) -> Result<
     for mtu in MTUS {
         let hosts = Hosts::create(mtu)?;
         let floor = Floor::measure(&hosts, mtu, bytes)?;
-        // A write crosses three links, and the servers send on two of them.
+        // A write crosses three links. The servers receive on all three and send on two.
         let floors = [3.0 * floor.receive + 2.0 * floor.send, floor.send];
         let mut runs = vec![[Vec::new(), Vec::new()]; programs.len()];
         for _ in 0..settings.runs {

@@ -9,18 +9,18 @@ use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs, DfsInputStream, TokioRuntime};
 use std::time::Instant;
 
-/// The size of the file.
+/// The default file size.
 const FILE_BYTES: u64 = 2 << 30;
-/// How many bytes are written at once.
+/// Bytes per write call.
 const CHUNK_BYTES: u64 = 1 << 20;
 const REPLICATION: u16 = 3;
 const PATH: &str = "/bench/pipeline";
 const GIB: f64 = (1u64 << 30) as f64;
 
-/// Runs the measurement.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the cluster does not come up, or the file cannot be written or read.
+/// Fails if the cluster does not start, or the file cannot be written or read.
 pub fn run(settings: &Settings) -> Result<Question> {
     let bytes = settings.bytes.unwrap_or(FILE_BYTES);
     ensure!(bytes > 0, "--bytes 0: there is nothing to measure");
@@ -65,17 +65,18 @@ pub fn run(settings: &Settings) -> Result<Question> {
     })
 }
 
-/// The measured runs of every row.
+/// The measured runs for each row.
 #[derive(Default)]
 struct Runs {
     writes: Vec<Run>,
-    /// Over the network.
+    /// Reads over the network.
     remote: Vec<Run>,
-    /// From the DataNodes' files, which are not in the page cache: writes bypass it, and no reader has opened them.
+    /// Reads directly from the DataNodes' files. These are not in the page cache, because writes
+    /// bypass it and no reader has opened them yet.
     local: Vec<Run>,
-    /// The same again. This fills the page cache.
+    /// A second local read, which fills the page cache.
     second: Vec<Run>,
-    /// The third time, from the page cache.
+    /// A third local read, served from the page cache.
     cached: Vec<Run>,
 }
 
@@ -108,7 +109,7 @@ async fn runs_of(cluster: &Cluster, runs: usize, bytes: u64) -> Result<Runs> {
         let mut file = here.open(&path).await?;
         read(&mut file).await?;
         let local = run(start, cpu)?;
-        // A reader stays with the replicas that it opened.
+        // A reader keeps using the replicas that it has opened.
         let (cpu, start) = (cluster.cpu_seconds()?, Instant::now());
         file.seek(0);
         read(&mut file).await?;
@@ -155,7 +156,7 @@ async fn write(dfs: &Dfs, path: &str, bytes: u64) -> Result<()> {
     Ok(file.close().await?)
 }
 
-/// Reads the file to its end. The library verifies every checksum.
+/// Reads the file to the end. The client library verifies every checksum.
 async fn read(file: &mut DfsInputStream<TokioRuntime>) -> Result<u64> {
     let mut bytes = 0;
     while let Some(chunk) = file.read_chunk().await? {

@@ -1,4 +1,4 @@
-//! Draws a result as a bar chart. Bars are to scale within each question and unit.
+//! Draws a result as a bar chart. Bars with the same benchmark and unit share a scale.
 
 use crate::report::{Document, Row, number};
 use crate::stats::spread;
@@ -69,10 +69,10 @@ pub(crate) fn text(x: f64, y: f64, size: f64, content: &str) -> Text {
         .set("font-family", "sans-serif")
 }
 
-/// Draws the document into a file.
+/// Draws the document and saves the chart to `path`.
 ///
 /// # Errors
-/// When the file cannot be written.
+/// Fails if the file cannot be written.
 pub fn save(document: &Document, path: &Path) -> Result<()> {
     svg::save(path, &draw(document)).with_context(|| format!("cannot write {}", path.display()))
 }

@@ -1,5 +1,5 @@
-//! `quic`: what the transport achieves on loopback, with client and server on one shard each. This is the limit for
-//! everything that crosses the network.
+//! `quic`: transport performance on loopback, with the client and server on one shard each. This is
+//! the upper bound for everything that crosses the network.
 
 use crate::cpu::own_seconds;
 use crate::report::{Better, Question, Row, Run};
@@ -22,17 +22,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-/// Datagram sizes: for any Ethernet, for jumbo frames, and for loopback.
+/// Datagram sizes for standard Ethernet, jumbo frames and loopback.
 const MTUS: [u16; 3] = [1452, 8900, 65_000];
 /// The number of calls in flight.
 const OUTSTANDING: [usize; 4] = [1, 16, 64, 256];
 /// The payload of a frame, in bytes.
 const FRAME_BYTES: usize = 64 << 10;
-/// The size of a request and of its answer, in bytes.
+/// The size of each request and response, in bytes.
 const MESSAGE_BYTES: usize = 100;
 const GIB: f64 = (1u64 << 30) as f64;
 
-/// A protocol whose answers repeat the request.
+/// A protocol that echoes each request.
 struct Echo;
 
 impl Protocol for Echo {
@@ -41,10 +41,10 @@ impl Protocol for Echo {
     type Response = Bytes;
 }
 
-/// Runs the measurement.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the endpoints cannot be created.
+/// Fails if the endpoints cannot be created.
 pub fn run(settings: &Settings) -> Result<Question> {
     let mut rows = Vec::new();
     let mut notes = vec![
@@ -78,7 +78,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     })
 }
 
-/// A note for the table if the kernel granted smaller socket buffers than requested.
+/// Returns a note for the table if the kernel granted smaller socket buffers than requested.
 fn buffers() -> Result<Option<String>> {
     let bound = udp::bind((Ipv4Addr::LOCALHOST, 0).into(), udp::BUFFER_BYTES)?;
     Ok((!bound.has_buffers_of(udp::BUFFER_BYTES)).then(|| {
@@ -91,12 +91,12 @@ fn buffers() -> Result<Option<String>> {
     }))
 }
 
-/// The sockets of a client and a server, and the settings of both.
+/// The client and server sockets, and the options that they share.
 pub(crate) struct Ends {
     pub(crate) server: UdpSocket,
     pub(crate) client: UdpSocket,
     pub(crate) options: TransportOptions,
-    /// The server adds the payload bytes of each frame.
+    /// The total payload bytes that the server has received.
     pub(crate) received: Arc<AtomicU64>,
 }
 
@@ -115,7 +115,8 @@ impl Ends {
     }
 }
 
-/// Connects a client on this thread to a server on its own shard, and runs `body` with the connection.
+/// Connects a client on this thread to a server on a separate shard, and runs `body` with the
+/// connection.
 pub(crate) fn with_pair<T, F>(ends: Ends, body: impl FnOnce(QuicConn) -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
@@ -164,7 +165,7 @@ where
     outcome
 }
 
-/// Answers calls and discards frames until the connection ends.
+/// Responds to calls and discards frames until the connection closes.
 async fn serve(conn: QuicConn, received: Arc<AtomicU64>) {
     while let Ok(incoming) = accept(&conn).await {
         let received = Arc::clone(&received);
@@ -219,7 +220,7 @@ async fn stream_row(conn: &QuicConn, mtu: u16, time: Duration, runs: usize) -> R
         let (cpu, start) = (own_seconds()?, Instant::now());
         let (mut sender, mut acks) = send_for(conn, time).await?;
         sender.finish();
-        // The receiver ends its acknowledgements once it has read everything.
+        // The receiver closes its acknowledgment stream once it has read everything.
         while acks.next().await?.is_some() {}
         let bytes = sender.payload_bytes() as f64;
         let run = Run {
@@ -250,7 +251,8 @@ async fn call_row(
         let (cpu, start) = (own_seconds()?, Instant::now());
         let callers = try_join_all((0..outstanding).map(|_| async {
             let mut latencies = Latencies::default();
-            // At least one call: on a busy machine the time may be over before this caller gets its first turn.
+            // Always make at least one call. On a busy machine, time may run out before this caller
+            // is first scheduled.
             loop {
                 let asked = Instant::now();
                 client.call(&request).await?;

@@ -1,5 +1,5 @@
-//! `recovery`: what the loss of a DataNode costs: how long until its blocks have all their replicas again, and what a
-//! writer notices.
+//! `recovery`: the cost of losing a DataNode. Measures how long re-replication takes and how a
+//! writer is affected.
 
 use crate::cluster::{Cluster, Shape, in_words, runtime};
 use crate::disk;
@@ -11,40 +11,41 @@ use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs};
 use std::time::Instant;
 
-/// Small files of 16 KiB. With `--files 150000` the lost DataNode has 100 000 of them. It returns empty, so the other
-/// three have two replicas of everything when the next one is lost.
+/// The number and size of the small files. With `--files 150000`, the failed DataNode holds 100,000
+/// of them: it comes back empty, so when the next DataNode fails, the two replicas of each block
+/// are spread over only three nodes.
 const SMALL_FILES: usize = 3_000;
 const SMALL_BYTES: u64 = 16 << 10;
-/// The total size of the large files, which have 32 MiB at most. With `--bytes 30GiB`, 20 GiB are lost, and 60 GiB are
-/// on the disk.
+/// The total size of the large files, each of which is at most 32 MiB. With `--bytes 30GiB`, the
+/// disk holds 60 GiB and each failure loses 20 GiB.
 const LARGE_TOTAL: u64 = 1 << 30;
 const LARGE_BYTES: u64 = 32 << 20;
 const LARGE_FILES: u64 = 16;
-/// The replication of each file.
+/// The replication factor of each file.
 const REPLICATION: u16 = 2;
 const DATANODES: u16 = 4;
 /// The number of callers that create the files.
 const CALLERS: usize = 16;
-/// How many bytes are written at once.
+/// Bytes per write call.
 const CHUNK: usize = 1 << 20;
-/// The number of blocks that a writer writes after a DataNode died, and their largest size. The first block is not
-/// counted.
+/// The maximum block size, and the number of blocks written after a DataNode dies. The first block
+/// is not measured.
 const BLOCK_BYTES: u64 = 64 << 20;
 const BLOCKS: u64 = 9;
 const ROOT: &str = "/bench/recovery";
 
-/// The default rates of re-replication, as in HDFS, are meant for thousands of DataNodes that also serve clients. Here
-/// it may use the whole machine.
+/// Lets re-replication use the whole machine. As in HDFS, the default rates are tuned for thousands
+/// of DataNodes that are also serving clients.
 const FAST: &[(&str, &str)] = &[
     ("HADAL_NAMENODE__REPLICATION_INTERVAL", "50ms"),
     ("HADAL_NAMENODE__REPLICATION_WORK_MULTIPLIER", "1000"),
     ("HADAL_NAMENODE__MAX_TRANSFERS", "32"),
 ];
 
-/// Runs the measurement.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the cluster does not start, or does not restore the replication.
+/// Fails if the cluster does not start or does not restore the missing replicas.
 pub fn run(settings: &Settings) -> Result<Question> {
     ensure!(
         settings.cluster.is_none(),
@@ -53,7 +54,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     let runtime = runtime()?;
     let small = (settings.files.unwrap_or(SMALL_FILES), SMALL_BYTES);
     let total = settings.bytes.unwrap_or(LARGE_TOTAL);
-    // Enough files that every DataNode has some.
+    // Create enough files for every DataNode to hold some.
     let large = ((total / LARGE_FILES) >> 20 << 20).clamp(1 << 20, LARGE_BYTES);
     let large = (usize::try_from(total.div_ceil(large))?, large);
     let shape = Shape {
@@ -104,7 +105,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     })
 }
 
-/// The block size for the file of the writer, so that it is no larger than all large files together.
+/// Returns a block size that keeps the writer's file no larger than all the large files combined.
 fn block_bytes(settings: &Settings) -> u64 {
     let most = settings.bytes.unwrap_or(LARGE_TOTAL) / BLOCKS;
     (most >> 20 << 20).clamp(1 << 20, BLOCK_BYTES)
@@ -124,8 +125,9 @@ fn figure(value: f64) -> Run {
     }
 }
 
-/// Fills the cluster once, and then loses one DataNode after the other with its disk. Each one returns empty before the
-/// next is lost, so the shared device never holds more than all replicas.
+/// Fills the cluster once, and then fails one DataNode at a time, wiping its disk. Each one rejoins
+/// empty before the next one fails, so the shared device never holds more than one full set of
+/// replicas.
 async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Result<Lost> {
     let dfs = cluster.clients(1, true)?.remove(0);
     let start = Instant::now();
@@ -148,7 +150,8 @@ async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Res
             .await?;
         let victim = format!("dn{}", 1 + round % usize::from(DATANODES));
         tokio::task::block_in_place(|| cluster.kill(&victim))?;
-        // Not part of the measurement: nothing may wait for the removal of the dead DataNode's files.
+        // Remove the dead DataNode's files in the background, so that the measurement does not wait
+        // for it.
         let disk = cluster.data(&victim);
         let emptied = tokio::task::spawn_blocking(move || std::fs::remove_dir_all(disk));
         let dead = cluster
@@ -182,7 +185,8 @@ async fn losses(cluster: &Cluster, runs: usize, files: usize, bytes: u64) -> Res
     Ok(lost)
 }
 
-/// Prints a value as soon as it is measured, as large sizes take many minutes. The first loss is a warm-up.
+/// Prints a result as soon as it is measured, because large runs take many minutes. The first
+/// failure is a warm-up.
 fn said(what: &str) {
     eprintln!("hadal-bench: recovery: {what}");
 }
@@ -210,7 +214,8 @@ async fn fill(dfs: &Dfs, files: usize, bytes: u64) -> Result<()> {
     Ok(())
 }
 
-/// Writes through three of five DataNodes, one of which dies at the start, and through three of four, in turn.
+/// Alternates between two writes with three replicas: one on five DataNodes, where a node in the
+/// pipeline dies at the start, and one on four healthy DataNodes.
 async fn past_the_dead(settings: &Settings) -> Result<Vec<Row>> {
     let shape = Shape {
         datanodes: 5,
@@ -260,7 +265,8 @@ async fn past_the_dead(settings: &Settings) -> Result<Vec<Row>> {
     ])
 }
 
-/// MB/s from the second block on. With `kill`, a node of the first block's pipeline is killed at its start.
+/// Writes a file and returns the rate in MB/s, excluding the first block. If `kill` is set, a node
+/// in the first block's pipeline is killed at the start of that block.
 async fn write(
     cluster: &Cluster,
     dfs: &Dfs,

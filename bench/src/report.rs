@@ -7,44 +7,46 @@ use comfy_table::{CellAlignment, Table, presets};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// The version of [`Document`]. It is raised when readers of an older version would misunderstand a newer one.
+/// The format version of [`Document`]. Increment it when older readers would misinterpret a new
+/// document.
 pub const DOCUMENT_VERSION: u32 = 1;
 
-/// Which values of a figure are better.
+/// Whether higher or lower values are better.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Better {
-    /// More is better (rates).
+    /// Higher is better, as for rates.
     Higher,
-    /// Less is better (times, costs).
+    /// Lower is better, as for times and costs.
     Lower,
 }
 
-/// CPU seconds per unit of work, over all processes.
+/// CPU seconds per unit of work, summed over all processes.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct CpuCost {
-    /// Median over the runs.
+    /// The median across runs.
     pub seconds: f64,
-    /// The unit, as in `GiB` or `1000 files`.
+    /// The unit of work, such as `GiB` or `1000 files`.
     pub per: String,
 }
 
-/// One figure under one load. Question, figure and load identify it, also for [`crate::compare`].
+/// One metric under one load. The benchmark, figure and load together identify a row, including in
+/// [`crate::compare`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Row {
-    /// What was measured.
+    /// The name of the metric.
     pub figure: String,
-    /// Under which load.
+    /// A description of the load.
     pub load: String,
     /// Unit of `median` and `runs`.
     pub unit: String,
-    /// Which values are better.
+    /// Whether higher or lower values are better.
     pub better: Better,
     /// Median of the runs.
     pub median: f64,
-    /// The values of all measured runs, in order, without the warm-up.
+    /// The value from each measured run, in order, excluding the warm-up.
     pub runs: Vec<f64>,
-    /// The latency of single operations over all runs, if measured.
+    /// Per-operation latency across all runs, if measured.
     pub latency: Option<Quantiles>,
     /// CPU time, if measured.
     pub cpu: Option<CpuCost>,
@@ -53,19 +55,19 @@ pub struct Row {
 /// One measured run.
 #[derive(Clone, Debug, Default)]
 pub struct Run {
-    /// The figure, in the row's unit.
+    /// The measured value, in the row's unit.
     pub value: f64,
-    /// Latencies of single operations.
+    /// Per-operation latencies.
     pub latencies: Option<Latencies>,
-    /// Processor seconds per unit of work.
+    /// CPU seconds per unit of work.
     pub cpu: Option<f64>,
 }
 
 impl Row {
-    /// A row from its measured runs.
+    /// Builds a row from its measured runs.
     ///
     /// # Errors
-    /// Without runs.
+    /// Fails if `runs` is empty.
     pub fn new(
         figure: impl Into<String>,
         load: impl Into<String>,
@@ -97,27 +99,27 @@ impl Row {
     }
 }
 
-/// The result of one question.
+/// The result of one benchmark.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Question {
-    /// Its name on the command line.
+    /// The benchmark's name on the command line.
     pub name: String,
-    /// What a reader needs to know to judge the rows.
+    /// Context that a reader needs to interpret the rows.
     pub notes: Vec<String>,
-    /// The rows.
+    /// One row for each metric and load.
     pub rows: Vec<Row>,
 }
 
-/// The result of a whole run of the program. This is the JSON document.
+/// The results of one invocation of this program, as stored in JSON.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Document {
-    /// [`DOCUMENT_VERSION`].
+    /// The [`DOCUMENT_VERSION`] that the document was written with.
     pub version: u32,
-    /// Where it was measured.
+    /// The machine and build that produced the results.
     pub environment: Environment,
     /// The command line.
     pub command: String,
-    /// The results.
+    /// One result per benchmark.
     pub questions: Vec<Question>,
 }
 
@@ -125,7 +127,7 @@ impl Document {
     /// Writes the document as JSON.
     ///
     /// # Errors
-    /// When the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn save(&self, path: &Path) -> Result<()> {
         let text = serde_json::to_string_pretty(self)? + "\n";
         std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
@@ -134,7 +136,7 @@ impl Document {
     /// Reads a document.
     ///
     /// # Errors
-    /// When it cannot be read, is not such a document, or has another version.
+    /// Fails if the file cannot be read, is not a valid document, or has a different version.
     pub fn load(path: &Path) -> Result<Self> {
         let text = std::fs::read_to_string(path)
             .with_context(|| format!("cannot read {}", path.display()))?;
@@ -154,7 +156,7 @@ impl Document {
     }
 }
 
-/// A number with three or four significant digits.
+/// Formats a number with three or four significant digits.
 #[must_use]
 pub fn number(value: f64) -> String {
     let size = value.abs();
@@ -174,7 +176,7 @@ pub fn number(value: f64) -> String {
 }
 
 impl Question {
-    /// The result as a table, with the notes below.
+    /// Formats the result as a table, followed by the notes.
     #[must_use]
     pub fn table(&self) -> String {
         let mut table = Table::new();

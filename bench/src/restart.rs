@@ -1,5 +1,5 @@
-//! `restart`: a NameNode's core from loading its image until it serves. DataNodes confirm the locations in the image by
-//! digests, or send full reports.
+//! `restart`: how long the NameNode core takes from loading its image to serving requests.
+//! DataNodes either confirm the image's block locations with digests or send full reports.
 
 use crate::cpu::own_seconds;
 use crate::fake_datanode::{FakeDatanode, Traffic, homes};
@@ -17,7 +17,7 @@ use hadal_shard::Cores;
 use hadal_types::{Epoch, FormatVersion, Principal, Role};
 use std::time::Instant;
 
-/// The number of files, with one block each.
+/// The number of single-block files.
 const FILES: [usize; 2] = [100_000, 1_000_000];
 pub(crate) const DATANODES: usize = 30;
 pub(crate) const REPLICATION: usize = 3;
@@ -30,10 +30,10 @@ enum Mode {
     Full,
 }
 
-/// Runs the measurement.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the core returns an error, or does not know every replica at the end.
+/// Fails if the core returns an error or does not know about every replica at the end.
 pub fn run(settings: &Settings) -> Result<Question> {
     let sizes = match settings.files {
         None => FILES.to_vec(),
@@ -151,7 +151,8 @@ fn rows_of(files: usize, datanodes: usize, runs: usize) -> Result<Vec<Row>> {
 
 type Image = Vec<(Section, Bytes)>;
 
-/// The image of a NameNode that knows every replica, the size of its sections with locations, and the DataNodes.
+/// Returns the image of a NameNode that knows every replica, the size of the image's location
+/// sections, and the DataNodes.
 fn prepare(files: usize, count: usize) -> Result<(Image, usize, Vec<FakeDatanode>)> {
     let mut namesystem = build(files);
     namesystem.start(NOW);
@@ -303,8 +304,8 @@ fn restart(
 mod tests {
     use super::*;
 
-    /// This is the purpose of the remembered locations: a call of less than 300 bytes for each storage, instead of 24
-    /// bytes per replica.
+    /// This is why the image stores block locations: each storage sends one call of under 300
+    /// bytes, instead of 24 bytes per replica.
     #[test]
     fn a_small_restart_exchanges_what_it_should() {
         let settings = Settings {

@@ -1,53 +1,58 @@
-//! The settings of the measurements.
+//! Benchmark settings.
 
 use anyhow::{Context, Result, bail};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The settings of a run of this program.
+/// The settings for one invocation of this program.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Settings {
-    /// Measured runs for each row, after one warm-up.
+    /// The number of measured runs per row, after one warm-up.
     pub runs: usize,
-    /// The length of a run, for rows that are measured by time.
+    /// The duration of each timed run.
     pub time: Duration,
-    /// Where files and the cluster's directories are created. This is the device that is measured.
+    /// The directory for test files and clusters, which determines the device being measured.
     pub dir: PathBuf,
-    /// The file size in `disk` and `pipeline`; `None` for the default of each question.
+    /// The file size for `disk` and `pipeline`, or `None` for each benchmark's default.
     pub bytes: Option<u64>,
     /// A running development cluster to use instead of a new one.
     pub cluster: Option<PathBuf>,
-    /// The first port of a new cluster; a free range is searched when absent.
+    /// The base port for a new cluster, or `None` to search for a free range.
     pub port_base: Option<u16>,
-    /// The numbers of callers in `namespace`, `edits` and `small-files`; empty for the default of each question.
+    /// The caller counts for `namespace`, `edits` and `small-files`. If empty, each benchmark uses
+    /// its default.
     pub threads: Vec<usize>,
-    /// How many connections the callers of `namespace` and `small-files` share; `None` for the default.
+    /// The number of connections that the callers share in `namespace` and `small-files`, or `None`
+    /// for the default.
     pub connections: Option<usize>,
-    /// Files or operations per run; `None` for the default of each question.
+    /// Files or operations per run, or `None` for each benchmark's default.
     pub files: Option<usize>,
-    /// The calls per second that `standby` makes; `None` for half of what its callers can make.
+    /// Calls per second for `standby`, or `None` for half the callers' maximum rate.
     pub rate: Option<f64>,
-    /// The operations of `namespace`; empty for all of them.
+    /// The operations for `namespace` to run. If empty, it runs all of them.
     pub operations: Vec<String>,
-    /// The blocks per report in `block-report`, one row each; empty for the default.
+    /// Blocks per report for `block-report`, with one row for each value. If empty, the default is
+    /// used.
     pub blocks: Vec<usize>,
-    /// The number of DataNodes in `block-report`; `None` for the default.
+    /// The number of DataNodes for `block-report`, or `None` for the default.
     pub datanodes: Option<usize>,
-    /// Repeated reports of each DataNode in `block-report`; `None` for the default.
+    /// Repeated reports per DataNode for `block-report`, or `None` for the default.
     pub reports: Option<usize>,
-    /// The UDP payload of a datagram in a new cluster; `None` for as much as the path allows.
+    /// UDP payload bytes per datagram for a new cluster. `None` selects the Ethernet size, and 0
+    /// selects the largest size that the path allows.
     pub mtu: Option<u16>,
-    /// Keep the files that `namespace` created.
+    /// Whether to keep the files that `namespace` creates.
     pub keep_results: bool,
-    /// `open` and `fileStatus` use the files of an earlier run.
+    /// Whether `open` and `fileStatus` reuse the files from an earlier run.
     pub use_existing: bool,
-    /// `namespace` calls as an ordinary user, so that permissions are checked.
+    /// Whether `namespace` runs as an unprivileged user, so that permissions are checked.
     pub non_super_user: bool,
 }
 
 impl Settings {
-    /// `cluster.mtu` of the clusters that a benchmark starts: Ethernet's unless `mtu` says otherwise,
-    /// because loopback's large datagrams flatter the transport. `None` for a running cluster.
+    /// Returns `cluster.mtu` for clusters that a benchmark starts, or `None` when using a running
+    /// cluster. Defaults to the Ethernet size, because loopback's large datagrams make the
+    /// transport look faster than it is.
     #[must_use]
     pub fn datagram_bytes(&self) -> Option<u16> {
         self.cluster
@@ -55,7 +60,7 @@ impl Settings {
             .then(|| self.mtu.unwrap_or(hadal_quic::transport::SAFE_MTU))
     }
 
-    /// The defaults, with measurements in `dir`.
+    /// Returns the default settings, with test files in `dir`.
     #[must_use]
     pub fn new(dir: PathBuf) -> Self {
         Self {
@@ -81,7 +86,7 @@ impl Settings {
     }
 }
 
-/// The values given for an option, or the default of the question.
+/// Returns the values given for an option, or the benchmark's default if there are none.
 #[must_use]
 pub fn given_or<'a, T>(given: &'a [T], own: &'a [T]) -> &'a [T] {
     match given {
@@ -90,10 +95,10 @@ pub fn given_or<'a, T>(given: &'a [T], own: &'a [T]) -> &'a [T] {
     }
 }
 
-/// Parses a size as in `2GiB`, `64KiB`, `300`.
+/// Parses a size such as `2GiB`, `64KiB` or `300`.
 ///
 /// # Errors
-/// When the text is not a size.
+/// Fails if the text is not a valid size.
 pub fn parse_bytes(text: &str) -> Result<u64> {
     let digits = text
         .find(|c: char| !c.is_ascii_digit())
@@ -115,8 +120,8 @@ pub fn parse_bytes(text: &str) -> Result<u64> {
         .with_context(|| format!("{text} is more than there are bytes"))
 }
 
-/// Translates options of NNThroughputBenchmark (`-threads`, `-keepResults`) to those of this program (`--threads`,
-/// `--keep-results`). Other arguments stay as they are.
+/// Translates NNThroughputBenchmark-style options (`-threads`, `-keepResults`) to this program's
+/// style (`--threads`, `--keep-results`). Other arguments are returned unchanged.
 #[must_use]
 pub fn normalise(argument: String) -> String {
     let Some(name) = argument.strip_prefix('-') else {

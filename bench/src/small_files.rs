@@ -1,4 +1,4 @@
-//! `small-files`: creates, writes and closes files of 64 KiB, durably on all replicas.
+//! `small-files`: creates, writes and closes 64 KiB files, which are made durable on all replicas.
 
 use crate::cluster::{Cluster, runtime};
 use crate::load::{closed, deal};
@@ -8,22 +8,22 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs};
 
-/// The number of callers: one, and the number in the goals.
+/// Caller counts: one, and the number used in the goals.
 const THREADS: [usize; 2] = [1, 16];
-/// The number of connections to each node that the callers share, as the callers in a program share a file system
-/// client.
+/// The number of connections per node that the callers share. Callers in one process share a file
+/// system client.
 const CONNECTIONS: usize = 1;
-/// Files per run, and the most files per caller and run.
+/// Files per run, and the cap on files per caller per run.
 const FILES: usize = 2_000;
 const FILES_PER_THREAD: usize = 200;
-/// The size of a file.
+/// The size of each file.
 const FILE_BYTES: usize = 64 << 10;
 const ROOT: &str = "/bench/small-files";
 
-/// Runs the measurement.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the cluster does not come up, or a file cannot be written.
+/// Fails if the cluster does not start or a file cannot be written.
 pub fn run(settings: &Settings) -> Result<Question> {
     let cluster = Cluster::open(settings)?;
     let threads = given_or(&settings.threads, &THREADS);

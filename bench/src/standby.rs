@@ -1,4 +1,5 @@
-//! `standby`: how far a standby is behind the active NameNode, and what its checkpoints cost the active's callers.
+//! `standby`: how far a standby lags behind the active NameNode, and how its checkpoints affect the
+//! active's callers.
 
 use crate::cluster::{Cluster, runtime};
 use crate::fill;
@@ -14,42 +15,45 @@ use std::time::{Duration, Instant};
 use tokio::task::{JoinHandle, JoinSet};
 
 const ROOT: &str = "/bench/standby";
-/// The number of files in the image of a checkpoint.
+/// The number of files in each checkpoint.
 const FILES: usize = 100_000;
-/// The callers that write while the lag is measured, and the connections that they share.
+/// The number of callers that write while lag is measured, and the number of connections they
+/// share.
 const WRITERS: usize = 256;
 const CONNECTIONS: usize = 4;
-/// The callers whose calls are measured beside a checkpoint; as many as in `failover`.
+/// The number of callers whose latency is measured during checkpoints. This is the same as in
+/// `failover`.
 const CALLERS: usize = 16;
-/// The share of their highest rate at which they call. On a machine without spare CPU time anything else that runs
-/// would be noticed.
+/// The fraction of their peak rate at which the callers run. With the CPUs saturated, any other
+/// activity would show up in their latency.
 const LOAD: f64 = 0.5;
-/// Time limit for an image, from its start until the active has it.
+/// The timeout for a checkpoint, from its start until the active NameNode has received the image.
 const IMAGE_WAIT: Duration = Duration::from_secs(300);
-/// The interval between the writes that measure the device, and their size.
+/// The interval and size of the writes that probe the device's latency.
 const PROBE: Duration = Duration::from_millis(5);
 const PROBE_BYTES: usize = 4 << 10;
-/// The interval between measurements of the lag.
+/// The interval between lag samples.
 const PAUSE: Duration = Duration::from_millis(10);
-/// A standby that needs longer than this to catch up has stopped.
+/// A standby that takes longer than this to catch up is considered stuck.
 const GIVE_UP: Duration = Duration::from_secs(60);
 /// How long the load runs before the first measurement.
 const WARM_UP: Duration = Duration::from_millis(500);
-/// How long the load runs until the standby makes its first image. It checks every second whether one is due.
+/// How long the load runs before the standby starts its first checkpoint. The standby checks once a
+/// second whether one is needed.
 const UNTIL_IMAGE: Duration = Duration::from_millis(2_500);
-/// The standby makes one image after the other, and the active accepts all of them. The active then starts a new
-/// segment every 40 000 edits, which is as often as its callers can bear.
+/// Makes the standby checkpoint continuously and the active NameNode accept every image. The active
+/// then rolls its segment every 40,000 edits, which is as often as its callers can tolerate.
 const EAGER: [(&str, &str); 2] = [
     ("checkpoint_txns", "20000"),
     ("checkpoint_check_period", "\"100ms\""),
 ];
-/// The standby makes no images.
+/// Disables checkpoints on the standby.
 const CALM: [(&str, &str); 1] = [("checkpoint_txns", "1000000000000")];
 
-/// Runs the measurement on a new cluster, as it changes the configuration of a NameNode.
+/// Runs the benchmark on a new cluster, because it changes a NameNode's configuration.
 ///
 /// # Errors
-/// When the cluster does not start, a call fails, or no checkpoint is made.
+/// Returns an error if the cluster does not start, a call fails, or no checkpoint is created.
 pub fn run(settings: &Settings) -> Result<Question> {
     ensure!(
         settings.cluster.is_none(),
@@ -127,7 +131,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     })
 }
 
-/// The lag that 99 of 100 measurements did not exceed, one value for each run.
+/// Returns the p99 lag of each run.
 async fn lags(
     cluster: &Cluster,
     admin: &Dfs,
@@ -149,7 +153,7 @@ async fn lags(
         let mut number = 0;
         while Instant::now() < end || latencies.count() == 0 {
             let (wanted, since) = if writers == 0 {
-                // Nobody else writes, so the next edit has the next txid.
+                // There are no other writers, so the next edit gets the next txid.
                 let before = cluster.namenode_stats(admin, &active).await?.last_applied;
                 number += 1;
                 admin
@@ -183,23 +187,24 @@ fn p99(latencies: Latencies) -> Run {
     }
 }
 
-/// What checkpoints cost the callers of the active NameNode.
+/// The impact of checkpoints on the active NameNode's callers.
 struct Beside {
-    /// The p99 of mkdirs at the active, one value for each run.
+    /// The p99 of mkdirs on the active NameNode without checkpoints, for each run.
     alone: Vec<Run>,
-    /// The same while the standby makes images.
+    /// The p99 of mkdirs while the standby is checkpointing, for each run.
     making: Vec<Run>,
-    /// The p99 of a write to the device with the journals, during the same runs.
+    /// The p99 of writes to the journal device during the same runs.
     device_alone: Vec<Run>,
     device_making: Vec<Run>,
-    /// How many images arrived at the active in all runs.
+    /// The number of images that the active NameNode received across all runs.
     images: u64,
-    /// The calls per second that the callers can make, and those that they made.
+    /// The callers' peak rate and their actual rate, in calls per second.
     peak: f64,
     rate: f64,
 }
 
-/// Measures with and without images in turn, so that slow changes of the machine affect both.
+/// Alternates between runs with and without checkpoints, so that drift in the machine's speed
+/// affects both.
 async fn beside(
     cluster: &Cluster,
     admin: &Dfs,
@@ -209,9 +214,10 @@ async fn beside(
     let reconfigure = |id: &str, how: &[(&str, &str)]| {
         tokio::task::block_in_place(|| cluster.reconfigure(id, how))
     };
-    // The NameNode that accepts every image becomes the active one, and stays it.
+    // The NameNode configured to accept every image becomes active and stays active.
     let (old, active) = cluster.settled(admin).await?;
-    // The other NameNode restarts for every run. With this image it need not replay all edits.
+    // The other NameNode restarts for every run. Save an image so that it does not have to replay
+    // all the edits.
     tokio::task::block_in_place(|| cluster.save_namespace())?;
     phases.ended("image");
     reconfigure(&active, &EAGER)?;
@@ -261,14 +267,15 @@ async fn beside(
     Ok(beside)
 }
 
-/// The result of one run of [`Beside`].
+/// The result of one run that contributes to [`Beside`].
 struct One {
     calls: Run,
     device: Run,
     images: u64,
 }
 
-/// The p99 of mkdirs at the active over this time. With images the run lasts until one has arrived there.
+/// Measures the p99 of mkdirs on the active NameNode for one run. If `images` is set, the run
+/// continues until the active has received at least one image.
 async fn one(
     cluster: &Cluster,
     admin: &Dfs,
@@ -309,8 +316,8 @@ async fn one(
     })
 }
 
-/// Writes to the device with the journals, once every [`PROBE`]. A late write is measured from when it was due. This is
-/// what calls would notice of the device if nothing else delayed them.
+/// Writes to the journal device once every [`PROBE`], timing a late write from its scheduled start.
+/// This shows how much latency the device alone would add to a call.
 struct Probe {
     stop: Arc<AtomicBool>,
     writes: JoinHandle<Result<Latencies>>,
@@ -323,7 +330,8 @@ impl Probe {
         let ended = Arc::clone(&stop);
         let writes = tokio::task::spawn_blocking(move || {
             let block = [0x5A; PROBE_BYTES];
-            // Overwriting needs no new space, as in a segment of the journal.
+            // Allocate the space first. As in a journal segment, the measured writes only overwrite
+            // existing blocks.
             file.write_all(&block)?;
             file.sync_all()?;
             let mut latencies = Latencies::default();
@@ -351,7 +359,7 @@ impl Probe {
     }
 }
 
-/// Prints how long each part of the measurement took.
+/// Records and prints how long each phase of the benchmark takes.
 struct Phases {
     since: Instant,
     took: Vec<(&'static str, Duration)>,
@@ -365,7 +373,7 @@ impl Phases {
         }
     }
 
-    /// What ran since the last phase ended.
+    /// Ends the current phase, which began when the previous one ended, and records it as `name`.
     fn ended(&mut self, name: &'static str) {
         let took = self.since.elapsed();
         self.since = Instant::now();
@@ -384,7 +392,7 @@ impl Phases {
     }
 }
 
-/// Callers that create directories all the time, or at a certain rate.
+/// Callers that create directories, either continuously or at a fixed rate.
 pub(crate) struct Writers {
     stop: Arc<AtomicBool>,
     /// Set when the latencies measured so far must be discarded.
@@ -393,8 +401,8 @@ pub(crate) struct Writers {
 }
 
 impl Writers {
-    /// `rate`: calls per second of all callers together. Without it each caller sends its next call after the last
-    /// answer.
+    /// Starts the callers. `rate` is their combined calls per second. If it is `None`, each caller
+    /// sends its next call as soon as the previous one returns.
     pub(crate) fn start(
         cluster: &Cluster,
         callers: usize,
@@ -408,7 +416,7 @@ impl Writers {
         Self::start_with(cluster, callers, base, rate, mkdirs)
     }
 
-    /// As [`Self::start`], with another operation on a new path.
+    /// Like [`Self::start`], but runs `operation` on each new path instead of mkdirs.
     pub(crate) fn start_with<F>(
         cluster: &Cluster,
         callers: usize,
@@ -454,7 +462,7 @@ impl Writers {
         Ok(writers)
     }
 
-    /// Discards the latencies measured so far, as a warm-up.
+    /// Ends the warm-up by discarding the latencies measured so far.
     pub(crate) fn forget(&self) {
         self.forget.store(true, Ordering::Relaxed);
     }
@@ -469,14 +477,15 @@ impl Writers {
     }
 }
 
-/// When the calls of one caller are due.
+/// The schedule of one caller's calls.
 struct Schedule {
     due: Instant,
     interval: Duration,
 }
 
 impl Schedule {
-    /// For caller number `caller` of `callers`, which together make `rate` calls a second.
+    /// Creates the schedule for caller number `caller`, out of `callers` that together make `rate`
+    /// calls per second.
     fn new(rate: f64, callers: usize, caller: usize) -> Self {
         let interval = Duration::from_secs_f64(callers as f64 / rate.max(f64::MIN_POSITIVE));
         Self {
@@ -485,8 +494,8 @@ impl Schedule {
         }
     }
 
-    /// Waits for the next call. Returns when it was due if the caller was busy then, and otherwise the current time, so
-    /// that a delay of the timer does not count.
+    /// Waits for the next call and returns its start time. This is the scheduled time if the caller
+    /// is running late. Otherwise it is the current time, so that timer delays are not counted.
     async fn next(&mut self) -> Instant {
         let due = self.due;
         self.due += self.interval;

@@ -4,12 +4,12 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The longest latency in a histogram, in nanoseconds. Longer ones are recorded as this.
+/// The highest latency that a histogram can hold, in nanoseconds. Larger values are clamped to it.
 const LONGEST_NS: u64 = 600_000_000_000;
-/// The significant digits of a histogram.
+/// Histogram precision, in significant digits.
 const DIGITS: u8 = 3;
 
-/// The latencies of a load.
+/// A histogram of operation latencies.
 #[derive(Clone, Debug)]
 pub struct Latencies(Histogram<u64>);
 
@@ -23,32 +23,32 @@ impl Default for Latencies {
 }
 
 impl Latencies {
-    /// Adds a latency.
+    /// Records a latency.
     pub fn record(&mut self, latency: Duration) {
         let ns = u64::try_from(latency.as_nanos()).unwrap_or(LONGEST_NS);
         self.0.saturating_record(ns.clamp(1, LONGEST_NS));
     }
 
-    /// Adds all latencies of another load.
+    /// Adds all the samples from `other`.
     pub fn merge(&mut self, other: &Self) {
         self.0
             .add(&other.0)
             .expect("all histograms here have the same bounds");
     }
 
-    /// The number of latencies.
+    /// The number of samples.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.0.len()
     }
 
-    /// The latency that this share of all (0 to 1) did not exceed, in microseconds.
+    /// Returns the latency at quantile `share` (0 to 1), in microseconds.
     #[must_use]
     pub fn at_us(&self, share: f64) -> f64 {
         self.0.value_at_quantile(share) as f64 / 1e3
     }
 
-    /// The usual quantiles; `None` when nothing was recorded.
+    /// Returns the standard quantiles, or `None` if nothing was recorded.
     #[must_use]
     pub fn quantiles(&self) -> Option<Quantiles> {
         (self.count() > 0).then(|| Quantiles {
@@ -61,22 +61,23 @@ impl Latencies {
     }
 }
 
-/// Latency in microseconds over all measured runs together.
+/// Latency quantiles in microseconds, across all measured runs.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Quantiles {
-    /// Half of them were at most this.
+    /// The median.
     pub p50_us: f64,
-    /// 99 of 100 were at most this.
+    /// The 99th percentile.
     pub p99_us: f64,
-    /// 999 of 1000 were at most this.
+    /// The 99.9th percentile.
     pub p999_us: f64,
-    /// The longest.
+    /// The maximum.
     pub max_us: f64,
-    /// How many there were.
+    /// The number of samples.
     pub samples: u64,
 }
 
-/// The middle value, or the mean of the two middle ones. `None` for no values.
+/// Returns the middle value, or the mean of the two middle values. Returns `None` if `values` is
+/// empty.
 #[must_use]
 pub fn median(values: &[f64]) -> Option<f64> {
     let mut sorted = values.to_vec();
@@ -89,8 +90,8 @@ pub fn median(values: &[f64]) -> Option<f64> {
     }
 }
 
-/// The difference between the largest and the smallest value, as a share of the median. `None` when there is no median
-/// or it is zero.
+/// Returns the difference between the largest and smallest values as a fraction of the median.
+/// Returns `None` if `values` is empty or the median is zero.
 #[must_use]
 pub fn spread(values: &[f64]) -> Option<f64> {
     let middle = median(values).filter(|middle| *middle != 0.0)?;

@@ -1,4 +1,4 @@
-//! `tokens`: what a block token costs the NameNode that signs it and the DataNode that verifies it.
+//! `tokens`: the cost of signing a block token on the NameNode and verifying it on a DataNode.
 
 use crate::report::{Better, Question, Row, Run};
 use crate::settings::Settings;
@@ -8,14 +8,14 @@ use hadal_token::{Access, Signer, Verifier};
 use hadal_types::{BlockId, Tick};
 use std::time::Instant;
 
-/// Tokens in each run.
+/// Tokens per run.
 const TOKENS: u64 = 200_000;
 const USER: &str = "somebody";
 
-/// Runs the measurement.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When a token is refused.
+/// Fails if a token is rejected.
 pub fn run(settings: &Settings) -> Result<Question> {
     let now = Tick(0);
     let mut number = 0;
@@ -53,7 +53,7 @@ pub fn run(settings: &Settings) -> Result<Question> {
     })
 }
 
-/// The time for one of the tokens.
+/// Returns the average time per token since `began`.
 fn each(began: Instant) -> Run {
     Run {
         value: began.elapsed().as_nanos() as f64 / TOKENS as f64,

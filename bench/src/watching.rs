@@ -1,4 +1,4 @@
-//! `watching`: what metrics and the audit log add to the calls of clients.
+//! `watching`: the overhead that metrics and the audit log add to client calls.
 
 use crate::image::{self, WALL_MS};
 use crate::namespace;
@@ -18,17 +18,18 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Callers whose calls are the measure.
+/// The number of callers in the run that provides the baseline cost of a call.
 const CALLERS: usize = 64;
-/// Calls between two visits of the audit log's writer: 100 000 a second.
+/// Calls per batch written by the audit log's writer. This corresponds to 100,000 calls per second.
 const CALLS: usize = 1_000;
-/// Visits in a run.
+/// Batches per run.
 const VISITS: u32 = 300;
-/// A running NameNode's default.
+/// The NameNode's default threshold for slow calls.
 const SLOW_CALL_MS: u64 = 1_000;
-/// Makes the request for a path.
+/// Builds the request for a path.
 type Operation = fn(String) -> Request;
-/// How the operations are named here and in the rows of `namespace`, and how they are asked for.
+/// Each operation's name, which matches its row in `namespace`, and the function that builds its
+/// request.
 const OPERATIONS: [(&str, Operation); 2] = [
     ("fileStatus", |path| Request::GetFileInfo { path }),
     ("mkdirs", |path| Request::Mkdirs {
@@ -38,16 +39,17 @@ const OPERATIONS: [(&str, Operation); 2] = [
     }),
 ];
 
-/// Nanoseconds of processor time for one call.
+/// CPU time per call, in nanoseconds.
 struct Cost {
     metrics: f64,
-    /// The audit log on the threads of the NameNode that handle the call.
+    /// Audit log work on the NameNode threads that handle the call.
     audit: f64,
-    /// The audit log on its own thread.
+    /// Audit log work on the log's own thread.
     writer: f64,
 }
 
-/// A figure, its unit, and its value for a call that takes so many nanoseconds.
+/// A metric's name, its unit, and a function that computes it from the cost and the call's total
+/// nanoseconds.
 type Figure = (&'static str, &'static str, fn(&Cost, f64) -> f64);
 
 const FIGURES: [Figure; 5] = [
@@ -64,12 +66,14 @@ const FIGURES: [Figure; 5] = [
     ),
 ];
 
-/// Runs the measurement.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the cluster does not start, a call fails, or lines of the audit log cannot be written.
+/// Returns an error if the cluster does not start, a call fails, or the audit log cannot be
+/// written.
 pub fn run(settings: &Settings) -> Result<Question> {
-    // On the same machine at the same time: the speed of shared machines changes from day to day.
+    // Measure the baseline here and now, because the speed of shared machines varies from day to
+    // day.
     let operations = OPERATIONS.iter().map(|(name, _)| (*name).to_owned());
     let calls = namespace::run(&Settings {
         threads: vec![CALLERS],
@@ -117,18 +121,19 @@ fn compare(settings: &Settings, visits: u32, calls: &Question) -> Result<Questio
     })
 }
 
-/// The nanoseconds that all processes together work for one call.
+/// Returns the CPU time per call in nanoseconds, summed over all processes.
 fn call_ns(calls: &Question, operation: &str) -> Result<f64> {
     let callers = format!("{CALLERS} callers");
     let mut rows = calls.rows.iter();
     let row = rows.find(|row| row.figure == operation && row.load.starts_with(&callers));
     let cpu = row.and_then(|row| row.cpu.as_ref());
     let cpu = cpu.with_context(|| format!("no processor time of {operation} is known"))?;
-    // They are seconds for 1000 operations.
+    // The row gives seconds per 1000 operations.
     Ok(cpu.seconds * 1e6)
 }
 
-/// Takes the calls through everything that a NameNode does to watch them. The audit log is made in `dir`, for the time being.
+/// Runs calls through all of the NameNode's instrumentation. The audit log is written to a
+/// temporary directory under `dir`.
 fn measure(
     visits: u32,
     request: fn(String) -> Request,
@@ -142,7 +147,8 @@ fn measure(
             seen: TxId(0),
             from_standby: false,
             proxied: None,
-            // The newest file: what `mkdirs` or `create` made is that when the audit log asks for its owner.
+            // Use the newest file. When the audit log looks up the owner after `mkdirs` or
+            // `create`, that call's inode is the newest one.
             request: request(image::path_of(CALLS - 1)),
             trace: None,
         })
@@ -163,13 +169,13 @@ fn measure(
         dir: dir.path().to_owned(),
         ..Audit::default()
     };
-    // When it is full, the writer does not wait for more.
+    // Size the log to one batch, so that it is full and the writer does not wait for more entries.
     let audit = AuditLog::new(CALLS, OnFull::Wait);
     let mut lines = AuditLines::new(audit.clone(), &settings, "nn1");
     let log = CallLog::new(SLOW_CALL_MS, Some(audit.clone()));
     let (mut handling, mut writing) = (Duration::ZERO, Duration::ZERO);
     for _ in 0..visits {
-        // The namespace needs this time itself.
+        // The namespace reads the clock anyway, so this is not counted.
         let evaluated = clock.now();
         let audited = Some((namesystem, namesystem.newest_inode()));
         let began = Instant::now();
@@ -179,7 +185,8 @@ fn measure(
             log.answered(&clock, &mut notes, &outcome);
         }
         handling += began.elapsed();
-        // On another thread, as in a NameNode: it reads text that is still in the cache of another core.
+        // Write on another thread, as a NameNode does, so that the writer reads text that is still
+        // in another core's cache.
         writing += thread::scope(|scope| {
             let writer = scope.spawn(|| {
                 let began = Instant::now();
@@ -220,7 +227,8 @@ mod tests {
         let mut questions = goals.questions.iter();
         let calls = questions.find(|question| question.name == "namespace");
         let settings = Settings::new(std::env::temp_dir());
-        // With fewer visits a pause of this thread can take longer than all that is measured.
+        // With fewer batches, a single pause of this thread could outlast everything being
+        // measured.
         let question = compare(&settings, 20, calls.unwrap()).unwrap();
         assert_eq!(question.rows.len(), OPERATIONS.len() * FIGURES.len());
         assert!(question.rows.iter().all(|row| row.median > 0.0));

@@ -1,5 +1,5 @@
-//! What a file costs in a NameNode, measured by the allocator. This is a test program of its own, as a process has only
-//! one allocator.
+//! Measures the NameNode's memory use per file with an instrumented allocator. This is a separate
+//! test binary because a process can have only one global allocator.
 
 use hadal_bench::memory::{grown, reloaded};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
@@ -8,11 +8,11 @@ use std::alloc::System;
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Enough that fixed costs do not matter. `hadal-bench memory` measures 1 M and 10 M files.
+/// Enough files to make fixed costs negligible. `hadal-bench memory` measures 1 M and 10 M files.
 const FILES: usize = 100_000;
-/// Upper bounds for the bytes per file, with a block, three locations, names of 13 bytes, and a hundred files per
-/// directory. They reveal a data structure that has grown. Digests take 20 bytes of this at 100 000 files, and 2 at 1 M
-/// files, where the goal is 110 in all.
+/// Upper bounds on bytes per file, which catch any data structure that grows. They assume one
+/// block, three locations, 13-byte names and a hundred files per directory. Digests account for 20
+/// bytes at 100,000 files and 2 bytes at 1 M files, where the goal is 110 bytes in total.
 const GROWN_MAX: f64 = 140.0;
 const LOADED_MAX: f64 = 130.0;
 
@@ -21,8 +21,8 @@ fn allocated() -> f64 {
     stats.bytes_allocated as f64 - stats.bytes_deallocated as f64
 }
 
-/// The bytes per file, after replaying edits and after a restart. The figures that the NameNode publishes must agree
-/// with the allocator.
+/// Checks bytes per file after replaying edits and after a restart. The numbers that the NameNode
+/// reports must agree with the allocator's.
 #[test]
 fn bytes_per_file_stay_within_bounds_and_are_published() {
     let before = allocated();

@@ -1,4 +1,4 @@
-//! Clients of the cluster that is measured.
+//! Creates clients for the cluster under test.
 
 use super::Cluster;
 use anyhow::{Context, Result, bail};
@@ -10,14 +10,15 @@ use hadal_quic::{CallClient, ClusterCa, QuicNet, TransportOptions, Validity};
 use hadal_types::{NamespaceInfo, Role};
 use std::net::{Ipv4Addr, UdpSocket};
 
-/// The user for calls that must not be the superuser's.
+/// The user for calls that must not run as the superuser.
 const USER: &str = "bench";
 
 impl Cluster {
-    /// Clients, each with its own endpoint and connections. Must be called in a runtime.
+    /// Creates `count` clients, each with its own endpoint and connections. Must be called from
+    /// within a runtime.
     ///
     /// # Errors
-    /// When an endpoint cannot be made.
+    /// Fails if an endpoint cannot be created.
     pub fn clients(&self, count: usize, as_superuser: bool) -> Result<Vec<Dfs>> {
         let identity = if as_superuser {
             self.superuser()?
@@ -27,10 +28,11 @@ impl Cluster {
         (0..count).map(|_| self.client(&identity, false)).collect()
     }
 
-    /// A client that reads the DataNodes' files directly. The others use the network.
+    /// Creates a client that reads the DataNodes' files directly. All other clients read over the
+    /// network.
     ///
     /// # Errors
-    /// As for [`Self::clients`].
+    /// See [`Self::clients`].
     pub fn local_reader(&self) -> Result<Dfs> {
         self.client(&self.superuser()?, true)
     }
@@ -77,11 +79,11 @@ impl Cluster {
         )?)
     }
 
-    /// A connection to a NameNode with the certificate of the DataNode `name`. Must be called in a runtime, which
-    /// drives it.
+    /// Connects to a NameNode using the certificate of DataNode `name`. Must be called from within
+    /// a runtime, which drives the connection.
     ///
     /// # Errors
-    /// When the NameNode is not reached.
+    /// Fails if the NameNode is unreachable.
     pub async fn as_datanode(
         &self,
         namenode: &str,
@@ -107,7 +109,7 @@ impl Cluster {
         let conn = net.connect(member.address, &expect).await?;
         let (client, driver) = CallClient::open(&conn).await?;
         tokio::spawn(async move {
-            // Both are dropped when the connection ends.
+            // Keep both alive until the connection closes.
             let _open = (net, conn);
             driver.await
         });

@@ -1,4 +1,4 @@
-//! Which processors the measured processes run on.
+//! Pins the processes under test to CPUs.
 
 use super::Cluster;
 use crate::cpu::confine;
@@ -6,10 +6,11 @@ use anyhow::{Context, Result, bail, ensure};
 use hadal_shard::Cores;
 use std::process::Command;
 
-/// Lets this process run everywhere again after [`Cluster::isolate`], and with it the processes that it starts from now on.
+/// Undoes [`Cluster::isolate`] for this process, so that it and any processes it spawns later can
+/// run on all CPUs.
 ///
 /// # Errors
-/// What the kernel said.
+/// Returns any error from the kernel.
 pub fn use_all_processors() -> Result<()> {
     confine(own_pid()?, &Cores.processors())
 }
@@ -19,11 +20,13 @@ fn own_pid() -> Result<i32> {
 }
 
 impl Cluster {
-    /// Gives a daemon one processor, and all other processes of the measurement, this one included, the rest. A thread of the
-    /// daemon that wakes up does not interrupt another one. Returns the daemon's process id.
+    /// Pins a daemon to one CPU and all other benchmark processes, including this one, to the
+    /// remaining CPUs. The daemon's threads do not preempt each other on wakeup. Returns the
+    /// daemon's process ID.
     ///
     /// # Errors
-    /// When there is only one processor, the daemon is not running, or `chrt` (util-linux) is missing.
+    /// Fails if there is only one CPU, the daemon is not running, or `chrt` (util-linux) is
+    /// missing.
     pub fn isolate(&self, id: &str) -> Result<i32> {
         let processors = Cores.processors();
         let [own, rest @ ..] = &processors[..] else {

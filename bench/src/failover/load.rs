@@ -1,4 +1,4 @@
-//! Clients that write and read all the time, and a record of what was acknowledged to them.
+//! Clients that write and read continuously, and record which operations were acknowledged.
 
 use crate::cluster::Cluster;
 use anyhow::{Context, Result, bail, ensure};
@@ -12,14 +12,14 @@ use tokio::task::JoinSet;
 
 /// The number of callers. Each has its own connections.
 pub(super) const CALLERS: usize = 16;
-/// A description of what they do.
+/// A description of the workload.
 pub(super) const WORK: &str =
     "mkdirs and getFileInfo in turn, every eighth time a file written and read back";
-/// A cluster that does not write again within this time has failed.
+/// The run fails if the cluster does not accept writes again within this time.
 const GIVE_UP: Duration = Duration::from_secs(60);
-/// A caller writes a file after this many directories.
+/// Each caller writes one file for every this many directories.
 const FILE_EVERY: u64 = 8;
-/// The number of checks that run at the same time.
+/// The number of concurrent checks.
 const CHECKS: usize = 64;
 
 /// What the callers observed.
@@ -27,29 +27,30 @@ const CHECKS: usize = 64;
 pub(super) struct Seen {
     /// When each change was acknowledged.
     pub(super) acknowledged: Vec<Instant>,
-    /// The longest time that any call took.
+    /// The highest latency of any call.
     pub(super) longest: Duration,
     /// Directories that must exist.
     made: Vec<String>,
-    /// Files that must exist with the content that goes with their names.
+    /// Files that must exist. Their expected content is derived from their paths.
     written: Vec<String>,
     errors: Vec<String>,
 }
 
-/// Running callers.
+/// A set of running callers.
 pub(super) struct Load {
     seen: Arc<Mutex<Seen>>,
     stop: Arc<AtomicBool>,
     callers: JoinSet<()>,
 }
 
-/// The first acknowledgement after `after`.
+/// Returns the time of the first acknowledgment after `after`.
 pub(super) fn first_after(acknowledged: &[Instant], after: Instant) -> Result<Instant> {
     let later = acknowledged.iter().filter(|at| **at > after);
     later.min().copied().context("no write after the strike")
 }
 
-/// The longest time between two acknowledgements that ended after `from`.
+/// Returns the longest gap between consecutive acknowledgments, considering only gaps that ended
+/// after `from`.
 pub(super) fn longest_gap(acknowledged: &[Instant], from: Instant) -> Duration {
     let mut times = acknowledged.to_vec();
     times.sort_unstable();
@@ -96,7 +97,7 @@ impl Load {
         }
     }
 
-    /// Stops the callers. None of their calls may have failed.
+    /// Stops the callers. Returns an error if any of their calls failed.
     pub(super) async fn end(mut self) -> Result<Seen> {
         self.stop.store(true, Ordering::Relaxed);
         while let Some(ended) = self.callers.join_next().await {
@@ -111,7 +112,7 @@ impl Load {
 }
 
 impl Seen {
-    /// Checks that everything acknowledged exists, and that every file has its content.
+    /// Checks that every acknowledged path exists and that every file has the expected content.
     pub(super) async fn verify(&self, cluster: &Cluster) -> Result<()> {
         let dfs = cluster.clients(1, true)?.remove(0);
         let directories = self.made.iter().map(|path| (path, false));
@@ -155,7 +156,7 @@ fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs one caller until told to stop.
+/// Runs one caller until `stop` is set.
 async fn call(dfs: Dfs, own: String, seen: Arc<Mutex<Seen>>, stop: Arc<AtomicBool>) {
     let mut number: u64 = 0;
     while !stop.load(Ordering::Relaxed) {
@@ -173,7 +174,7 @@ async fn call(dfs: Dfs, own: String, seen: Arc<Mutex<Seen>>, stop: Arc<AtomicBoo
     }
 }
 
-/// Waits for a call and records how long it took.
+/// Awaits a call and records its latency.
 async fn timed<T>(
     seen: &Mutex<Seen>,
     call: impl Future<Output = Result<T, ClientError>>,

@@ -1,4 +1,5 @@
-//! `failover`: the active NameNode is killed under load, or replaced by order. Measures what callers notice.
+//! `failover`: measures the impact on callers when the active NameNode is killed under load or
+//! replaced by a graceful failover.
 
 mod load;
 mod split;
@@ -15,17 +16,18 @@ use split::Split;
 use std::time::{Duration, Instant, SystemTime};
 
 const ROOT: &str = "/bench/failover";
-/// The number of files in the smallest namespace. Larger ones are compared with it.
+/// The number of files in the smallest namespace, which is the baseline for larger ones.
 const FILES: usize = 1_000;
-/// How long the load runs before the NameNode is killed, and after the first new write.
+/// How long the load runs before the NameNode is killed, and again after the first write that
+/// follows.
 const STEADY: Duration = Duration::from_millis(1_500);
-/// An answer that was in flight when the NameNode died may arrive this much later.
+/// How long after the NameNode's death an in-flight response may still arrive.
 const UNDER_WAY: Duration = Duration::from_millis(10);
 
-/// Runs the measurement with a thousand files, and also with `files` of them if those are more.
+/// Runs the benchmark with a thousand files, and again with `files` files if that number is larger.
 ///
 /// # Errors
-/// When the cluster does not start, a call fails, or something acknowledged is missing.
+/// Returns an error if the cluster does not start, a call fails, or an acknowledged write is lost.
 pub fn run(settings: &Settings) -> Result<Question> {
     ensure!(
         settings.cluster.is_none(),
@@ -119,7 +121,7 @@ fn worst(runs: &[Run]) -> f64 {
     runs.iter().map(|run| run.value).fold(0.0, f64::max)
 }
 
-/// How the active role ends.
+/// How the failover is triggered.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Strike {
     Kill(usize),
@@ -146,8 +148,8 @@ fn figure(value: Duration) -> Run {
     }
 }
 
-/// Changes the number of files, and gives both NameNodes an image of the result, so that one that was killed restarts
-/// quickly.
+/// Grows the namespace and has both NameNodes save an image of it, so that a killed NameNode
+/// restarts quickly.
 async fn filled(cluster: &Cluster, from: usize, to: usize) -> Result<()> {
     let dfs = cluster.clients(1, true)?.remove(0);
     fill::files(cluster, &format!("{ROOT}/filled"), from, to).await?;
@@ -200,7 +202,7 @@ async fn one(
             let first = first_after(&seen.acknowledged, at + UNDER_WAY)? - at;
             struck.first.push(figure(first));
             let split = Split::read(&cluster.log(&standby)?)?;
-            // The two times come from different processes, but from the same clock.
+            // The two timestamps come from different processes but share the same clock.
             let until_serving = split.serving.duration_since(clock).unwrap_or_default();
             let detect = until_serving.saturating_sub(split.claim + split.catch_up);
             struck.detect.push(figure(detect));

@@ -1,24 +1,25 @@
-//! How the time of a failover is divided, according to the log of the new active.
+//! Breaks a failover down into phases, using the new active NameNode's log.
 
 use anyhow::{Context, Result};
 use std::time::{Duration, SystemTime};
 
-/// What the new active logs when it begins to serve, between the time of the line and the durations.
+/// The text that the new active NameNode logs when it starts serving. It appears between the
+/// timestamp and the durations.
 const SERVES: &str = "active in epoch ";
 
-/// The parts of a failover, as the new active saw them.
+/// The phases of a failover, as seen by the new active NameNode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Split {
-    /// When it began to serve.
+    /// When the NameNode started serving.
     pub(super) serving: SystemTime,
-    /// From the lease until the journal was recovered.
+    /// Time from acquiring the lease until the journal was recovered.
     pub(super) claim: Duration,
-    /// Applying the recovered edits.
+    /// Time spent applying the recovered edits.
     pub(super) catch_up: Duration,
 }
 
 impl Split {
-    /// Reads the last failover in this log.
+    /// Parses the last failover in `log`.
     pub(super) fn read(log: &str) -> Result<Self> {
         let line = log
             .lines()
@@ -39,7 +40,8 @@ impl Split {
     }
 }
 
-/// The time of a log line, as in `2026-11-21T12:45:16.123456Z`, with or without colours.
+/// Parses a log line's timestamp, such as `2026-11-21T12:45:16.123456Z`. The line may contain color
+/// codes.
 fn time_of(line: &str) -> Option<SystemTime> {
     let end = line.find('Z')?;
     let text = line.get(end.checked_sub(26)?..end)?;

@@ -1,5 +1,5 @@
-//! An Apache HDFS cluster with the same guarantees as Hadal: edits on a quorum of JournalNodes, block
-//! tokens, and blocks on the disk when a file is closed.
+//! An Apache HDFS cluster configured with the same guarantees as Hadal: edits go to a quorum of
+//! JournalNodes, block tokens are enabled, and blocks are synced to disk on close.
 
 use super::System;
 use super::java::Java;
@@ -11,7 +11,7 @@ use std::process::Stdio;
 
 pub(super) fn start(hosts: &Hosts, java: &Java, dir: &Path, is_encrypted: bool) -> Result<System> {
     let conf = dir.join("conf");
-    // The daemons do not start without directories for their web pages.
+    // The daemons fail to start unless their web UI directories exist.
     for page in ["hdfs", "datanode", "journal", "static"] {
         fs::create_dir_all(conf.join("webapps").join(page))?;
     }
@@ -81,7 +81,8 @@ pub(super) fn start(hosts: &Hosts, java: &Java, dir: &Path, is_encrypted: bool) 
             socket,
         )?);
     }
-    // Nothing elects an active NameNode here. Each attempt to force one reads a confirmation.
+    // There is no automatic failover, so force the transition to active. Each attempt reads a
+    // confirmation from stdin.
     fs::write(dir.join("yes"), "Y\n".repeat(1 << 20))?;
     let activate = [
         "-transitionToActive",
@@ -104,8 +105,8 @@ pub(super) fn start(hosts: &Hosts, java: &Java, dir: &Path, is_encrypted: bool) 
     })
 }
 
-/// The ports are 10 000 above the usual ones, which Hadal has. HDFS uses JournalNodes only with two
-/// NameNodes, but the second one is never started.
+/// Builds `hdfs-site.xml`. Hadal uses the standard ports, so these are offset by 10,000. HDFS uses
+/// JournalNodes only if two NameNodes are configured, but the second one is never started.
 fn hdfs_site(hosts: &Hosts, is_encrypted: bool) -> Vec<(&'static str, String)> {
     let [first, second, _] = Host::SERVERS.map(Host::ip);
     let journal = Host::SERVERS

@@ -1,5 +1,5 @@
-//! Full block reports to a real NameNode process of each system. The protocols between nodes differ,
-//! so each system has DataNodes without disks of its own.
+//! Sends full block reports to a real NameNode process of each system. The systems use different
+//! internal protocols, so each has its own fake, diskless DataNodes.
 
 use super::java::{BLOCK_REPORTS, Java};
 use super::plan::{REPORTS, WARM_UP_ROUNDS};
@@ -31,7 +31,8 @@ pub(super) fn run(settings: &Settings, java: &Java, hosts: &Hosts, hdfs: &System
     let mut row = Comparison::of(&REPORTS);
     for round in 0..WARM_UP_ROUNDS + settings.runs {
         let theirs = measure(&hdfs.pids(), &hdfs.dir, || program.run(&REPORTS))?;
-        // Anew in each round, because these DataNodes send no heartbeats during HDFS's turn.
+        // Register again in each round, because these DataNodes send no heartbeats during HDFS's
+        // turn.
         let clients = runtime.block_on(namespace.register(&cluster))?;
         let hadal = [cluster.pid("nn1")?.as_raw()];
         let ours = measure(&hadal, &hdfs.dir, || {

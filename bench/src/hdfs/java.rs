@@ -10,9 +10,11 @@ use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/hdfs");
-/// Apache publishes no native library with its jars. Trino's build of Hadoop has one.
+/// Apache does not publish the native library with its jars, but Trino's build of Hadoop includes
+/// it.
 const NATIVE_JAR: &str = "io.trino.hadoop:hadoop-apache:3.3.5-3";
-/// Spark and HBase reach into these packages, as their own scripts allow.
+/// JDK packages whose internals Spark and HBase access. Their own launch scripts open these
+/// packages too.
 const OPENED: [&str; 7] = [
     "java.lang",
     "java.lang.invoke",
@@ -31,7 +33,7 @@ pub(super) struct Source {
     libraries: &'static [&'static str],
 }
 
-/// Its libraries include HDFS's servers.
+/// The libraries of this program include the HDFS servers.
 pub(super) const CALLS: Source = Source {
     title: "Hadoop 3.5.0's client",
     class: "FileSystemCalls",
@@ -47,8 +49,9 @@ pub(super) const BLOCK_REPORTS: Source = Source {
     ..CALLS
 };
 
-/// Short-circuit reads need `NativeIO`, which Hadoop 3.4 and later cannot initialize from [`NATIVE_JAR`]. Their JVM
-/// crashes if a DataNode offers shared memory all the same.
+/// Uses an older client because short-circuit reads need `NativeIO`, which Hadoop 3.4 and later
+/// cannot initialize from [`NATIVE_JAR`]. With those versions, the JVM crashes if a DataNode offers
+/// shared memory anyway.
 pub(super) const LOCAL_CALLS: Source = Source {
     title: "Hadoop 3.3.6's client",
     libraries: &[
@@ -76,7 +79,7 @@ pub(super) const HBASE: Source = Source {
     ],
 };
 
-/// Downloads, in a directory next to this program.
+/// Downloaded Java libraries, cached in a directory next to this executable.
 pub(super) struct Java {
     dir: PathBuf,
 }
@@ -103,7 +106,7 @@ impl Java {
         Ok(Self { dir })
     }
 
-    /// The directory with a program's libraries, which are downloaded if they are missing.
+    /// Returns the directory that holds a program's libraries, downloading them if necessary.
     fn libraries(&self, source: &Source) -> Result<PathBuf> {
         let dir = self.dir.join(source.libraries[0].replace(':', "-"));
         let (wanted, done) = (pom(source.libraries), dir.join("downloaded.xml"));
@@ -117,7 +120,7 @@ impl Java {
         Ok(dir)
     }
 
-    /// `java` with all options, but without the main class.
+    /// Builds a `java` command with all options set but no main class.
     fn command(&self, hosts: &Hosts, host: Host, conf: &Path, libraries: &Path) -> Command {
         let (conf, libraries) = (conf.display(), libraries.display());
         let mut java = hosts.command(host, "java");
@@ -131,12 +134,12 @@ impl Java {
         java
     }
 
-    /// As [`Self::command`], for HDFS's own programs.
+    /// Like [`Self::command`], but for HDFS's own daemons and tools.
     pub(super) fn hdfs(&self, hosts: &Hosts, host: Host, conf: &Path) -> Result<Command> {
         Ok(self.command(hosts, host, conf, &self.libraries(&CALLS)?))
     }
 
-    /// Compiles a program, and starts it as a client of `system`.
+    /// Compiles a program and starts it as a client of `system`.
     pub(super) fn start(
         &self,
         source: &Source,
@@ -216,7 +219,7 @@ pub(super) struct Program {
 }
 
 impl Program {
-    /// Runs a workload, and returns how many seconds it took.
+    /// Runs a workload and returns its duration in seconds.
     pub(super) fn run(&mut self, workload: &Workload) -> Result<f64> {
         let Workload {
             operation,

@@ -1,4 +1,4 @@
-//! What is compared, and under which conditions.
+//! Defines the workloads to compare and the conditions they run under.
 
 use super::java::{CALLS, HBASE, LOCAL_CALLS, SPARK, Source};
 use crate::hosts::Host;
@@ -9,16 +9,16 @@ const MIB: u64 = 1 << 20;
 /// Operations of at least this size are reported in MB/s.
 const BULK: u64 = MIB;
 
-/// `count` operations of `bytes` each, shared by `threads`.
+/// `count` operations of `bytes` bytes each, spread across `threads` threads.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Workload {
     pub(super) name: &'static str,
-    /// Its name in the Java program.
+    /// The operation's name in the Java program.
     pub(super) operation: &'static str,
     pub(super) threads: usize,
     pub(super) count: usize,
     pub(super) bytes: u64,
-    /// The workload that makes its data.
+    /// The workload that creates the data for this one.
     after: Option<&'static str>,
 }
 
@@ -47,7 +47,7 @@ impl Workload {
         }
     }
 
-    /// How much one run does, and the unit of that per second.
+    /// Returns the amount of work in one run, and the unit in which its rate is reported.
     pub(super) fn amount(&self) -> (f64, &'static str) {
         match self.bytes {
             BULK.. => ((self.bytes * self.count as u64) as f64 / 1e6, "MB/s"),
@@ -59,13 +59,15 @@ impl Workload {
     }
 }
 
-/// Rounds that do not count. With none, HDFS takes three times the CPU time for a write.
+/// The number of unmeasured warm-up rounds. Without them, HDFS uses three times as much CPU time
+/// per write.
 pub(super) const WARM_UP_ROUNDS: usize = 2;
 
-/// Each thread is a DataNode, each operation a full report, and `bytes` the replicas in it.
+/// Each thread is a DataNode, each operation is a full report, and `bytes` is the number of
+/// replicas per report.
 pub(super) const REPORTS: Workload = Workload::new("block-report", "report", 3, 300, 32_000);
 
-/// Removes what a round has left.
+/// Removes the files left over from a round.
 pub(super) const CLEAN: Workload = Workload::new("clean", "clean", 1, 1, 0);
 
 const OF_CALLS: [Workload; 15] = [
@@ -85,9 +87,9 @@ const OF_CALLS: [Workload; 15] = [
     Workload::new("list-1000", "list", 8, 500, 0).after("mkdirs"),
     Workload::new("create", "create", 32, 4_000, 0),
 ];
-/// Those that the MTU, encryption and the client's host make a difference to.
+/// The workloads that are sensitive to the MTU, encryption and client location.
 const OF_DATA: [&str; 4] = ["write", "read", "pread-4k", "hflush"];
-/// They run in several setups, so their file is smaller.
+/// These workloads run in several setups, so they use a smaller file.
 const DATA_BYTES_MAX: u64 = 256 * MIB;
 
 const OF_SPARK: [Workload; 2] = [
@@ -100,17 +102,19 @@ const OF_HBASE: [Workload; 2] = [
     Workload::new("hbase-read", "randomRead", 4, 12_000, 4 * KIB).after("hbase-write"),
 ];
 
-/// A network with both clusters on it.
+/// A network configuration with both clusters running on it.
 pub(super) struct Setup {
     pub(super) mtu: u16,
-    /// Hadal always encrypts between its nodes, and never to Hadoop's clients.
+    /// Applies only to HDFS. Hadal always encrypts traffic between its nodes and never encrypts
+    /// traffic to Hadoop clients.
     pub(super) is_hdfs_encrypted: bool,
     pub(super) sections: Vec<Section>,
-    /// Whether [`REPORTS`] follows the sections. It leaves HDFS with DataNodes that do not exist.
+    /// Whether to run [`REPORTS`] after the sections. It runs last because it leaves fake DataNodes
+    /// registered with HDFS.
     pub(super) has_reports: bool,
 }
 
-/// The workloads of one program on one host.
+/// The workloads that one program runs on one host.
 pub(super) struct Section {
     pub(super) program: &'static Source,
     pub(super) host: Host,
@@ -136,7 +140,8 @@ impl Section {
     }
 }
 
-/// Everything; or only the workloads with these `names` and those that they need, at this `mtu`.
+/// Returns the setups to run. `names` restricts them to those workloads and their dependencies, and
+/// `mtu` restricts them to one network.
 pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
     let all: Vec<_> = [&OF_CALLS[..], &OF_SPARK, &OF_HBASE, &[REPORTS]].concat();
     if let Some(unknown) = names

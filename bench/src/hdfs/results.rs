@@ -1,4 +1,4 @@
-//! The results of the comparison, as Markdown, as a chart, and as JSON.
+//! Renders the results of the comparison as Markdown, a chart and JSON.
 
 use super::plan::Workload;
 use crate::environment::Environment;
@@ -11,21 +11,21 @@ use std::fmt;
 use std::path::Path;
 use svg::node::element::{Line, Rectangle};
 
-/// CPU time is read in clock ticks. Less than one counts as one, which keeps the ratios finite.
+/// CPU time is read in clock ticks. Values below one tick are rounded up to keep the ratios finite.
 const CPU_RESOLUTION: f64 = 0.01;
 
 /// One run of a workload on one system.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Measurement {
     pub(super) seconds: f64,
-    /// Of all servers together, without the client.
+    /// Total CPU time of all servers, excluding the client.
     pub(super) cpu_seconds: f64,
     pub(super) disk_requests: u64,
-    /// The share that one thread has of the CPU time of the busiest server.
+    /// The busiest thread's share of the busiest server's CPU time.
     pub(super) busiest_thread: f64,
 }
 
-/// All runs of a workload. Those with the same index ran back to back.
+/// All runs of a workload on both systems. Runs with the same index were executed back to back.
 #[derive(Debug, Serialize)]
 pub(super) struct Comparison {
     name: &'static str,
@@ -61,7 +61,7 @@ impl Comparison {
         }
     }
 
-    /// HDFS's cost over Hadal's, run by run.
+    /// Returns the ratio of HDFS's cost to Hadal's for each pair of runs.
     fn ratios(&self, cost: fn(&Measurement) -> f64) -> impl Iterator<Item = f64> {
         self.hadal
             .iter()
@@ -77,7 +77,7 @@ impl Comparison {
         median_of(self.ratios(|run| run.cpu_seconds.max(CPU_RESOLUTION)))
     }
 
-    /// The medians of a figure, as "Hadal's / HDFS's".
+    /// Formats the medians of a metric as "Hadal / HDFS".
     fn both(&self, figure: impl Fn(&Measurement) -> f64) -> String {
         [&self.hadal, &self.hdfs]
             .map(|runs| number(median_of(runs.iter().map(&figure))))
@@ -113,7 +113,7 @@ impl fmt::Display for Comparison {
     }
 }
 
-/// The comparisons under one set of conditions. It displays as Markdown.
+/// The comparisons made under one set of conditions. `Display` renders them as Markdown.
 #[derive(Debug, Serialize)]
 pub struct Table {
     pub(super) title: String,
@@ -132,24 +132,24 @@ impl fmt::Display for Table {
     }
 }
 
-/// A whole comparison.
+/// The complete results of a comparison.
 #[derive(Debug, Serialize)]
 pub struct Results {
-    /// The arguments of `hadal-bench`.
+    /// The arguments passed to `hadal-bench`.
     pub command: String,
-    /// The day of the measurement.
+    /// The date of the run.
     pub date: String,
     /// The machine and the commit.
     pub environment: Environment,
-    /// What [`run`](super::run) returned.
+    /// The tables produced by [`run`](super::run).
     pub tables: Vec<Table>,
 }
 
 impl Results {
-    /// Writes the page, the chart and the raw figures into `dir`.
+    /// Writes the Markdown page, the chart and the raw data to `dir`.
     ///
     /// # Errors
-    /// When a file cannot be written.
+    /// Fails if a file cannot be written.
     pub fn save(&self, dir: &Path) -> Result<()> {
         let json = serde_json::to_string(self)? + "\n";
         std::fs::create_dir_all(dir)?;
@@ -188,11 +188,11 @@ limits the speed ratios, and the servers' CPU time says more. The last column is
         )
     }
 
-    /// Bars from 1 to each ratio, on a logarithmic scale.
+    /// Draws a bar from 1 to each ratio, on a logarithmic scale.
     fn chart(&self) -> svg::Document {
         const WIDTH: f64 = 900.0;
         const ROW: f64 = 18.0;
-        /// The width of a factor of two, and the most factors shown on either side.
+        /// The width of one doubling, and the maximum number of doublings shown on either side.
         const OCTAVE: f64 = 40.0;
         const OCTAVES: f64 = 3.0;
         type Ratio = fn(&Comparison) -> f64;

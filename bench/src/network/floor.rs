@@ -1,4 +1,4 @@
-//! The least that encrypted UDP can cost: AES-GCM and system calls, without any protocol.
+//! Measures the minimum cost of encrypted UDP: just AES-GCM and system calls, with no protocol.
 
 use super::GIB;
 use crate::hosts::{Host, Hosts};
@@ -11,10 +11,10 @@ use std::io::IoSliceMut;
 use std::net::UdpSocket;
 use std::time::Duration;
 
-/// IPv4's and UDP's.
+/// The combined size of the IPv4 and UDP headers.
 const HEADER_BYTES: usize = 28;
 const SEND_BYTES_MAX: usize = 65_507;
-/// Batches that are sent before they are received. They fit into the socket's buffer.
+/// The number of batches to send before receiving them. They must fit in the socket buffer.
 const BURST: usize = 8;
 
 /// CPU seconds per GiB, at each end of a link.
@@ -24,7 +24,8 @@ pub(super) struct Floor {
 }
 
 impl Floor {
-    /// One thread plays both ends in turn, so there are no context switches either.
+    /// Measures the cost on a single thread that alternates between sending and receiving, which
+    /// also avoids context switches.
     pub(super) fn measure(hosts: &Hosts, mtu: u16, bytes: u64) -> Result<Self> {
         let open = |host: Host| -> Result<(UdpSocket, UdpSocketState)> {
             let socket = hosts

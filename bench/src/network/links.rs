@@ -1,4 +1,4 @@
-//! One QUIC stream and one TCP connection over the same emulated link.
+//! Compares a QUIC stream with a TCP connection over the same emulated link.
 
 use crate::hosts::{Host, Hosts, Process, finish};
 use crate::quic::{Ends, send_for, with_pair};
@@ -18,7 +18,7 @@ use std::thread;
 use std::time::Duration;
 
 const CABLE_SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/network/cable.c");
-/// The receiver's and the sender's host, and their addresses on the cable.
+/// The receiving and sending hosts, and their addresses on the emulated link.
 const ENDS: [(Host, Ipv4Addr); 2] = [
     (Host::FIRST, Ipv4Addr::new(10, 98, 0, 1)),
     (Host::CLIENT, Ipv4Addr::new(10, 98, 0, 2)),
@@ -26,9 +26,9 @@ const ENDS: [(Host, Ipv4Addr); 2] = [
 
 struct Link {
     round_trip_us: u32,
-    /// Frames lost of a million, in each direction.
+    /// Frames lost per million, in each direction.
     loss_ppm: u32,
-    /// How much slower one of two bonded strands is.
+    /// The latency difference between the two paths of a bonded link.
     skew_us: u32,
 }
 
@@ -83,7 +83,7 @@ pub(super) fn run(settings: &Settings, dir: &Path) -> Result<Question> {
     })
 }
 
-/// Connects the two hosts for as long as the returned process lives.
+/// Connects the two hosts with an emulated link, which lasts as long as the returned process.
 fn lay(hosts: &Hosts, cable: &Path, link: &Link) -> Result<Process> {
     let taps = ["cable0", "cable1"];
     let numbers = [link.round_trip_us / 2, link.loss_ppm, link.skew_us].map(|it| it.to_string());
@@ -106,7 +106,7 @@ fn lay(hosts: &Hosts, cable: &Path, link: &Link) -> Result<Process> {
     Ok(process)
 }
 
-/// Watches the bytes that arrive during one long transfer. The first interval is its warm-up.
+/// Samples the receive rate during one long transfer. The first interval is a warm-up.
 fn sample(
     settings: &Settings,
     transfer: impl FnOnce(Duration, Arc<AtomicU64>) -> Result<()>,
@@ -147,7 +147,7 @@ fn quic(hosts: &Hosts, time: Duration, received: Arc<AtomicU64>) -> Result<()> {
         options: TransportOptions::default(),
         received,
     };
-    // What is still buffered at the end need not arrive.
+    // There is no need to wait for data that is still buffered at the end.
     with_pair(
         ends,
         |conn| async move { send_for(&conn, time).await.map(drop) },
@@ -161,7 +161,7 @@ fn tcp(hosts: &Hosts, time: Duration, received: Arc<AtomicU64>) -> Result<()> {
     setsockopt(&sender, sockopt::TcpCongestion, &"cubic".into())?;
     let (receiver, _) = listener.accept()?;
     thread::scope(|scope| {
-        // Both end with an error when the sockets are shut down.
+        // Both threads exit with an error when the sockets are shut down.
         scope.spawn(|| while (&sender).write_all(&[7; 1 << 16]).is_ok() {});
         scope.spawn(|| {
             let mut buffer = vec![0; 1 << 18];
