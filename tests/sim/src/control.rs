@@ -1,4 +1,4 @@
-//! Adding, crashing, starting and pausing nodes; their clocks.
+//! Controls for adding, crashing, restarting and pausing nodes, and for adjusting their clocks.
 
 use crate::disk::{DiskCell, SimDisk};
 use crate::env::SimEnv;
@@ -37,7 +37,8 @@ impl Handle {
                 let mut machines = shared.machines.borrow_mut();
                 let index = machines.len();
                 let mut rng = Rng::new(self.seed(), Stream::Clock, index as u64);
-                // A tick of one machine must never look valid on another by accident.
+                // Randomize the clock's origin, so that one machine's ticks never accidentally look
+                // valid on another.
                 let clock = MachineClock::new(shared.now.get(), rng.range(HOUR_NS, 1000 * HOUR_NS));
                 let disk = DiskCell::new(self.seed(), index, shared.config.disk.clone());
                 machines.push(Machine { clock, disk, rng });
@@ -61,8 +62,9 @@ impl Handle {
         id
     }
 
-    /// Adds a daemon with one endpoint and a machine of its own, and starts it. `start` is called now and at every
-    /// restart, with a fresh environment on the same disk. The future it returns is the node's first task.
+    /// Adds and starts a daemon with one endpoint on its own machine. `start` is called now and on
+    /// every restart, each time with a fresh environment on the same disk. The returned future
+    /// becomes the node's first task.
     pub fn add_node<F>(&self, name: &str, role: Role, addr: SocketAddr, start: F) -> NodeId
     where
         F: Fn(SimEnv) -> Pin<Box<dyn Future<Output = ()>>> + 'static,
@@ -70,7 +72,7 @@ impl Handle {
         self.add_node_with(&NodeSpec::new(name, role, addr), start)
     }
 
-    /// Adds a daemon with the given specification, and starts it.
+    /// Adds and starts a daemon with the given specification.
     pub fn add_node_with<F>(&self, spec: &NodeSpec, start: F) -> NodeId
     where
         F: Fn(SimEnv) -> Pin<Box<dyn Future<Output = ()>>> + 'static,
@@ -80,7 +82,7 @@ impl Handle {
         id
     }
 
-    /// Adds a client machine of user `name`: nothing runs on it until something is spawned there.
+    /// Adds a client machine for user `name`. The machine is idle until a task is spawned on it.
     pub fn add_client(&self, name: &str) -> NodeId {
         let number = self.shared.nodes.borrow().len() as u16;
         let [high, low] = number.to_be_bytes();
@@ -96,13 +98,13 @@ impl Handle {
         }
     }
 
-    /// The environment of a node's current process (shard 0).
+    /// Returns the environment for shard 0 of a node's current process.
     #[must_use]
     pub fn env_of(&self, node: NodeId) -> SimEnv {
         SimEnv::new(self, node, 0)
     }
 
-    /// A node's disk, with the controls for its faults.
+    /// Returns a node's disk, including its fault injection controls.
     #[must_use]
     pub fn disk_of(&self, node: NodeId) -> SimDisk {
         let nodes = self.shared.nodes.borrow();
@@ -120,7 +122,7 @@ impl Handle {
             .clone()
     }
 
-    /// The node of that name.
+    /// Looks up a node by name.
     #[must_use]
     pub fn node(&self, name: &str) -> Option<NodeId> {
         let nodes = self.shared.nodes.borrow();
@@ -130,27 +132,28 @@ impl Handle {
             .map(|index| NodeId(index as u16))
     }
 
-    /// What a node is doing.
+    /// Returns the status of a node's process.
     #[must_use]
     pub fn status(&self, node: NodeId) -> Status {
         self.shared.nodes.borrow()[node.index()].status.clone()
     }
 
-    /// Whether the node's process exists and runs.
+    /// Returns whether the node's process is running.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
         self.status(node) == Status::Up
     }
 
-    /// Counts starts and ends of a node's process. A different number means that it was ended, or restarted, in
-    /// between.
+    /// Returns a counter that increases whenever the node's process starts or stops. Compare two
+    /// values to detect a crash or restart in between.
     #[must_use]
     pub fn incarnation(&self, node: NodeId) -> u32 {
         self.shared.nodes.borrow()[node.index()].incarnation
     }
 
-    /// Ends a node's process: each of its tasks stops at its current await point. No effect when it is down. A power
-    /// failure also ends all other nodes on the same machine.
+    /// Kills a node's process, stopping each of its tasks at its current await point. Does nothing
+    /// if the node is already down. A power failure also kills every other node on the same
+    /// machine.
     pub fn crash(&self, node: NodeId, crash: Crash) {
         if crash == Crash::Process {
             self.end(node, Status::Down, "crash");
@@ -210,7 +213,8 @@ impl Handle {
         shared.drop_killed(killed);
     }
 
-    /// Starts a node that is down, with the disk as it is now. No effect when it is up.
+    /// Restarts a node that is down, using the current contents of its disk. Does nothing if the
+    /// node is up.
     pub fn restart(&self, node: NodeId) {
         {
             let mut nodes = self.shared.nodes.borrow_mut();
@@ -228,7 +232,8 @@ impl Handle {
         self.launch(node);
     }
 
-    /// Stops a running process (SIGSTOP). Disk operations in flight complete; peers hear nothing from it.
+    /// Pauses a running process, like SIGSTOP. In-flight disk operations still complete, but peers
+    /// hear nothing from the process.
     pub fn pause(&self, node: NodeId) {
         {
             let mut nodes = self.shared.nodes.borrow_mut();
@@ -243,7 +248,7 @@ impl Handle {
         crate::network::hearing_changed(&self.shared);
     }
 
-    /// Continues a paused process.
+    /// Resumes a paused process.
     pub fn resume(&self, node: NodeId) {
         let parked = {
             let mut nodes = self.shared.nodes.borrow_mut();
@@ -260,7 +265,8 @@ impl Handle {
         crate::network::hearing_changed(&self.shared);
     }
 
-    /// Makes a node's monotonic clock run fast or slow, in parts per million; at most 5 %.
+    /// Sets the drift of a node's monotonic clock in parts per million, up to 5% in either
+    /// direction.
     pub fn set_clock_rate_ppm(&self, node: NodeId, rate_ppm: i32) {
         let machine = self.shared.nodes.borrow()[node.index()].machine;
         let now = self.shared.now.get();
@@ -269,13 +275,14 @@ impl Handle {
             .set_rate_ppm(now, rate_ppm);
     }
 
-    /// Sets how far a node's wall clock is ahead of true time (negative: behind).
+    /// Sets the offset of a node's wall clock from true time. A negative offset makes the clock
+    /// lag.
     pub fn set_wall_offset_ms(&self, node: NodeId, offset_ms: i64) {
         let machine = self.shared.nodes.borrow()[node.index()].machine;
         self.shared.machines.borrow_mut()[machine]
             .clock
             .wall_offset_ms = offset_ms;
-        // By another clock other certificates are valid.
+        // Changing the wall clock can change which certificates are valid.
         crate::network::end_refused(&self.shared);
     }
 

@@ -1,5 +1,6 @@
-//! Names, addresses and settings of simulated daemons, and the smallest cluster: one JournalNode, one NameNode and some
-//! DataNodes. Scenarios start with these settings and change what they are about.
+//! Names, addresses and default settings for simulated daemons, plus a minimal cluster of one
+//! JournalNode, one NameNode and some DataNodes. Scenarios start from these settings and override
+//! the ones they are testing.
 
 use futures_util::future::{Either, select};
 use hadal_blockpool::{ActorConfig, ScannerConfig};
@@ -21,9 +22,9 @@ use std::sync::Arc;
 use std::task::Poll;
 use store_replica::StoreOptions;
 
-/// The superuser.
+/// The superuser's name.
 pub const SUPERUSER: &str = "hdfs";
-/// Where a NameNode keeps its identity and its images.
+/// The directory where a NameNode stores its identity and images.
 pub const NAMENODE_DIR: &str = "/name";
 
 fn host(net: u8, index: usize, port: u16) -> SocketAddr {
@@ -31,43 +32,44 @@ fn host(net: u8, index: usize, port: u16) -> SocketAddr {
     SocketAddr::from(([10, 0, net, host], port))
 }
 
-/// Where a JournalNode listens.
+/// Returns a JournalNode's listen address.
 #[must_use]
 pub fn journalnode_address(index: usize) -> SocketAddr {
     host(0, index, 8485)
 }
 
-/// Where a NameNode listens.
+/// Returns a NameNode's listen address.
 #[must_use]
 pub fn namenode_address(index: usize) -> SocketAddr {
     host(1, index, 8020)
 }
 
-/// Where a DataNode listens.
+/// Returns a DataNode's listen address.
 #[must_use]
 pub fn datanode_address(index: usize) -> SocketAddr {
     host(2, index, 9866)
 }
 
-/// Id of a JournalNode.
+/// Returns a JournalNode's ID. Index 0 is `jn1`.
 #[must_use]
 pub fn journalnode_name(index: usize) -> String {
     format!("jn{}", index + 1)
 }
 
-/// Id of a NameNode.
+/// Returns a NameNode's ID. Index 0 is `nn1`.
 #[must_use]
 pub fn namenode_name(index: usize) -> String {
     format!("nn{}", index + 1)
 }
 
-/// Id of a DataNode.
+/// Returns a DataNode's ID. Index 0 is `dn1`.
 #[must_use]
 pub fn datanode_name(index: usize) -> String {
     format!("dn{}", index + 1)
 }
 
-/// The configuration of one of `journalnodes` JournalNodes, with its data in `/journal`.
+/// Returns the configuration for JournalNode `index` out of `journalnodes`. Its data is stored in
+/// `/journal`.
 #[must_use]
 pub fn journalnode_config(index: usize, journalnodes: usize) -> JournalnodeConfig {
     let peers = (0..journalnodes).filter(|peer| *peer != index);
@@ -75,8 +77,8 @@ pub fn journalnode_config(index: usize, journalnodes: usize) -> JournalnodeConfi
     JournalnodeConfig::new(journalnode_name(index), "/journal".into(), peers.collect())
 }
 
-/// The configuration of one of `namenodes` NameNodes, with its data in [`NAMENODE_DIR`]. It notices dead DataNodes
-/// within seconds and accepts small blocks.
+/// Returns the configuration for NameNode `index` out of `namenodes`. The NameNode stores its data
+/// in [`NAMENODE_DIR`], detects dead DataNodes within seconds and accepts small blocks.
 #[must_use]
 pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> NamenodeConfig {
     NamenodeConfig {
@@ -103,9 +105,9 @@ pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> N
             superuser: SUPERUSER.into(),
             min_block_size: 1 << 10,
             block_size: 64 << 10,
-            // So few that the code for large directories runs with small ones.
+            // Keep this low, so that small directories exercise the code path for large ones.
             inodes_at_once: 3,
-            // The model treats opening a file as a read.
+            // Disable access times, because the model treats opening a file as read-only.
             access_time_precision_ms: 0,
             ..NamesystemConfig::default()
         },
@@ -134,8 +136,9 @@ pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> N
     }
 }
 
-/// The configuration of a DataNode of `namenodes` NameNodes, with its data in `/data`. Its store is so small that both
-/// kinds of replicas occur: slots in shared extents, and files of their own.
+/// Returns the configuration for a DataNode in a cluster with `namenodes` NameNodes. Its data is
+/// stored in `/data`. The store's size limits are low enough that some replicas use slots in shared
+/// extents while others get their own files.
 #[must_use]
 pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
     DatanodeConfig {
@@ -180,21 +183,23 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
     }
 }
 
-/// Runs the only JournalNode.
+/// Runs the JournalNode of a cluster that has only one.
 pub async fn only_journalnode<E: Env>(env: E) {
     let ended = hadal_journalnode::run(env.clone(), journalnode_config(0, 1)).await;
     env.stop(1, &format!("{ended:?}"));
 }
 
-/// Runs a NameNode with one, two or three shards, drawn at each start. Its network shards are tasks here.
+/// Runs a NameNode with one, two or three shards, chosen at random on each start. In the simulator,
+/// network shards run as tasks.
 ///
 /// # Errors
-/// As [`hadal_namenode::run`].
+/// Returns the same errors as [`hadal_namenode::run`].
 pub async fn run_namenode<E: Env>(env: E, config: NamenodeConfig) -> Result<(), RunError> {
     run_namenode_with(env, config, |_| Vec::new()).await
 }
 
-/// As [`run_namenode`]. `front_ends` gets the number of shards that serve clients.
+/// Like [`run_namenode`], but with front ends. `front_ends` is called with the number of shards
+/// that serve clients.
 pub(crate) async fn run_namenode_with<E: Env>(
     env: E,
     config: NamenodeConfig,
@@ -220,7 +225,7 @@ pub(crate) async fn run_namenode_with<E: Env>(
     };
     let mut shards: Vec<_> = (1..=network_shards).map(receive).collect();
     let receiving = poll_fn(move |context| {
-        // Whichever is polled first gets the new connections, so they take turns.
+        // The shard that is polled first gets the new connections, so rotate the order.
         shards.rotate_left(1);
         shards.retain_mut(|shard| shard.as_mut().poll(context).is_pending());
         if shards.is_empty() {
@@ -235,16 +240,17 @@ pub(crate) async fn run_namenode_with<E: Env>(
     }
 }
 
-/// Runs the only NameNode, with this block size.
+/// Runs the cluster's only NameNode with the given block size.
 pub async fn only_namenode<E: Env>(env: E, block_size: u64) {
     let mut config = namenode_config(0, 1, 1);
     config.namesystem.block_size = block_size;
-    // Shorter than the default interval between lease renewals, so clients must ask the NameNode for the limit.
+    // This is shorter than the default lease renewal interval, so clients have to get the limit
+    // from the NameNode.
     config.namesystem.lease_soft_limit_ms = 20_000;
     only_namenode_with(env, config).await;
 }
 
-/// Runs the only NameNode, which formats the namespace when there is none.
+/// Runs the cluster's only NameNode, formatting the namespace first if necessary.
 pub async fn only_namenode_with<E: Env>(env: E, config: NamenodeConfig) {
     format_until_it_runs(&env, &config, async || {
         run_namenode(env.clone(), config.clone()).await
@@ -252,7 +258,8 @@ pub async fn only_namenode_with<E: Env>(env: E, config: NamenodeConfig) {
     .await;
 }
 
-/// Calls `run` for the only NameNode, and formats the namespace whenever it finds none.
+/// Calls `run` to start the cluster's only NameNode. If the namespace is not formatted, formats it
+/// and tries again.
 pub async fn format_until_it_runs<E: Env>(
     env: &E,
     config: &NamenodeConfig,
@@ -274,7 +281,8 @@ pub async fn format_until_it_runs<E: Env>(
     }
 }
 
-/// Runs a DataNode of the only NameNode. It flags itself as slow when its disk is.
+/// Runs a DataNode for a cluster with one NameNode. The DataNode reports itself as slow when its
+/// disk is slow.
 pub async fn datanode_of_one<E: Env>(env: E, index: usize) {
     let mut config = datanode_config(index, 1);
     config.store.small_bytes = 16 << 10;
@@ -283,7 +291,7 @@ pub async fn datanode_of_one<E: Env>(env: E, index: usize) {
     env.stop(1, &format!("{ended:?}"));
 }
 
-/// Waits for `count` DataNodes: until a file with that replication can be created.
+/// Waits until `count` DataNodes are available, by trying to create a file with that many replicas.
 pub async fn await_datanodes<E: Env>(env: &E, dfs: &DistributedFileSystem<E>, count: usize) {
     let path = "/ready";
     let options = CreateOptions {
@@ -302,7 +310,7 @@ pub async fn await_datanodes<E: Env>(env: &E, dfs: &DistributedFileSystem<E>, co
             return;
         }
         env.sleep_until(env.now().after_ms(500)).await;
-        // The file may not exist if its creation failed.
+        // The file may not exist if the create failed.
         drop(dfs.delete(path, false).await);
     }
 }

@@ -2,33 +2,39 @@
 //!
 //! # Fault model
 //!
-//! A file is what programs see of it (its page cache) and what the medium holds. The same is true of
-//! each directory.
+//! Every file and directory has two versions: the one that programs see (the page cache) and the
+//! one stored on the medium.
 //!
-//! * **Durable** are: bytes (and the length needed to read them) once `sync_data` of their file has
-//!   returned, or once an `O_DSYNC` write has; names (created, renamed, removed) once `sync_dir` of
-//!   their directory has; directories when `create_dir_all` returns. `O_DIRECT` alone makes nothing
-//!   durable: the device's cache is volatile too.
-//! * **Process crash** ([`Crash::Process`](crate::Crash)): what completed stays; each operation in flight happens,
-//!   happens in part (writes, at 4 KiB) or does not.
-//! * **Power failure** ([`Crash::Power`](crate::Crash)): of the unsynced changes, per failure by seed: all are
-//!   lost, all kept, the oldest kept, or any subset kept in any order, with writes torn at 512 B or
-//!   4 KiB sectors, and lengths that grew although the bytes did not arrive (they read as zero). An
-//!   older write never comes back over a newer one of the same sector. Past 512 changes or 4 MiB of
-//!   a file the kernel writes the oldest back by itself.
-//! * **At rest**: bits flip ([`SimDisk::flip_bit`], [`SimDisk::rot`]); the disk is wiped
-//!   ([`SimDisk::wipe`]) or an old image put back ([`SimDisk::put_back`]).
-//! * **Per operation**, by plan ([`SimDisk::fail_op`]) or by rate ([`SimDisk::set_rates`]): I/O errors on
-//!   read, write, writeback and sync; short writes; no space; a crash before, during or after it; lost writes (confirmed, never done); misdirected
-//!   writes and reads (some pages off). A failed sync marks pages clean: part of their bytes never
-//!   reaches the medium although a later sync succeeds, and sometimes reads show the old bytes at once.
-//! * **Full** ([`SimDisk::set_capacity`]), **slow** ([`SimDisk::set_slow`]), **dead** ([`SimDisk::set_dead`]).
-//! * **Without reservations** ([`SimDisk::refuse_reservations`]), as many network file systems are.
+//! * **Durability**: Bytes, and the file length needed to read them, are durable once `sync_data`
+//!   on their file or an `O_DSYNC` write has returned. Creates, renames and removals are durable
+//!   once `sync_dir` on their directory has returned. Directories are durable once `create_dir_all`
+//!   has returned. `O_DIRECT` alone makes nothing durable, because the device's cache is also
+//!   volatile.
+//! * **Process crash** ([`Crash::Process`](crate::Crash)): Completed operations are kept. Each
+//!   in-flight operation is applied, dropped or, for writes, partially applied in 4 KiB units.
+//! * **Power failure** ([`Crash::Power`](crate::Crash)): For each failure, the seed decides whether
+//!   the unsynced changes are all lost, all kept, kept up to some point, or kept as an arbitrary
+//!   subset in any order. Writes may be torn at 512 B or 4 KiB sector boundaries, and a file may
+//!   grow without its new bytes being written, in which case they read as zero. An older write
+//!   never reappears over a newer write to the same sector. Once a file has more than 512 unsynced
+//!   changes or 4 MiB of unsynced data, the kernel writes back the oldest changes on its own.
+//! * **Faults at rest**: Bits can flip ([`SimDisk::flip_bit`], [`SimDisk::rot`]), and the disk can
+//!   be wiped ([`SimDisk::wipe`]) or restored from an old image ([`SimDisk::put_back`]).
+//! * **Per-operation faults**, either planned ([`SimDisk::fail_op`]) or random
+//!   ([`SimDisk::set_rates`]): These include I/O errors on read, write, writeback and sync; short
+//!   writes; running out of space; a crash before, during or after the operation; lost writes,
+//!   which are acknowledged but never performed; and misdirected reads and writes, which are off by
+//!   a few pages. A failed sync marks pages as clean, so some of their bytes never reach the medium
+//!   even if a later sync succeeds. Reads may also start returning the old bytes immediately.
+//! * **Whole-disk faults**: The disk can be full ([`SimDisk::set_capacity`]), slow
+//!   ([`SimDisk::set_slow`]) or dead ([`SimDisk::set_dead`]).
+//! * **No preallocation** ([`SimDisk::refuse_reservations`]): The disk can reject space
+//!   reservations, as many network file systems do.
 //!
-//! An operation takes effect when it completes, after its seeded latency, also when nobody waits for
-//! it any more. Concurrent operations complete in any order. Direct I/O that is not aligned is a bug
-//! of the caller and panics. So is direct I/O on a page that was written through the page cache since
-//! the last sync, and vice versa.
+//! An operation takes effect when it completes, after a latency determined by the seed, even if the
+//! caller has stopped waiting for it. Concurrent operations can complete in any order. Unaligned
+//! direct I/O is a bug in the caller and causes a panic. So does direct I/O on a page that was
+//! written through the page cache since the last sync, and vice versa.
 
 mod buf;
 mod content;
@@ -66,12 +72,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// One disk of the world, shared by all its users.
+/// A simulated disk, shared by all the nodes that use it.
 #[derive(Debug)]
 pub(crate) struct DiskCell {
     number: usize,
     state: RefCell<DiskState>,
-    /// Counts completed operations and crashes. Only they change what the medium holds.
+    /// Counts completed operations and crashes, the only events that change the medium's contents.
     changes: Cell<u64>,
 }
 
@@ -110,7 +116,7 @@ impl DiskCell {
     }
 }
 
-/// Completes an operation whose latency has passed.
+/// Completes an operation whose latency has elapsed.
 pub(crate) fn complete(handle: &Handle, cell: &DiskCell, op: OpKey) {
     cell.changes.set(cell.changes.get() + 1);
     let done = cell.state.borrow_mut().complete(op);
@@ -124,7 +130,7 @@ pub(crate) fn complete(handle: &Handle, cell: &DiskCell, op: OpKey) {
     }
 }
 
-/// A node's view of its disk, and the controls for the disk's faults.
+/// A node's handle to its disk, including the fault injection controls.
 #[derive(Clone)]
 pub struct SimDisk {
     shared: Rc<Shared>,
@@ -154,7 +160,8 @@ impl SimDisk {
         }
     }
 
-    /// Submits an operation. Never returns if the process that asked has ended.
+    /// Submits an operation and waits for its result. Never returns if the calling process has
+    /// exited.
     async fn ask(&self, path: &Path, request: Request, buf: Option<SimBuf>) -> Outcome {
         if !self.shared.alive(self.node, self.incarnation) {
             return std::future::pending().await;
@@ -197,7 +204,7 @@ impl SimDisk {
     }
 }
 
-/// Waits for an operation. If dropped early, the operation still takes effect.
+/// A future that waits for an operation. Dropping it does not cancel the operation.
 struct Wait {
     cell: Rc<DiskCell>,
     op: Option<OpKey>,
@@ -230,7 +237,7 @@ impl Drop for Wait {
     }
 }
 
-/// A reply of the wrong kind would be a bug in this module.
+/// Panics on a reply of the wrong kind, which indicates a bug in this module.
 fn mismatch(reply: &Reply) -> ! {
     panic!("the simulated disk gave an answer of the wrong kind: {reply:?}")
 }
@@ -376,7 +383,7 @@ impl Disk for SimDisk {
     }
 }
 
-/// A held lock. It is released when dropped, and when the process ends.
+/// A held lock that is released on drop or when the process exits.
 pub struct SimLock {
     cell: Rc<DiskCell>,
     path: PathBuf,
@@ -389,7 +396,7 @@ impl Drop for SimLock {
     }
 }
 
-/// An open file of a simulated disk.
+/// An open file on a simulated disk.
 pub struct SimFile {
     disk: SimDisk,
     path: PathBuf,
@@ -506,7 +513,7 @@ impl File for SimFile {
             .await
     }
 
-    /// The kernel may evict pages at any time, so the seed decides.
+    /// The kernel can evict pages at any time, so the result is random.
     fn is_cached(&self, _: Range<u64>) -> bool {
         self.disk.cell.state.borrow_mut().rng.chance(2, 3)
     }

@@ -1,4 +1,5 @@
-//! The environment that the code under test sees (the traits of `engine/env`).
+//! The simulator's implementation of the `engine/env` traits, which is the environment that the
+//! code under test runs in.
 
 use crate::disk::SimDisk;
 use crate::network::SimNet;
@@ -13,8 +14,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-/// The environment of one shard of one process. Once that process has ended, handles that survive it do nothing: what
-/// they send vanishes, and what they wait for never comes.
+/// The environment for one shard of one process. Handles that outlive the process become inert:
+/// anything they send is dropped, and their futures never complete.
 #[derive(Clone)]
 pub struct SimEnv {
     pub(crate) shared: Rc<Shared>,
@@ -53,10 +54,10 @@ impl SimEnv {
         self.node
     }
 
-    /// The environment of another shard of the same process, with its own endpoint.
+    /// Returns the environment for another shard of the same process, which has its own endpoint.
     ///
     /// # Panics
-    /// When the node has no such shard.
+    /// Panics if the node has no such shard.
     #[must_use]
     pub fn shard(&self, shard: usize) -> Self {
         let mut env = Self::new(&self.world(), self.node, shard);
@@ -64,7 +65,7 @@ impl SimEnv {
         env
     }
 
-    /// The world around it.
+    /// Returns a handle to the simulated world.
     #[must_use]
     pub fn world(&self) -> Handle {
         Handle {
@@ -121,7 +122,7 @@ impl Runtime for SimEnv {
     }
 }
 
-/// Runs the work at once: events must have one order.
+/// Runs work inline, because events must have a single deterministic order.
 impl Compute for SimEnv {}
 
 impl Env for SimEnv {
@@ -157,7 +158,7 @@ impl Env for SimEnv {
     }
 }
 
-/// Sleeps until a time of the machine's own clock.
+/// A future that sleeps until a deadline on the machine's own clock.
 struct Sleep {
     shared: Rc<Shared>,
     machine: usize,

@@ -1,5 +1,5 @@
-//! A single-threaded executor for the `!Send` futures of all nodes. The seed decides which ready task runs next. So
-//! every interleaving at await points can happen, and can be repeated.
+//! A single-threaded executor for the `!Send` futures of all nodes. The seed decides which ready
+//! task runs next, so every interleaving at await points is both possible and reproducible.
 
 use crate::node::NodeId;
 use crate::rng::Rng;
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Wake, Waker};
 
-/// A task of a node.
+/// The future for one of a node's tasks.
 pub(crate) type TaskFuture = Pin<Box<dyn Future<Output = ()>>>;
 
 /// Identifies a task.
@@ -20,7 +20,8 @@ pub(crate) struct TaskKey {
     generation: u32,
 }
 
-/// Tasks woken since the executor last looked. Behind a lock only because wakers must be `Send`.
+/// Tasks that were woken since the executor last checked. The lock is only needed because wakers
+/// must be `Send`.
 type Woken = Arc<Mutex<Vec<TaskKey>>>;
 
 struct TaskWake {
@@ -48,7 +49,7 @@ struct Task {
     node: NodeId,
     name: &'static str,
     name_hash: u64,
-    /// Empty while it is being polled.
+    /// `None` while the task is being polled.
     future: Option<TaskFuture>,
     wake: Arc<TaskWake>,
     waker: Waker,
@@ -59,7 +60,7 @@ struct Slot {
     task: Option<Task>,
 }
 
-/// A task taken out of the executor to be polled.
+/// A task that has been taken out of the executor for polling.
 pub(crate) struct Running {
     pub(crate) key: TaskKey,
     pub(crate) node: NodeId,
@@ -69,7 +70,7 @@ pub(crate) struct Running {
     pub(crate) waker: Waker,
 }
 
-/// All tasks, and which of them are ready.
+/// Holds all tasks and tracks which ones are ready.
 pub(crate) struct Executor {
     slots: Vec<Slot>,
     free: Vec<u32>,
@@ -127,7 +128,7 @@ impl Executor {
         }
     }
 
-    /// Picks a random ready task. `None` when none is ready.
+    /// Picks a random ready task, or returns `None` if no task is ready.
     pub(crate) fn next_ready(&mut self, rng: &mut Rng) -> Option<TaskKey> {
         {
             let mut woken = self.woken.lock().unwrap_or_else(PoisonError::into_inner);
@@ -143,17 +144,17 @@ impl Executor {
         }
     }
 
-    /// The node that a task belongs to; `None` when the task is gone.
+    /// Returns the node that owns a task, or `None` if the task no longer exists.
     pub(crate) fn node_of(&mut self, key: TaskKey) -> Option<NodeId> {
         self.task(key).map(|task| task.node)
     }
 
-    /// Makes tasks ready again that were picked before.
+    /// Returns previously picked tasks to the ready list.
     pub(crate) fn make_ready(&mut self, keys: Vec<TaskKey>) {
         self.ready.extend(keys);
     }
 
-    /// Takes a task out, to be polled.
+    /// Takes a task out of the executor for polling.
     pub(crate) fn take(&mut self, key: TaskKey) -> Option<Running> {
         let task = self.task(key)?;
         let future = task.future.take()?;
@@ -170,7 +171,8 @@ impl Executor {
         })
     }
 
-    /// Puts back a task that has not finished. Returns its future if it was killed during the poll.
+    /// Puts an unfinished task back. If the task was killed while it was being polled, returns its
+    /// future instead.
     pub(crate) fn put_back(&mut self, key: TaskKey, future: TaskFuture) -> Option<TaskFuture> {
         match self.task(key) {
             Some(task) => {
@@ -195,8 +197,8 @@ impl Executor {
         slot.task.take().and_then(|task| task.future)
     }
 
-    /// Kills all tasks of a node, or of all nodes for `None`. The caller must drop the futures while it holds no
-    /// borrow: their destructors use the world.
+    /// Kills all of a node's tasks, or every task if `node` is `None`. The futures' destructors
+    /// access the world, so the caller must not hold any borrows when it drops them.
     pub(crate) fn kill(&mut self, node: Option<NodeId>) -> Vec<TaskFuture> {
         let mut killed = Vec::new();
         for index in 0..self.slots.len() {
@@ -210,7 +212,7 @@ impl Executor {
         killed
     }
 
-    /// How many tasks there are.
+    /// Returns the number of tasks.
     pub(crate) fn len(&self) -> usize {
         self.slots.len() - self.free.len()
     }

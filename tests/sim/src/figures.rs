@@ -1,4 +1,5 @@
-//! Records runs: one row for each run in `tests/FIGURES.md`, and the sums of all rows in README.
+//! Records simulator runs. Each run gets a row in `tests/FIGURES.md`, and the README shows the
+//! totals.
 
 use crate::report::Counters;
 use std::collections::BTreeMap;
@@ -8,38 +9,38 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// One run of a range of seeds.
+/// The results of running a range of seeds.
 pub struct Record<'a> {
-    /// Scenario.
+    /// The name of the scenario.
     pub scenario: &'a str,
-    /// Range of seeds, as on the command line.
+    /// The seed range, in command-line syntax.
     pub seeds: String,
     /// Virtual minutes of faults per seed.
     pub minutes: u64,
-    /// Seeds without a violation.
+    /// Number of seeds that had no violation.
     pub passed: u64,
-    /// Seeds with a violation.
+    /// Number of seeds that had a violation.
     pub failed: u64,
-    /// Processor seconds per seed.
+    /// CPU seconds per seed.
     pub seconds_per_seed: f64,
-    /// What the seeds counted.
+    /// The counters, summed over all seeds.
     pub counters: &'a Counters,
 }
 
-/// The header of the table that rows are added to, and summed up from.
+/// The header of the table that holds the recorded runs.
 const TABLE: &str = "| Date | Commit | Scenario | Seeds | Minutes | Passed | Failed | CPU s per seed | Acknowledged | Bytes read back |";
 const README_START: &str = "<!-- simulator figures: cargo run --release -p sim -- --record -->\n";
 const README_END: &str = "<!-- end of simulator figures -->\n";
 
-/// The repository this was built from.
+/// Returns the root of the repository that this binary was built from.
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Appends a row for the run, and recomputes the sums.
+/// Appends a row for the run and recomputes the totals.
 ///
 /// # Errors
-/// A file that cannot be read, written or understood.
+/// Fails if a file cannot be read, written or parsed.
 pub fn record(run: &Record<'_>) -> io::Result<()> {
     let path = root().join("tests/FIGURES.md");
     let text = with_row(&fs::read_to_string(&path)?, &row(run, &today(), &commit()));
@@ -47,10 +48,10 @@ pub fn record(run: &Record<'_>) -> io::Result<()> {
     sum_up()
 }
 
-/// Recomputes the sums in README from `tests/FIGURES.md`.
+/// Recomputes the totals in the README from `tests/FIGURES.md`.
 ///
 /// # Errors
-/// A file that cannot be read, written or understood.
+/// Fails if a file cannot be read, written or parsed.
 pub fn sum_up() -> io::Result<()> {
     let text = fs::read_to_string(root().join("tests/FIGURES.md"))?;
     let path = root().join("README.md");
@@ -73,7 +74,7 @@ fn row(run: &Record<'_>, date: &str, commit: &str) -> String {
     )
 }
 
-/// The text with one more row in its table. The table is created if missing.
+/// Appends a row to the table in `text`, creating the table if necessary.
 fn with_row(text: &str, row: &str) -> String {
     let mut text = text.trim_end().to_owned();
     if !text.contains(TABLE) {
@@ -87,7 +88,8 @@ fn with_row(text: &str, row: &str) -> String {
     text
 }
 
-/// README with the sums of the table, by scenario; `None` when README lacks the marks for them.
+/// Returns the README with updated totals for each scenario, or `None` if the README is missing the
+/// markers.
 fn with_sums(readme: &str, record: &str) -> Option<String> {
     let (before, rest) = readme.split_once(README_START)?;
     let (_, after) = rest.split_once(README_END)?;
@@ -143,7 +145,7 @@ fn today() -> String {
     date_of(seconds / 86_400)
 }
 
-/// The Gregorian date so many days after 1970-01-01.
+/// Formats the Gregorian date that is `days` days after 1970-01-01.
 fn date_of(days: u64) -> String {
     let (mut year, mut left) = (1970, days);
     let is_leap = |year: u64| {
@@ -206,7 +208,7 @@ mod tests {
         assert_eq!(with_sums("no marks", &twice), None);
     }
 
-    /// README shows the sums of the table. If not, run `sim --figures`.
+    /// The totals in the README must match the table. If they do not, run `sim --figures`.
     #[test]
     fn readme_shows_the_sums_of_the_record() {
         let read = |name| fs::read_to_string(root().join(name)).expect(name);

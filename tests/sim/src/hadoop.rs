@@ -1,5 +1,5 @@
-//! Hadoop's protocols in the simulated world: daemons with their front ends, and clients that
-//! behave like Java's.
+//! Hadoop's protocols in the simulator: daemons that run the Hadoop front ends, and clients that
+//! behave like the Java client.
 
 mod client;
 mod connection;
@@ -15,10 +15,10 @@ use hadal_datanode::DatanodeConfig;
 use hadal_env::Env;
 use hadal_namenode::{NamenodeConfig, StartFrontEnd};
 
-/// As [`daemons::run_namenode`], with the front end for Hadoop RPC.
+/// Like [`daemons::run_namenode`], but with the Hadoop RPC front end.
 ///
 /// # Errors
-/// As [`hadal_namenode::run`].
+/// Returns the same errors as [`hadal_namenode::run`].
 pub async fn run_namenode(
     env: SimEnv,
     config: NamenodeConfig,
@@ -41,10 +41,11 @@ pub async fn run_namenode(
     daemons::run_namenode_with(env.clone(), config, front_ends).await
 }
 
-/// Runs a DataNode with the front end for Hadoop's clients. Its node needs an endpoint for each shard.
+/// Runs a DataNode with the front end for Hadoop clients. The node must have an endpoint for each
+/// shard.
 ///
 /// # Errors
-/// As [`hadal_datanode::run`].
+/// Returns the same errors as [`hadal_datanode::run`].
 pub async fn run_datanode(
     env: SimEnv,
     config: DatanodeConfig,

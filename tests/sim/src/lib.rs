@@ -1,5 +1,5 @@
-//! A deterministic world: nodes running the real drivers and stores over a simulated clock, disk and
-//! network, under one seed.
+//! A deterministic simulator that runs the real drivers and stores on a simulated clock, disk and
+//! network, all controlled by a single seed.
 //!
 //! ```
 //! use hadal_env::{Clock, Disk, Env, File, OpenOptions};
@@ -24,11 +24,13 @@
 //! assert_eq!(world.disk_of(node).peek(Path::new("/log")).unwrap(), b"hello");
 //! ```
 //!
-//! # Rules for code that runs here
+//! # Rules for simulated code
 //!
-//! * No clock, thread, randomness, file or socket but those of `hadal_env`; no `HashMap` whose order shows.
-//! * `futures_util::select!` has its own random generator: use `select_biased!` or `future::select`.
-//! * A task must not wait by yielding: virtual time moves only when nothing is ready.
+//! * Only use clocks, threads, randomness, files and sockets through `hadal_env`. Never let the
+//!   iteration order of a `HashMap` affect behavior.
+//! * Use `select_biased!` or `future::select` instead of `futures_util::select!`, which has its own
+//!   random number generator.
+//! * Never wait by yielding in a loop, because virtual time only advances when no task is ready.
 #![forbid(unsafe_code)]
 
 mod control;

@@ -1,16 +1,17 @@
-//! What the daemons write to their logs.
+//! Captures the daemons' log output.
 
 use std::io::{self, Write};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use tracing::subscriber::{NoSubscriber, with_default};
 use tracing::{Dispatch, Level};
 
-/// While there is only one subscriber, `tracing` asks nobody but the thread that reaches a log statement first whether the
-/// statement is wanted, and remembers the answer for all threads. That thread may run another test, which captures nothing.
-/// With a second subscriber, all are asked.
+/// A dummy second subscriber. With only one subscriber, `tracing` decides whether a log statement
+/// is enabled by asking the first thread to reach it, and caches the result for all threads. That
+/// thread may be running another test that captures nothing. With two subscribers, `tracing` asks
+/// all of them.
 static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::default()));
 
-/// Lines of a log.
+/// A shared buffer of captured log lines.
 #[derive(Clone, Default)]
 struct Lines(Arc<Mutex<Vec<u8>>>);
 
@@ -25,8 +26,8 @@ impl Write for Lines {
     }
 }
 
-/// Runs `act`. Also returns what the nodes of worlds on this thread logged meanwhile, as operators see it by default: from
-/// `info` on.
+/// Runs `act` and returns its result along with everything that simulated nodes on this thread
+/// logged in the meantime. Captures `info` and above, which is what operators see by default.
 pub fn logged<T>(act: impl FnOnce() -> T) -> (T, String) {
     LazyLock::force(&SECOND);
     let lines = Lines::default();

@@ -1,4 +1,4 @@
-//! The simulator's command line: runs seeds and prints the promises they violate.
+//! The simulator's command-line tool, which runs seeds and prints any guarantees they violate.
 
 mod nightly;
 
@@ -13,49 +13,51 @@ use std::ops::Range;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// With the system's allocator a tenth of a run would be spent on memory.
+/// With the system allocator, about 10% of the run time would be spent on memory allocation.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Runs seeds of a simulated cluster over virtual time.
+/// Run a simulated cluster in virtual time for a range of seeds.
 #[derive(Parser)]
 #[command(name = "sim")]
 struct Options {
-    /// Seeds to run, as A..B (B excluded).
+    /// Seeds to run, as A..B (excluding B).
     #[arg(long, value_parser = parse_range)]
     seeds: Option<Range<u64>>,
-    /// Virtual minutes of faults per seed.
+    /// Virtual minutes of fault injection per seed.
     #[arg(long, default_value_t = 10)]
     minutes: u64,
-    /// Plant this bug; success is then to find it.
+    /// Plant this bug. The run succeeds only if the bug is found.
     #[arg(long)]
     planted: Option<String>,
     /// Run one seed and write its event log to sim-trace-SEED.log.
     #[arg(long)]
     trace: Option<u64>,
-    /// Which scenario; see --list.
+    /// Scenario to run (see --list).
     #[arg(long)]
     scenario: Option<String>,
-    /// Threads, one world each.
+    /// Number of threads. Each thread runs one seed at a time.
     #[arg(long)]
     threads: Option<usize>,
-    /// Print scenarios and the bugs that can be planted in them.
+    /// List the scenarios and the bugs that can be planted in each.
     #[arg(long)]
     list: bool,
-    /// Add the run to tests/FIGURES.md and the sums to README.md.
+    /// Record the run in tests/FIGURES.md and update the totals in README.md.
     #[arg(long)]
     record: bool,
-    /// Work the sums in README.md out anew from tests/FIGURES.md, and run nothing.
+    /// Recompute the totals in README.md from tests/FIGURES.md without running any seeds.
     #[arg(long, conflicts_with_all = ["planted", "trace", "scenario", "hashes", "record", "nightly"])]
     figures: bool,
-    /// The night's work: determinism, every planted bug, duels, QUIC in the loop, then seeds (0..50000) until two hours are
-    /// over, all recorded.
+    /// Run and record the nightly suite: the determinism check, every planted bug, duels and QUIC,
+    /// followed by full-cluster seeds (0..50000) until two hours have passed.
     #[arg(long, conflicts_with_all = ["planted", "trace", "scenario", "hashes"])]
     nightly: bool,
-    /// With --nightly: this share of the seeds of everything but whole clusters, to see that it works.
+    /// With --nightly, run only this percentage of the seeds for everything except full clusters.
+    /// Useful as a smoke test.
     #[arg(long, hide = true, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=100))]
     percent: u64,
-    /// Print the trace hash of each seed instead of sweeping; for comparisons between processes.
+    /// Print each seed's trace hash instead of running a sweep, so that hashes can be compared
+    /// across processes.
     #[arg(long)]
     hashes: bool,
 }
@@ -74,7 +76,7 @@ fn parse_range(text: &str) -> Result<Range<u64>, String> {
     }
 }
 
-/// Exit code for a wrong command line; the same as that of `hadal`.
+/// The exit code for invalid arguments, which matches that of `hadal`.
 const USAGE: u8 = 255;
 const NIGHTLY_TIME: Duration = Duration::from_secs(2 * 3600);
 
@@ -103,7 +105,7 @@ fn main() -> ExitCode {
         }
     };
     if std::env::var_os("RUST_LOG").is_some() {
-        // The logs of the daemons, to go with `--trace`.
+        // Enable the daemons' logs, which are useful together with `--trace`.
         tracing_subscriber::fmt()
             .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
             .with_writer(std::io::stderr)
@@ -149,7 +151,7 @@ fn main() -> ExitCode {
     run(scenario, &options)
 }
 
-/// For users who look for a fault that this simulator does not have.
+/// A hint for users who are looking for a planted fault that is not compiled into this build.
 const MORE_FAULTS: &str = "Faults in Hadal's own code: .ci/planted cargo run --release -p sim -- --list (tests/sim/README.md)";
 
 fn list() {
@@ -171,7 +173,8 @@ fn planted_in(scenario: &dyn Scenario) -> Vec<&'static str> {
     [scenario.planted(), scenario.finds_disk_bugs()].concat()
 }
 
-/// The requested scenario. With a planted bug and no name, the first one that can have the bug.
+/// Returns the requested scenario. If a bug is planted but no scenario is named, returns the first
+/// scenario that supports the bug.
 fn choose(options: &Options) -> Option<&'static dyn Scenario> {
     let has_bug = |scenario: &dyn Scenario| {
         options.planted.as_deref().is_none_or(|name| {

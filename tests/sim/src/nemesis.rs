@@ -1,5 +1,5 @@
-//! Strikes nodes with faults, on a schedule that follows from the seed. Each seed uses a random subset of the kinds of
-//! faults. So faults that hide each other occur alone in some seeds.
+//! Injects faults into nodes on a schedule derived from the seed. Each seed enables a random subset
+//! of the fault kinds, so faults that would mask each other also get tested in isolation.
 
 use crate::disk::{DiskFault, FaultRates};
 use crate::node::{Crash, NodeId, Status};
@@ -10,42 +10,42 @@ use std::time::Duration;
 /// A kind of fault.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Fault {
-    /// `kill -9`.
+    /// The process is killed, as with `kill -9`.
     Kill,
-    /// Power failure.
+    /// The node's machine loses power.
     PowerFailure,
-    /// SIGSTOP for a while.
+    /// The process is paused for a while, as with SIGSTOP.
     Pause,
     /// One node is cut off from all others.
     Isolate,
     /// The nodes are split into two groups.
     Split,
-    /// One direction between two nodes is cut.
+    /// The link between two nodes is cut in one direction.
     OneWay,
-    /// Two nodes are cut off from each other, while both reach the rest.
+    /// Two nodes are cut off from each other but can still reach the rest.
     Partial,
-    /// Messages between two nodes are very slow.
+    /// Messages between two nodes are heavily delayed.
     Clog,
-    /// Messages to and from a node lose packets and are sent again.
+    /// Packets to and from a node are lost and have to be retransmitted.
     Loss,
-    /// All connections between two nodes reset.
+    /// All connections between two nodes are reset.
     Reset,
-    /// Dials to a node fail.
+    /// Attempts to connect to a node fail.
     FailDials,
-    /// A disk is a hundred times slower.
+    /// A disk becomes up to 100 times slower.
     SlowDisk,
-    /// Writes and syncs of a disk fail now and then.
+    /// A disk's reads, writes and syncs fail intermittently.
     DiskErrors,
     /// A disk is full.
     DiskFull,
-    /// A monotonic clock is up to 5 % off.
+    /// A monotonic clock drifts by up to 5%.
     ClockRate,
-    /// A wall clock is up to ten years off.
+    /// A wall clock is off by up to ten years.
     WallJump,
 }
 
 impl Fault {
-    /// All kinds.
+    /// Every kind of fault.
     pub const ALL: [Self; 16] = [
         Self::Kill,
         Self::PowerFailure,
@@ -65,7 +65,7 @@ impl Fault {
         Self::WallJump,
     ];
 
-    /// The name of its counter.
+    /// Returns the name of the counter for this fault.
     #[must_use]
     pub const fn counter(self) -> &'static str {
         match self {
@@ -89,23 +89,24 @@ impl Fault {
     }
 }
 
-/// Strikes nodes at random times until told to stop, and restarts nodes that crashed.
+/// Injects faults at random times until a deadline, and restarts nodes that have crashed.
 pub struct Nemesis {
     handle: Handle,
     rng: Rng,
-    /// Nodes that may be struck.
+    /// Nodes that faults can target.
     nodes: Vec<NodeId>,
-    /// Nodes that may be cut off but are never ended: clients.
+    /// Nodes that can be partitioned but are never killed, namely clients.
     bystanders: Vec<NodeId>,
     faults: Vec<Fault>,
-    /// Mean time between two faults.
+    /// Mean time between faults.
     pub mean_gap: Duration,
-    /// How many nodes may be down or paused at a time.
+    /// Maximum number of nodes that may be down or paused at once.
     pub down_max: usize,
 }
 
 impl Nemesis {
-    /// A schedule for these nodes, with a random subset of `faults` and a random pace.
+    /// Creates a schedule for these nodes, with a random subset of `faults` and a random fault
+    /// frequency.
     #[must_use]
     pub fn swarm(
         handle: &Handle,
@@ -117,7 +118,8 @@ impl Nemesis {
         Self::with(rng, handle, nodes, bystanders, faults)
     }
 
-    /// The same with random numbers of the caller, for several schedules in one run.
+    /// Like [`Self::swarm`], but uses the caller's random number generator, so that one run can
+    /// have several schedules.
     #[must_use]
     pub fn with(
         mut rng: Rng,
@@ -147,7 +149,7 @@ impl Nemesis {
         }
     }
 
-    /// Strikes until virtual time `end`, then repairs links and disks and restarts nodes.
+    /// Injects faults until virtual time `end`, then repairs links and disks and restarts nodes.
     pub async fn run(mut self, end: Duration) {
         while self.handle.now() < end {
             let mean = self.mean_gap.as_millis() as u64;
@@ -187,8 +189,8 @@ impl Nemesis {
         self.handle.at(wait, action);
     }
 
-    /// Ends a node now, or at one of its next disk operations. Most of the time a node is idle, but crashes do their
-    /// damage between two writes.
+    /// Crashes a node, either now or during one of its next few disk operations. Nodes are idle
+    /// most of the time, but crashes only do damage when they land between two writes.
     fn end(&mut self, node: NodeId, crash: Crash) {
         if self.rng.chance(1, 3) {
             self.handle.crash(node, crash);
@@ -307,8 +309,8 @@ impl Nemesis {
     }
 }
 
-/// Repairs the links, disks and processes of these nodes. From here on progress is owed. Bits that rotted stay so, and
-/// clocks keep their rates.
+/// Repairs the links, disks and processes of these nodes. From this point on, the system is
+/// required to make progress. Flipped bits are not restored, and clocks keep drifting.
 pub fn make_whole(handle: &Handle, nodes: &[NodeId]) {
     handle.heal();
     for node in nodes {

@@ -1,24 +1,31 @@
-//! The simulated network, at the level of messages: connections between verified peers with ordered
-//! reliable streams of bytes, as QUIC gives them to the code above.
+//! The simulated network, modeled at the message level. It provides what QUIC provides to the
+//! layers above: connections between authenticated peers that carry ordered, reliable byte streams.
 //!
 //! # Fault model
 //!
-//! * Every message takes a seeded time; streams are ordered, two streams are not ordered among each
-//!   other. Lost packets show as longer delays, duplicates not at all: that is what QUIC makes of them.
-//! * A **cut** link (one way or both) holds what is sent until it is mended. A side that hears nothing
-//!   for the idle time-out loses the connection ([`NetErrorKind::Lost`](hadal_env::NetErrorKind)); keep-alives are taken for granted.
-//!   Partitions are sets of cut links: [`Handle::isolate`], [`Handle::split`], [`Handle::cut`],
-//!   [`Handle::cut_one_way`]. [`Handle::clog`] delays, [`Handle::set_loss`] delays at random.
-//! * A **crashed** node's peers lose their connections at once or by the idle time-out, by seed; a
-//!   restarted one answers packets of old connections with resets. A paused node is not heard.
-//! * A closing word that meets a cut link is lost.
-//! * **Identity**: a node's role and name stand for its certificate. A dial that [`Expect`]s another ends in
-//!   `Untrusted`. So does one if either side's certificate is revoked ([`Handle::revoke`]), or has expired by the clock of
-//!   the other side, and connections end for these reasons. [`Handle::certify`] gives a node a new one.
-//! * **Back-pressure**: at most the window of bytes is in flight per stream; writers wait for credit,
-//!   which travels back and can be cut off. Streams per side are bounded.
-//! * As with quinn, a stream keeps its connection open, opening stream n announces all before it, and
-//!   dropping a half without finishing resets (or stops) it.
+//! * Each message's latency is determined by the seed. Data within a stream is ordered, but there
+//!   is no ordering between streams. As in QUIC, lost packets only show up as extra delay, and
+//!   duplicates are invisible.
+//! * A **cut** link (one-way or two-way) holds back messages until it is repaired. A side that
+//!   hears nothing for the idle timeout loses the connection
+//!   ([`NetErrorKind::Lost`](hadal_env::NetErrorKind)). Keepalives are implicit. Partitions are
+//!   sets of cut links: see [`Handle::isolate`], [`Handle::split`], [`Handle::cut`] and
+//!   [`Handle::cut_one_way`]. [`Handle::clog`] adds a fixed delay, and [`Handle::set_loss`] adds
+//!   random delays.
+//! * When a node **crashes**, the seed decides whether its peers lose their connections immediately
+//!   or after the idle timeout. A restarted node responds to packets from old connections with
+//!   resets. A paused node appears silent.
+//! * A close message is lost if the link is cut.
+//! * **Identity**: A node's role and name stand in for its certificate. A dial fails with
+//!   `Untrusted` if the peer does not match the [`Expect`] value. It also fails if either side's
+//!   certificate is revoked ([`Handle::revoke`]) or has expired according to the other side's
+//!   clock, and existing connections close for the same reasons. [`Handle::certify`] issues a new
+//!   certificate to a node.
+//! * **Backpressure**: Each stream has at most one window of bytes in flight. Writers wait for
+//!   credit, which travels in the opposite direction and can be blocked by a cut. The number of
+//!   streams per side is limited.
+//! * As in quinn, a stream keeps its connection open, opening stream n announces all earlier
+//!   streams, and dropping an unfinished half resets or stops it.
 
 mod conn;
 mod events;
@@ -51,26 +58,27 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Delays, time-outs and bounds of the network.
+/// The network's delays, timeouts and limits.
 #[derive(Clone, Debug)]
 pub struct NetConfig {
-    /// One way between two nodes, in microseconds: ends of a uniform distribution.
+    /// One-way latency between two nodes, as the bounds of a uniform distribution in microseconds.
     pub latency_us: (u64, u64),
-    /// One way within a node, in microseconds.
+    /// One-way latency within a node, in microseconds.
     pub local_us: (u64, u64),
-    /// Bytes moved per microsecond, on top of the latency.
+    /// Throughput in bytes per microsecond. The transfer time is added to the latency.
     pub bytes_per_us: u64,
-    /// One message in so many takes 2 to 30 ms longer; 0: none does.
+    /// On average, one in this many messages takes an extra 2 to 30 ms. Set to 0 to disable these
+    /// delays.
     pub hiccup_one_in: u64,
-    /// A side that hears nothing for so long loses the connection.
+    /// A side that hears nothing for this long loses the connection.
     pub idle_timeout_ms: u64,
-    /// A dial that meets nobody fails after so long.
+    /// A dial that gets no response fails after this long.
     pub handshake_timeout_ms: u64,
-    /// Bytes in flight per stream and direction.
+    /// Maximum number of bytes in flight per stream and direction.
     pub stream_window: usize,
-    /// Streams a side may have open at a time.
+    /// Maximum number of streams that each side may have open at once.
     pub streams_per_side: usize,
-    /// Connections waiting to be accepted per endpoint.
+    /// Maximum number of connections waiting to be accepted per endpoint.
     pub backlog: usize,
 }
 
@@ -90,7 +98,7 @@ impl Default for NetConfig {
     }
 }
 
-/// A network endpoint of one process of a node.
+/// A network endpoint that belongs to one of a node's processes.
 #[derive(Clone)]
 pub struct SimNet {
     shared: Rc<Shared>,
@@ -123,7 +131,7 @@ impl SimNet {
         .sleep(Duration::from_nanos(delay))
     }
 
-    /// The first packet of a handshake arrives at `addr`. Who listens there?
+    /// Simulates the first packet of a handshake arriving at `addr`.
     fn attempt(&self, addr: SocketAddr, expect: &Expect) -> Attempt {
         let shared = &self.shared;
         let mut net = shared.net.borrow_mut();

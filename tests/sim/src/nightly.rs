@@ -1,5 +1,5 @@
-//! The nightly run: determinism, every planted bug, duels, shared names and QUIC, then whole clusters until the time is
-//! up.
+//! The nightly run. It checks determinism and every planted bug, runs the duel, contention and QUIC
+//! scenarios, and then runs full clusters until time runs out.
 
 use sim::figures::{Record, record};
 use sim::runner::sweep;
@@ -8,32 +8,34 @@ use std::ops::Range;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Seeds whose trace is computed three times, once of them in another process.
+/// Number of seeds for the determinism check. Each seed's trace is computed twice in this process
+/// and once in another.
 const DETERMINISM: u64 = 1000;
-/// Seeds within which every planted bug must be found.
+/// Every planted bug must be found within this range of seeds.
 const PLANTED: Range<u64> = 0..300;
 const PLANTED_MINUTES: u64 = 2;
-/// Scenarios that run beside the whole cluster, with their number of seeds. Each seed runs for one virtual minute.
+/// The scenarios that run in addition to the full cluster, with the number of seeds for each. Each
+/// seed runs for one virtual minute.
 const BESIDE: [(&str, u64); 4] = [
     ("duel", 500),
     ("contention", 2000),
     ("quic", 2000),
     ("year", 500),
 ];
-/// Seeds swept and recorded together. The elapsed time is checked in between.
+/// Number of seeds to run and record as one batch. The time budget is checked between batches.
 const CHUNK: u64 = 200;
 
-/// What a nightly run consists of.
+/// The parameters of a nightly run.
 pub(crate) struct Nightly {
-    /// Seeds for whole clusters.
+    /// The seeds for the full-cluster scenario.
     pub(crate) seeds: Range<u64>,
     /// Virtual minutes of faults per seed.
     pub(crate) minutes: u64,
-    /// Threads, one world each.
+    /// Number of threads. Each thread runs one seed at a time.
     pub(crate) threads: usize,
-    /// No new seeds of whole clusters are started after this time.
+    /// No new full-cluster seeds are started once this much time has passed.
     pub(crate) budget: Duration,
-    /// The share of the other seeds that is run, in percent.
+    /// The percentage of seeds to run for the other scenarios.
     pub(crate) percent: u64,
 }
 
@@ -42,7 +44,7 @@ impl Nightly {
         0..(seeds * self.percent).div_ceil(100)
     }
 
-    /// Runs everything. Returns whether all of it succeeded.
+    /// Runs all checks and returns whether they all passed.
     pub(crate) fn run(&self) -> bool {
         let started = Instant::now();
         let Some(cluster) = registry().first().copied() else {
@@ -64,7 +66,7 @@ impl Nightly {
     }
 }
 
-/// Sweeps seeds and records the run. Returns whether all of it succeeded.
+/// Runs a range of seeds and records the results. Returns whether everything succeeded.
 fn sweep_and_record(
     scenario: &dyn Scenario,
     seeds: Range<u64>,

@@ -8,7 +8,7 @@ use hadal_types::{Principal, Role};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-/// Identifies a node of the world.
+/// Identifies a node in the simulated world.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct NodeId(pub(crate) u16);
 
@@ -21,45 +21,47 @@ impl NodeId {
 /// How a process crashes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Crash {
-    /// `kill -9`. The page cache survives; operations in flight may or may not happen.
+    /// `kill -9`. The page cache survives, and in-flight operations may or may not complete.
     Process,
-    /// The machine loses power. Unsynced writes are lost, kept or torn, by seed, and the monotonic clock starts anew.
+    /// The machine loses power. The seed determines whether each unsynced write is lost, kept or
+    /// torn. The monotonic clock restarts.
     Power,
 }
 
 /// The state of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Status {
-    /// Running.
+    /// The process is running.
     Up,
-    /// Stopped by SIGSTOP: none of its code runs.
+    /// The process is suspended, as if by SIGSTOP. None of its code runs.
     Paused,
-    /// Crashed.
+    /// The process has crashed.
     Down,
-    /// Ended through `Env::stop`.
+    /// The process exited by calling `Env::stop`.
     Exited {
-        /// The exit code.
+        /// The exit code passed to `Env::stop`.
         code: i32,
-        /// The reason it gave.
+        /// The reason passed to `Env::stop`.
         reason: String,
     },
 }
 
-/// The specification of a node.
+/// Describes a node to add to the world.
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
-    /// Name in its certificate; also the user name of a client.
+    /// The name in the node's certificate. For a client, this is also the user name.
     pub name: String,
-    /// Role in its certificate.
+    /// The role in the node's certificate.
     pub role: Role,
-    /// One endpoint per shard, at least one.
+    /// One endpoint per shard. Must not be empty.
     pub endpoints: Vec<SocketAddr>,
-    /// The node whose machine (disk and clock) it shares; `None`: it has its own.
+    /// Another node whose machine (disk and clock) this node shares, or `None` for a dedicated
+    /// machine.
     pub machine_of: Option<NodeId>,
 }
 
 impl NodeSpec {
-    /// A node with one endpoint and a machine of its own.
+    /// Describes a node with one endpoint and a dedicated machine.
     #[must_use]
     pub fn new(name: impl Into<String>, role: Role, addr: SocketAddr) -> Self {
         Self {
@@ -71,17 +73,19 @@ impl NodeSpec {
     }
 }
 
-/// Called at each start of the node, with a fresh environment on the same disk.
+/// A node's entry point. Called every time the node starts, with a fresh environment and the same
+/// disk.
 pub(crate) type Start = Rc<dyn Fn(SimEnv) -> TaskFuture>;
 
 pub(crate) struct Node {
     pub(crate) principal: Principal,
     pub(crate) machine: usize,
-    /// Indices of its endpoints in the network, one per shard.
+    /// Indices of the node's endpoints in the network, one per shard.
     pub(crate) endpoints: Vec<usize>,
     pub(crate) start: Option<Start>,
     pub(crate) status: Status,
-    /// Raised at every start and every end. Handles with an older number have no effect.
+    /// Incremented whenever the process starts or stops. Handles from an older incarnation have no
+    /// effect.
     pub(crate) incarnation: u32,
     /// Tasks that became ready while the node was paused.
     pub(crate) parked: Vec<TaskKey>,
@@ -89,30 +93,31 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Whether the process exists, running or paused.
+    /// Returns whether the process exists, either running or paused.
     pub(crate) fn exists(&self) -> bool {
         matches!(self.status, Status::Up | Status::Paused)
     }
 }
 
-/// A machine: disk and clock. Usually one node runs on it.
+/// A machine with a disk and a clock. It usually hosts a single node.
 pub(crate) struct Machine {
     pub(crate) clock: MachineClock,
     pub(crate) disk: Rc<DiskCell>,
     pub(crate) rng: Rng,
 }
 
-/// Wall time at the start of every world, in milliseconds since 1970 (2026-11-21).
+/// The wall-clock time at which every world starts (2026-11-21), in milliseconds since the Unix
+/// epoch.
 const WALL_START_MS: i64 = 1_795_219_200_000;
 
-/// A monotonic clock with a rate error and a wall clock with an offset.
+/// A machine's clocks: a monotonic clock that can drift, and a wall clock that can be offset.
 #[derive(Clone, Debug)]
 pub(crate) struct MachineClock {
-    /// World time in nanoseconds at which the current rate began.
+    /// The world time at which the current rate took effect, in nanoseconds.
     since: u64,
-    /// What the clock showed at that time.
+    /// The clock reading at `since`.
     base: u64,
-    /// How fast the clock runs, in parts per million above normal.
+    /// Clock drift in parts per million. A positive value makes the clock run fast.
     rate_ppm: i32,
     pub(crate) wall_offset_ms: i64,
 }
@@ -133,7 +138,7 @@ impl MachineClock {
         (1_000_000 + self.rate_ppm as i64) as u128
     }
 
-    /// What the clock shows at world time `now`.
+    /// Returns the clock reading at world time `now`.
     pub(crate) const fn tick(&self, now: u64) -> u64 {
         if self.rate_ppm == 0 {
             return self.base + (now - self.since);
@@ -141,7 +146,8 @@ impl MachineClock {
         self.base + ((now - self.since) as u128 * self.factor() / MILLION) as u64
     }
 
-    /// The first world time at which the clock shows at least `tick`; `u64::MAX` when it never will.
+    /// Returns the earliest world time at which the clock reads at least `tick`, or `u64::MAX` if
+    /// it never will.
     pub(crate) fn world_time(&self, tick: u64) -> u64 {
         let ahead = u128::from(tick.saturating_sub(self.base));
         let wait = if self.rate_ppm == 0 {
@@ -162,7 +168,7 @@ impl MachineClock {
         self.rate_ppm = rate_ppm;
     }
 
-    /// The machine restarts: the monotonic clock begins at `base`.
+    /// Restarts the monotonic clock at `base`, as a reboot does.
     pub(crate) fn reboot(&mut self, now: u64, base: u64) {
         self.since = now;
         self.base = base;

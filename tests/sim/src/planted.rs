@@ -1,18 +1,18 @@
-//! Faults in the code of the daemons and of the client library, by their names on the command line. Only a simulator that
-//! was built with `--cfg planted_faults` has them: see README.md.
+//! Maps command-line names to planted faults in the daemons and the client library. These faults
+//! exist only in a simulator built with `--cfg planted_faults`; see README.md.
 
-/// These names if this simulator has such faults, otherwise none.
+/// Returns `names` if this build includes planted faults, and an empty list otherwise.
 pub(crate) const fn built_in(names: &'static [&'static str]) -> &'static [&'static str] {
     if cfg!(planted_faults) { names } else { &[] }
 }
 
-/// Plants the fault with this name until the result is dropped. Does nothing for bugs of the simulated disk and of the
-/// simulator's own servers.
+/// Enables the named fault until the returned guard is dropped. Does nothing for faults in the
+/// simulated disk or in the simulator's own servers.
 #[cfg(planted_faults)]
 pub(crate) fn plant(name: &str) -> hadal_types::Planting {
     use hadal_types::Planted;
     let faults = match name {
-        // Each of the two rules covers for the other.
+        // Either rule alone would prevent the damage, so disable both.
         "serve-after-lapse" => vec![Planted::ResumeAfterLapse, Planted::AcceptOldRenewals],
         _ => {
             let all = Planted::ALL.iter().copied();
@@ -22,7 +22,8 @@ pub(crate) fn plant(name: &str) -> hadal_types::Planting {
     hadal_types::plant(&faults)
 }
 
-/// `SkipEpochCheck` is `skip-epoch-check` on the command line.
+/// Returns the command-line name of a fault. For example, `SkipEpochCheck` becomes
+/// `skip-epoch-check`.
 #[cfg(planted_faults)]
 fn name_of(fault: hadal_types::Planted) -> String {
     let mut name = String::new();

@@ -1,19 +1,21 @@
-//! The real transport in the simulator: `wire/quic` over quinn, with TLS, on the world's clock and a simulated network
-//! of datagrams.
+//! Runs the real transport (`wire/quic` on quinn, with TLS) in the simulator, using the world's
+//! clock and a simulated datagram network.
 //!
-//! [`Datagrams`] is the network. It loses, duplicates, delays and reorders datagrams, limits their size, cuts one or
-//! both directions, and changes the address of a socket. [`QuicEnv`] is the environment of a node on that network. The
-//! real drivers run on it as they do on [`SimEnv`].
+//! [`Datagrams`] is the network. It can drop, duplicate, delay and reorder datagrams, limit their
+//! size, cut a link in one or both directions, and change a socket's address. [`QuicEnv`] is the
+//! environment for a node on that network. The real drivers run on it just as they do on
+//! [`SimEnv`].
 //!
-//! # What the seed decides
+//! # Determinism
 //!
-//! The seed decides which task runs next, when datagrams arrive, which are lost, and, through
-//! `EndpointConfig::rng_seed`, what quinn draws for itself. It does not decide keys, connection ids and one reserved
-//! transport parameter of random length in each handshake: they come from the operating system. Only the ciphertext and
-//! a few bytes of length in the first flights depend on them. So a seed repeats the outcome of a run, but not its trace
-//! hash.
+//! The seed determines which task runs next, when datagrams arrive and which are lost. It also
+//! seeds quinn's own random numbers, through `EndpointConfig::rng_seed`. It does not determine
+//! keys, connection IDs, or the reserved transport parameter of random length in each handshake,
+//! which all come from the operating system. These affect only the ciphertext and, by a few bytes,
+//! the length of the first flights. A seed therefore reproduces the outcome of a run, but not its
+//! trace hash.
 //!
-//! Certificates are checked against the wall clock of this machine, not the world's.
+//! Certificates are validated against the host's wall clock, not the simulated one.
 
 mod runtime;
 mod socket;
@@ -36,12 +38,12 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 thread_local! {
-    /// The networks of the worlds on this thread. What quinn holds must be `Send`, and a world is not, so quinn holds
-    /// an index.
+    /// The networks of all worlds on this thread. quinn requires its state to be `Send`, which a
+    /// world is not, so quinn holds an index into this list instead.
     static HUBS: RefCell<Vec<Weak<Hub>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A world's network of datagrams.
+/// A world's datagram network.
 pub(crate) struct Hub {
     index: usize,
     shared: Weak<Shared>,
@@ -49,10 +51,10 @@ pub(crate) struct Hub {
 }
 
 impl Hub {
-    /// The network with this index, unless its world is gone.
+    /// Returns the network at `index`, or `None` if its world has been dropped.
     ///
     /// # Panics
-    /// On another thread than the world's.
+    /// Panics if called on a thread other than the world's.
     pub(crate) fn find(index: usize) -> Option<(Rc<Self>, Rc<Shared>)> {
         let hub = HUBS.with(|hubs| {
             let hubs = hubs.borrow();
@@ -66,12 +68,13 @@ impl Hub {
     }
 }
 
-/// A network of datagrams between the nodes of a world. Clones share it. Sockets work as long as one clone exists.
+/// A datagram network that connects the nodes of a world. Clones share the same network, and its
+/// sockets work as long as any clone exists.
 #[derive(Clone)]
 pub struct Datagrams(Rc<Hub>);
 
 impl Datagrams {
-    /// A network without faults.
+    /// Creates a network with no faults.
     #[must_use]
     pub fn new(world: &Handle) -> Self {
         let rng = world.rng(Stream::Network, 0x5144);
@@ -87,11 +90,11 @@ impl Datagrams {
         }))
     }
 
-    /// Creates a QUIC endpoint at `addr` for the current process of a node, and the environment with it. It replaces
-    /// the endpoint of an earlier process at that address.
+    /// Creates a QUIC endpoint at `addr` for the node's current process, and returns an environment
+    /// that uses it. Replaces any endpoint that an earlier process had at that address.
     ///
     /// # Errors
-    /// [`TransportError`].
+    /// Returns a [`TransportError`] if the endpoint cannot be created.
     pub fn env(
         &self,
         env: &SimEnv,
@@ -117,47 +120,48 @@ impl Datagrams {
         })
     }
 
-    /// Sets the faults for all datagrams from now on.
+    /// Sets the faults that apply to all subsequent datagrams.
     pub fn set_faults(&self, faults: DatagramFaults) {
         self.0.state.borrow_mut().faults = faults;
     }
 
-    /// Sets the largest payload that passes between any two machines. Larger datagrams vanish.
+    /// Sets the maximum payload size between any two machines. Larger datagrams are silently
+    /// dropped.
     pub fn set_mtu(&self, mtu: usize) {
         self.0.state.borrow_mut().mtu = mtu;
     }
 
-    /// Cuts the direction from `from` to `to`.
+    /// Cuts the link from `from` to `to`, in that direction only.
     pub fn cut_one_way(&self, from: IpAddr, to: IpAddr) {
         self.0.state.borrow_mut().cuts.insert((from, to));
     }
 
-    /// Cuts both directions between two machines.
+    /// Cuts the link between two machines in both directions.
     pub fn cut(&self, a: IpAddr, b: IpAddr) {
         self.cut_one_way(a, b);
         self.cut_one_way(b, a);
     }
 
-    /// Removes all cuts. Other faults stay.
+    /// Restores all cut links. Other faults remain in effect.
     pub fn heal(&self) {
         self.0.state.borrow_mut().cuts.clear();
     }
 
-    /// From now on others see the socket bound to `bound` at another address, as when a NAT forgets it or an interface
-    /// changes. What is sent to the old address vanishes.
+    /// Makes the socket bound to `bound` appear to its peers at `seen`, as after a NAT rebinding or
+    /// an interface change. Datagrams sent to the old address are dropped.
     pub fn move_to(&self, bound: SocketAddr, seen: SocketAddr) {
         self.0.state.borrow_mut().moves.insert(bound, seen);
     }
 
-    /// Counts of what happened to datagrams.
+    /// Returns the network's datagram statistics.
     #[must_use]
     pub fn counters(&self) -> DatagramCounters {
         self.0.state.borrow().counters
     }
 }
 
-/// The environment of a node whose network is QUIC over [`Datagrams`]. Clock, randomness, tasks and disk are those of
-/// [`SimEnv`].
+/// The environment for a node that uses QUIC over [`Datagrams`]. The clock, random numbers, tasks
+/// and disk come from [`SimEnv`].
 #[derive(Clone)]
 pub struct QuicEnv {
     env: SimEnv,
@@ -165,7 +169,7 @@ pub struct QuicEnv {
 }
 
 impl QuicEnv {
-    /// The environment underneath.
+    /// Returns the underlying environment.
     #[must_use]
     pub fn sim(&self) -> &SimEnv {
         &self.env

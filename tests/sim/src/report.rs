@@ -1,31 +1,31 @@
-//! What a run reports: counters, violated promises, panics.
+//! The results of a run: counters, invariant violations and panics.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The promises that a run checks. `README.md` explains them.
+/// The invariants that a run checks. See `README.md` for details.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Promise {
-    /// Operations on the namespace are linearizable, and each takes effect at most once.
+    /// Namespace operations are linearizable, and each takes effect at most once.
     P1,
     /// No acknowledged edit is lost.
     P2,
-    /// An epoch has one writer.
+    /// Each epoch has at most one writer.
     P3,
     /// Acknowledged bytes survive.
     P4,
-    /// Reads never return wrong bytes.
+    /// Reads never return incorrect data.
     P5,
-    /// A deleted file or outdated replica never comes back.
+    /// A deleted file or stale replica never reappears.
     P6,
-    /// Once faults stop, the cluster recovers within a bound.
+    /// Once faults stop, the cluster recovers in bounded time.
     P7,
-    /// Nobody is served without the right certificate or permission.
+    /// No request is served without the right certificate and permissions.
     P8,
     /// Queues and buffers stay bounded.
     P9,
-    /// Errors are reported as such. A panic breaks this one.
+    /// Failures are reported as errors. Any panic violates this invariant.
     P10,
 }
 
@@ -35,12 +35,12 @@ impl fmt::Display for Promise {
     }
 }
 
-/// A violated promise.
+/// An invariant violation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// Which one.
+    /// The invariant that was violated.
     pub promise: Promise,
-    /// What was observed, for people.
+    /// A human-readable description of what was observed.
     pub detail: String,
 }
 
@@ -52,32 +52,33 @@ impl fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
-/// Counts of what a run exercised, by name.
+/// Named counters that record what a run exercised.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Counters {
     counts: BTreeMap<&'static str, u64>,
 }
 
 impl Counters {
-    /// Adds to a count, which starts at zero. Adding zero makes it appear in the output.
+    /// Increases a counter, which starts at zero. Add zero to make the counter appear in the
+    /// output.
     pub fn add(&mut self, name: &'static str, by: u64) {
         *self.counts.entry(name).or_default() += by;
     }
 
-    /// One count.
+    /// Returns the value of a counter, or zero if it does not exist.
     #[must_use]
     pub fn get(&self, name: &str) -> u64 {
         self.counts.get(name).copied().unwrap_or(0)
     }
 
-    /// Adds all counts of another.
+    /// Adds every counter in `other` to this set.
     pub fn merge(&mut self, other: &Self) {
         for (name, count) in &other.counts {
             self.add(name, *count);
         }
     }
 
-    /// All counts by name.
+    /// Iterates over the counters, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         self.counts.iter().map(|(name, count)| (*name, *count))
     }
@@ -97,7 +98,8 @@ thread_local! {
     static WORDS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Reports a panic of a task, with the seed and the command to repeat the run.
+/// Reports that a task panicked. The message includes the seed and the command that reproduces the
+/// run.
 pub(crate) fn panicked(words: &str) {
     if CAUGHT.get() {
         WORDS.with_borrow_mut(|all| all.push(words.to_owned()));
@@ -106,7 +108,7 @@ pub(crate) fn panicked(words: &str) {
     }
 }
 
-/// Runs `work`. Returns a panic in it as the text that it would have printed.
+/// Runs `work`. If it panics, returns the panic message instead of printing it.
 pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     install_hook();
     CAUGHT.set(true);
@@ -116,7 +118,7 @@ pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     result.map_err(|_| WORDS.with_borrow_mut(|all| std::mem::take(all).join("; ")))
 }
 
-/// Panics inside [`catch`] are recorded. All others are printed as usual.
+/// Installs a hook that records panics inside [`catch`] and prints all other panics as usual.
 fn install_hook() {
     static ONCE: std::sync::Once = std::sync::Once::new();
     ONCE.call_once(|| {

@@ -1,22 +1,22 @@
 //! Seeded random numbers, with an independent stream for each purpose.
 
-/// The purpose of a random stream. As streams are independent, one more draw for the network does not change what the
-/// disk does under the same seed.
+/// The purpose of a random stream. Streams are independent, so an extra draw for the network does
+/// not change the disk's behavior under the same seed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stream {
-    /// Which ready task runs next.
+    /// The choice of which ready task runs next.
     Schedule,
-    /// Delays and failures of messages.
+    /// Message delays and failures.
     Network,
-    /// Latencies of disk operations, and what survives a crash.
+    /// Disk latencies, and which writes survive a crash.
     Disk,
-    /// What clients do.
+    /// Client behavior.
     Workload,
-    /// When faults strike, and which.
+    /// Which faults are injected, and when.
     Faults,
-    /// The numbers that the code under test gets from [`hadal_env::Random`].
+    /// The random numbers that the code under test gets from [`hadal_env::Random`].
     Env,
-    /// Clock bases and rates.
+    /// Initial clock readings and drift rates.
     Clock,
 }
 
@@ -34,7 +34,7 @@ impl Stream {
     }
 }
 
-/// A small, fast, seeded generator (splitmix64). Not for secrets.
+/// A small, fast, seeded generator (splitmix64). Not cryptographically secure.
 #[derive(Clone, Debug)]
 pub struct Rng {
     state: u64,
@@ -49,7 +49,7 @@ pub(crate) const fn scramble(value: u64) -> u64 {
 }
 
 impl Rng {
-    /// The stream for `purpose` and `index` (a node, disk or client) under `seed`.
+    /// Creates the stream for the given `seed`, `purpose` and `index` (of a node, disk or client).
     #[must_use]
     pub const fn new(seed: u64, purpose: Stream, index: u64) -> Self {
         Self {
@@ -57,7 +57,7 @@ impl Rng {
         }
     }
 
-    /// Sixty-four random bits.
+    /// Returns 64 random bits.
     #[inline]
     pub fn next_u64(&mut self) -> u64 {
         let out = scramble(self.state);
@@ -65,29 +65,29 @@ impl Rng {
         out
     }
 
-    /// A number in `0..bound`; 0 when `bound` is 0.
+    /// Returns a number in `0..bound`, or 0 if `bound` is 0.
     #[inline]
     pub fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A number in `low..=high`.
+    /// Returns a number in `low..=high`.
     ///
     /// # Panics
-    /// When `low > high`.
+    /// Panics if `low > high`.
     #[inline]
     pub fn range(&mut self, low: u64, high: u64) -> u64 {
         assert!(low <= high, "empty range {low}..={high}");
         low + self.below((high - low).saturating_add(1))
     }
 
-    /// Returns true `numerator` times in `denominator`, on average.
+    /// Returns `true` with probability `numerator / denominator`.
     #[inline]
     pub fn chance(&mut self, numerator: u64, denominator: u64) -> bool {
         self.below(denominator) < numerator
     }
 
-    /// A random item; `None` when there are none.
+    /// Returns a random item, or `None` if `items` is empty.
     pub fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
         if items.is_empty() {
             None
@@ -96,7 +96,7 @@ impl Rng {
         }
     }
 
-    /// Shuffles the items.
+    /// Shuffles `items` in place.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in (1..items.len()).rev() {
             let other = self.below(last as u64 + 1) as usize;
@@ -104,7 +104,7 @@ impl Rng {
         }
     }
 
-    /// An independent generator drawn from this one.
+    /// Returns an independent generator seeded from this one.
     #[must_use]
     pub fn fork(&mut self) -> Self {
         Self {

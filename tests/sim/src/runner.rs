@@ -1,4 +1,5 @@
-//! Runs a range of seeds on several threads, one world at a time on each, and collects the results.
+//! Runs a range of seeds in parallel and collects the results. Each thread runs one world at a
+//! time.
 
 use crate::report::{Counters, Violation};
 use crate::scenario::{Run, Scenario, run_caught};
@@ -10,50 +11,52 @@ use std::time::Instant;
 /// A seed that failed.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// The seed.
+    /// The seed of the failed run.
     pub seed: u64,
-    /// What was violated.
+    /// The first violation that the run found.
     pub violation: Violation,
-    /// The command that repeats it.
+    /// The command that reproduces the failure.
     pub repeat: String,
 }
 
-/// The result of a range of seeds.
+/// The results for a range of seeds.
 #[derive(Clone, Default, Debug)]
 pub struct Summary {
-    /// Seeds without a violation.
+    /// The number of seeds that ran without a violation.
     pub passed: u64,
-    /// The other seeds, in order.
+    /// The failures, sorted by seed.
     pub failures: Vec<Failure>,
-    /// The sum of all counters of the seeds that passed.
+    /// Counter totals over all seeds that passed.
     pub counters: Counters,
-    /// CPU seconds of the runs; wall time where the system does not tell.
+    /// Total CPU time in seconds. Falls back to wall-clock time if the system does not report CPU
+    /// time.
     pub busy_seconds: f64,
 }
 
-/// The floor for each counter of [`Scenario::exercised`], in a run of [`FULL_SEEDS`] seeds of [`FULL_MINUTES`] virtual
-/// minutes.
+/// The minimum value that each counter in [`Scenario::exercised`] must reach in a full sweep, which
+/// runs [`FULL_SEEDS`] seeds for [`FULL_MINUTES`] virtual minutes each.
 pub const FLOOR: u64 = 100;
-/// See [`FLOOR`].
+/// The number of seeds in a full sweep. See [`FLOOR`].
 pub const FULL_SEEDS: u64 = 1_000;
-/// See [`FLOOR`].
+/// Virtual minutes per seed in a full sweep. See [`FLOOR`].
 pub const FULL_MINUTES: u64 = 10;
-/// With fewer seeds a counter below its floor proves nothing.
+/// With fewer seeds than this, a counter below its floor is not significant.
 const SEEDS_MIN: u64 = 300;
 
-/// A counter below its floor: the run did not exercise this often enough.
+/// A counter that stayed below its floor, meaning that the sweep did not exercise the event often
+/// enough.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Short {
-    /// Its name.
+    /// The name of the counter.
     pub name: &'static str,
-    /// Its value.
+    /// The value that the counter reached.
     pub count: u64,
-    /// The floor for a run of this size.
+    /// The floor, scaled to the size of the sweep.
     pub floor: u64,
 }
 
-/// The counters that are below their floors after this many seeds of this many virtual minutes. Empty when there were
-/// too few seeds to tell.
+/// Returns the counters that are below their floors after `seeds` runs of `minutes` virtual minutes
+/// each. Returns an empty list if there were too few seeds to tell.
 #[must_use]
 pub fn short(scenario: &dyn Scenario, counters: &Counters, seeds: u64, minutes: u64) -> Vec<Short> {
     if seeds < SEEDS_MIN {
@@ -71,13 +74,13 @@ pub fn short(scenario: &dyn Scenario, counters: &Counters, seeds: u64, minutes: 
         .collect()
 }
 
-/// Whether a run is so long that a counter below its floor counts as a failure.
+/// Returns whether a sweep is large enough for a counter below its floor to count as a failure.
 #[must_use]
 pub fn is_full(seeds: u64, minutes: u64) -> bool {
     seeds >= FULL_SEEDS && minutes >= FULL_MINUTES
 }
 
-/// The CPU seconds that this thread has used.
+/// Returns the CPU time used by this thread, in seconds.
 fn cpu_seconds() -> f64 {
     static START: OnceLock<Instant> = OnceLock::new();
     let told = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
@@ -88,8 +91,8 @@ fn cpu_seconds() -> f64 {
     )
 }
 
-/// Runs all seeds. With `until_first` it stops at the first failure, once all lower seeds are done. `report` is called
-/// for each failure as it happens.
+/// Runs every seed in `seeds`, and calls `report` for each failure as it occurs. If `until_first`
+/// is set, stops at the first failure after finishing all lower seeds.
 pub fn sweep(
     scenario: &dyn Scenario,
     seeds: Range<u64>,
@@ -141,7 +144,8 @@ pub fn sweep(
     let mut summary = summary.into_inner().unwrap_or_else(PoisonError::into_inner);
     summary.failures.sort_by_key(|failure| failure.seed);
     if until_first && let Some(first) = summary.failures.first() {
-        // How many seeds beyond the failure other threads ran depends on timing, so they are not counted.
+        // Ignore seeds past the failure, because how many of them other threads ran depends on
+        // timing.
         summary.passed = first.seed - seeds.start;
         summary.failures.truncate(1);
     }

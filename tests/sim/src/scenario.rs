@@ -1,4 +1,4 @@
-//! Scenarios: what runs under a seed.
+//! The interface for scenarios, which define what a simulation runs.
 
 use crate::disk::Omissions;
 use crate::report::{Counters, Promise, Violation, catch};
@@ -8,22 +8,22 @@ use std::time::Duration;
 
 /// One run of a scenario.
 pub struct Run<'a> {
-    /// The seed.
+    /// The seed that determines everything in this run.
     pub seed: u64,
-    /// Virtual time during which faults strike.
+    /// How long faults are injected, in virtual time.
     pub duration: Duration,
-    /// The planted bug, if any.
+    /// The name of the planted fault, if any.
     pub planted: Option<&'a str>,
-    /// The command that repeats this run.
+    /// The command that reproduces this run.
     pub repeat: String,
-    /// Receives the event log, if anybody wants it. [`Run::world`] takes it.
+    /// An optional destination for the event log. [`Run::world`] takes ownership of it.
     pub log: Option<Box<dyn Write>>,
-    /// The hash of the trace, set by [`Run::finish`].
+    /// The trace hash, set by [`Run::finish`].
     pub trace_hash: u64,
 }
 
 impl<'a> Run<'a> {
-    /// A run without a log.
+    /// Creates a run with no event log.
     #[must_use]
     pub fn new(scenario: &str, seed: u64, minutes: u64, planted: Option<&'a str>) -> Self {
         let with = if cfg!(planted_faults) {
@@ -31,7 +31,8 @@ impl<'a> Run<'a> {
         } else {
             ""
         };
-        // Only debug builds have a next version, to which nodes are upgraded while they run. So a seed takes another course there.
+        // Include the build profile, because it changes how a seed unfolds: only debug builds have
+        // a next version, so only they perform rolling upgrades.
         let build = if cfg!(debug_assertions) {
             "--profile test"
         } else {
@@ -55,7 +56,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Creates the world of this run. `tune` may change the configuration first.
+    /// Creates the world for this run, after letting `tune` adjust its configuration.
     pub fn world(&mut self, tune: impl FnOnce(&mut WorldConfig)) -> World {
         let mut config = WorldConfig::new(self.seed);
         config.repeat.clone_from(&self.repeat);
@@ -67,10 +68,10 @@ impl<'a> Run<'a> {
         world
     }
 
-    /// Ends the run and records its trace hash. Returns the counters if no promise was violated.
+    /// Ends the run, records its trace hash and returns its counters.
     ///
     /// # Errors
-    /// The violated promise.
+    /// Returns the violation if an invariant was violated.
     pub fn finish(&mut self, world: &World) -> Result<Counters, Violation> {
         self.trace_hash = world.trace_hash();
         match world.violation() {
@@ -83,49 +84,54 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Whether this bug is planted.
+    /// Returns whether the named fault is planted in this run.
     #[must_use]
     pub fn is_planted(&self, name: &str) -> bool {
         self.planted == Some(name)
     }
 }
 
-/// A system under test, its workload, its faults and its checks.
+/// A system under test, together with its workload, faults and checks.
 pub trait Scenario: Sync {
-    /// Its name on the command line.
+    /// Returns the scenario's command-line name.
     fn name(&self) -> &'static str;
 
-    /// Bugs that can be planted in it, besides those of [`Scenario::finds_disk_bugs`].
+    /// Returns the faults that can be planted in this scenario, in addition to those in
+    /// [`Scenario::finds_disk_bugs`].
     fn planted(&self) -> &'static [&'static str];
 
-    /// Bugs that can be planted but that the scenario cannot find, as other rules still prevent the damage.
+    /// Returns the faults that can be planted but that this scenario cannot detect, because other
+    /// rules still prevent the damage.
     fn unproven(&self) -> &'static [&'static str] {
         &[]
     }
 
-    /// Which of the bugs in the simulated disk ([`DISK_BUGS`]) it must find.
+    /// Returns the simulated disk's planted faults ([`DISK_BUGS`]) that this scenario must detect.
     fn finds_disk_bugs(&self) -> &'static [&'static str] {
         &[]
     }
 
-    /// Counters that must not be zero after a range of seeds. Otherwise the run proved nothing.
+    /// Returns the counters that must be nonzero after a sweep. If any is zero, the sweep proved
+    /// nothing.
     fn floors(&self) -> &'static [&'static str] {
         &[]
     }
 
-    /// Counters with a floor ([`crate::runner::FLOOR`]) for a thousand seeds of ten minutes.
+    /// Returns the counters that must reach [`crate::runner::FLOOR`] in a sweep of a thousand
+    /// ten-minute seeds.
     fn exercised(&self) -> &'static [&'static str] {
         &[]
     }
 
-    /// Runs it once.
+    /// Runs the scenario once.
     ///
     /// # Errors
-    /// The first promise that was violated.
+    /// Returns the first invariant violation.
     fn run(&self, run: &mut Run<'_>) -> Result<Counters, Violation>;
 }
 
-/// Bugs planted in the simulated disk. A scenario finds them all if its daemons use every kind of write and sync.
+/// The faults that can be planted in the simulated disk. A scenario detects all of them if its
+/// daemons use every kind of write and sync.
 pub const DISK_BUGS: [&str; 4] = [
     "skip-fsync",
     "skip-dir-sync",
@@ -133,7 +139,8 @@ pub const DISK_BUGS: [&str; 4] = [
     "swallow-write-errors",
 ];
 
-/// What the disk leaves out with this planted bug. Nothing for bugs of other kinds.
+/// Returns the steps that the disk skips under the given planted fault. The disk skips nothing for
+/// other kinds of faults.
 #[must_use]
 pub fn omissions(planted: Option<&str>) -> Omissions {
     let mut omissions = Omissions::default();
@@ -148,7 +155,7 @@ pub fn omissions(planted: Option<&str>) -> Omissions {
 }
 
 impl Handle {
-    /// Plants a bug in the disks of these nodes.
+    /// Plants a fault in the disks of `nodes`.
     pub fn plant(&self, planted: Option<&str>, nodes: &[crate::NodeId]) {
         for node in nodes {
             self.disk_of(*node).set_omissions(omissions(planted));
@@ -156,7 +163,7 @@ impl Handle {
     }
 }
 
-/// All scenarios; the first is the default.
+/// Returns all scenarios. The first is the default.
 #[must_use]
 pub fn registry() -> &'static [&'static dyn Scenario] {
     &[
@@ -171,7 +178,7 @@ pub fn registry() -> &'static [&'static dyn Scenario] {
     ]
 }
 
-/// The scenario with this name; the default for `None`.
+/// Looks up a scenario by name. Returns the default scenario if `name` is `None`.
 #[must_use]
 pub fn find(name: Option<&str>) -> Option<&'static dyn Scenario> {
     let all = registry();
@@ -181,10 +188,10 @@ pub fn find(name: Option<&str>) -> Option<&'static dyn Scenario> {
     }
 }
 
-/// Runs a scenario once. A panic counts as a violation.
+/// Runs a scenario once, treating a panic as a violation.
 ///
 /// # Errors
-/// The first promise that was violated.
+/// Returns the first invariant violation.
 pub fn run_caught(scenario: &dyn Scenario, run: &mut Run<'_>) -> Result<Counters, Violation> {
     #[cfg(planted_faults)]
     let _planted = run.planted.map(crate::planted::plant);

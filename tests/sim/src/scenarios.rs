@@ -1,4 +1,4 @@
-//! The scenarios.
+//! The scenarios that the simulator can run.
 
 pub(crate) mod cluster;
 pub(crate) mod contention;

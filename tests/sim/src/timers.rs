@@ -1,4 +1,4 @@
-//! Timers over virtual nanoseconds, in a binary heap. Cancelled ones are removed later.
+//! A binary heap of timers, keyed by virtual nanoseconds. Canceled timers are removed lazily.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -15,7 +15,8 @@ struct Slot<T> {
     fire: Option<T>,
 }
 
-/// Timers that carry a `T`. Those due at the same instant fire in the order in which they were armed.
+/// A set of timers that each carry a `T`. Timers with the same deadline fire in the order they were
+/// armed.
 pub(crate) struct Timers<T> {
     heap: BinaryHeap<Reverse<(u64, u64, u32, u32)>>,
     slots: Vec<Slot<T>>,
@@ -60,7 +61,7 @@ impl<T> Timers<T> {
         entry.fire.take()
     }
 
-    /// Cancels a timer. `None` when it has already fired.
+    /// Cancels a timer and returns its value, or `None` if it has already fired.
     pub(crate) fn cancel(&mut self, key: TimerKey) -> Option<T> {
         if self.slots[key.slot as usize].generation != key.generation {
             return None;
@@ -77,7 +78,8 @@ impl<T> Timers<T> {
         fire
     }
 
-    /// Changes what a timer carries, but not its time. False when it has already fired.
+    /// Replaces a timer's value without changing its deadline. Returns `false` if the timer has
+    /// already fired.
     pub(crate) fn replace(&mut self, key: TimerKey, fire: T) -> bool {
         let entry = &mut self.slots[key.slot as usize];
         if entry.generation != key.generation {
@@ -87,7 +89,7 @@ impl<T> Timers<T> {
         true
     }
 
-    /// When the next timer fires.
+    /// Returns the earliest deadline.
     pub(crate) fn next_at(&mut self) -> Option<u64> {
         while let Some(Reverse((at, _, slot, generation))) = self.heap.peek() {
             if self.slots[*slot as usize].generation == *generation {
@@ -99,7 +101,7 @@ impl<T> Timers<T> {
         None
     }
 
-    /// Removes and returns the next timer due at or before `now`.
+    /// Removes and returns the next timer whose deadline is at or before `now`.
     pub(crate) fn pop_due(&mut self, now: u64) -> Option<T> {
         if self.next_at()? > now {
             return None;
@@ -108,7 +110,7 @@ impl<T> Timers<T> {
         self.release(slot)
     }
 
-    /// Removes all timers. Returns what they carried.
+    /// Removes all timers and returns their values.
     pub(crate) fn drain(&mut self) -> Vec<T> {
         self.heap.clear();
         self.dead = 0;

@@ -1,4 +1,4 @@
-//! The trace: a hash over all events, and optionally a log of the events in words.
+//! The trace, which hashes all events and optionally writes them to a human-readable log.
 
 use std::io::Write;
 
@@ -14,7 +14,8 @@ pub(crate) enum Tag {
     Note = 7,
 }
 
-/// A hash over every scheduled task, message and disk operation. The same seed gives the same hash in any process.
+/// A hash of every scheduled task, message and disk operation. The same seed produces the same hash
+/// in any process.
 pub(crate) struct Trace {
     hash: u64,
     events: u64,
@@ -35,7 +36,7 @@ impl Trace {
         self.hash = (self.hash.rotate_left(5) ^ value).wrapping_mul(0x517c_c1b7_2722_0a95);
     }
 
-    /// Adds an event to the hash. `words` is called only when a log is written.
+    /// Adds an event to the hash. `words` is called only if logging is enabled.
     #[inline]
     pub(crate) fn event(
         &mut self,
@@ -50,7 +51,7 @@ impl Trace {
         self.fold((tag as u64) << 56 ^ a);
         self.fold(b);
         if let Some(log) = &mut self.log {
-            // An error of the log must not change the run.
+            // Ignore write errors, because logging must not affect the run.
             let _ = writeln!(log, "{:>15.6} {:?} {}", now as f64 / 1e9, tag, words());
         }
     }
@@ -76,7 +77,7 @@ impl Drop for Trace {
     }
 }
 
-/// A stable hash of a name (FNV-1a).
+/// Returns a stable hash of a name (FNV-1a).
 pub(crate) fn hash_name(name: &[u8]) -> u64 {
     name.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)

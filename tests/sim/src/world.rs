@@ -1,4 +1,5 @@
-//! The world: nodes, their network and disks, one virtual clock, one seed.
+//! The simulated world: a set of nodes with their network and disks, driven by one virtual clock
+//! and one seed.
 
 use crate::disk::{DiskCell, DiskConfig, OpKey};
 use crate::executor::{Executor, Running, TaskFuture};
@@ -18,23 +19,24 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// The configuration of a world. Everything else follows from the seed.
+/// The configuration of a world. Everything else is derived from the seed.
 #[derive(Clone, Debug)]
 pub struct WorldConfig {
-    /// The seed.
+    /// The seed for all randomness in the world.
     pub seed: u64,
-    /// Delays, time-outs and bounds of the network.
+    /// Network delays, timeouts and limits.
     pub net: NetConfig,
-    /// Latencies and sizes of every disk.
+    /// Latencies and sizes that apply to every disk.
     pub disk: DiskConfig,
-    /// How many polls may happen at one instant of virtual time before the run fails, as some task spins.
+    /// The maximum number of polls at a single instant of virtual time. Exceeding it means that a
+    /// task is spinning, and fails the run.
     pub poll_limit: u64,
-    /// The command that repeats this run, for the message of a panic.
+    /// The command that reproduces this run. Included in panic messages.
     pub repeat: String,
 }
 
 impl WorldConfig {
-    /// The usual world under this seed.
+    /// Returns the default configuration for `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -47,7 +49,7 @@ impl WorldConfig {
     }
 }
 
-/// The action of a timer.
+/// What happens when a timer fires.
 pub(crate) enum Fire {
     Wake(Waker),
     Disk { cell: Rc<DiskCell>, op: OpKey },
@@ -55,7 +57,8 @@ pub(crate) enum Fire {
     Call(Box<dyn FnOnce(&Handle)>),
 }
 
-/// The whole state of a world. Borrows of its cells are short and never held while a task runs.
+/// The entire state of a world. Its cells are borrowed only briefly, and never while a task is
+/// running.
 pub(crate) struct Shared {
     pub(crate) config: WorldConfig,
     pub(crate) now: Cell<u64>,
@@ -66,8 +69,8 @@ pub(crate) struct Shared {
     pub(crate) machines: RefCell<Vec<Machine>>,
     pub(crate) net: RefCell<NetState>,
     schedule: RefCell<Rng>,
-    /// Futures of killed tasks. They are dropped only while no task is being polled, as their destructors use the
-    /// world.
+    /// The futures of killed tasks. Their destructors access the world, so they are dropped only
+    /// when no task is being polled.
     killed: RefCell<Vec<TaskFuture>>,
     polling: Cell<bool>,
     polls: Cell<u64>,
@@ -93,21 +96,22 @@ impl Shared {
         self.arm(self.now.get().saturating_add(delay), fire)
     }
 
-    /// Whether this process of the node still runs.
+    /// Returns whether the given incarnation of a node is still alive.
     pub(crate) fn alive(&self, node: NodeId, incarnation: u32) -> bool {
         let nodes = self.nodes.borrow();
         let node = &nodes[node.index()];
         node.incarnation == incarnation && node.exists()
     }
 
-    /// What the wall clock of a node's machine shows, in ms since 1970.
+    /// Returns the wall-clock time on a node's machine, in milliseconds since the Unix epoch.
     pub(crate) fn wall_ms(&self, node: NodeId) -> u64 {
         let machine = self.nodes.borrow()[node.index()].machine;
         let now = self.now.get();
         self.machines.borrow()[machine].clock.wall_ms(now)
     }
 
-    /// Whether the world is being dropped. Destructors of handles must not start anything then.
+    /// Returns whether the world is being dropped, in which case handle destructors must not start
+    /// new work.
     pub(crate) fn ending(&self) -> bool {
         self.ending.get()
     }
@@ -130,13 +134,13 @@ impl Shared {
     }
 }
 
-/// A handle on the world, for controllers, checkers and fault schedules that run inside it.
+/// A handle to the world, for the controllers, checkers and fault schedules that run inside it.
 #[derive(Clone)]
 pub struct Handle {
     pub(crate) shared: Rc<Shared>,
 }
 
-/// A simulated world. Derefs to [`Handle`], which has the controls.
+/// A simulated world. Dereferences to [`Handle`], which provides the methods that control it.
 pub struct World {
     handle: Handle,
 }
@@ -158,7 +162,7 @@ impl Drop for World {
         shared.drop_killed_now();
         let timers = shared.timers.borrow_mut().drain();
         drop(timers);
-        // Start closures may hold handles on this world, which would keep it alive.
+        // Start closures may hold handles to this world, which would keep it alive.
         let starts: Vec<_> = shared
             .nodes
             .borrow_mut()
@@ -170,13 +174,13 @@ impl Drop for World {
 }
 
 impl World {
-    /// A world with the default configuration and this seed.
+    /// Creates a world with the given seed and the default configuration.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self::with_config(WorldConfig::new(seed))
     }
 
-    /// A world with this configuration.
+    /// Creates a world with the given configuration.
     #[must_use]
     pub fn with_config(config: WorldConfig) -> Self {
         let seed = config.seed;
@@ -203,64 +207,64 @@ impl World {
         Self { handle }
     }
 
-    /// A handle for code that runs inside the world.
+    /// Returns a handle for code that runs inside the world.
     #[must_use]
     pub fn handle(&self) -> Handle {
         self.handle.clone()
     }
 }
 
-/// A duration in virtual nanoseconds.
+/// Converts a duration to virtual nanoseconds.
 pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// A node for controllers and checkers. It never fails.
+/// The node that runs controllers and checkers. It never fails.
 pub(crate) const HOST: NodeId = NodeId(0);
 
 impl Handle {
-    /// The seed.
+    /// Returns the world's seed.
     #[must_use]
     pub fn seed(&self) -> u64 {
         self.shared.config.seed
     }
 
-    /// Virtual time since the start of the world.
+    /// Returns the virtual time elapsed since the world started.
     #[must_use]
     pub fn now(&self) -> Duration {
         Duration::from_nanos(self.shared.now.get())
     }
 
-    /// The hash over all events so far.
+    /// Returns the hash of all events so far.
     #[must_use]
     pub fn trace_hash(&self) -> u64 {
         self.shared.trace.borrow().hash()
     }
 
-    /// How many events are in the trace.
+    /// Returns the number of events in the trace.
     #[must_use]
     pub fn trace_events(&self) -> u64 {
         self.shared.trace.borrow().events()
     }
 
-    /// How many times tasks were polled.
+    /// Returns the total number of task polls.
     #[must_use]
     pub fn polls(&self) -> u64 {
         self.shared.polls_total.get()
     }
 
-    /// How many tasks exist.
+    /// Returns the number of live tasks.
     #[must_use]
     pub fn task_count(&self) -> usize {
         self.shared.executor.borrow().len()
     }
 
-    /// Logs every event to `log` from now on. Changes neither the run nor its hash.
+    /// Writes all subsequent events to `log`. Logging affects neither the run nor its hash.
     pub fn log_to(&self, log: Box<dyn Write>) {
         self.shared.trace.borrow_mut().log_to(Some(log));
     }
 
-    /// Adds an event of the test's own to the trace and the log, to make differences between runs easier to locate.
+    /// Adds a custom event to the trace and the log, which helps locate where two runs diverge.
     pub fn trace_note(&self, name: &'static str, value: u64) {
         self.shared
             .note(Tag::Note, hash_name(name.as_bytes()), value, || {
@@ -268,10 +272,10 @@ impl Handle {
             });
     }
 
-    /// A random stream that depends only on the seed, `purpose` and `index`.
+    /// Returns a random stream that depends only on the seed, `purpose` and `index`.
     #[must_use]
     pub fn rng(&self, purpose: Stream, index: u64) -> Rng {
-        // Odd indices keep these streams apart from those that the world uses itself.
+        // Odd indices keep these streams separate from the ones that the world uses internally.
         Rng::new(
             self.seed(),
             purpose,
@@ -279,12 +283,13 @@ impl Handle {
         )
     }
 
-    /// Adds to a counter of the run.
+    /// Increases one of the run's counters.
     pub fn count(&self, name: &'static str, by: u64) {
         self.shared.counters.borrow_mut().add(name, by);
     }
 
-    /// The counters of the run: those of the test, and those of the world's own faults.
+    /// Returns the run's counters, including both the test's counters and the world's own fault
+    /// counters.
     #[must_use]
     pub fn counters(&self) -> Counters {
         let mut all = self.shared.counters.borrow().clone();
@@ -293,7 +298,8 @@ impl Handle {
         all
     }
 
-    /// Records a violated promise. Only the first one counts. The run ends at once, even from inside a task.
+    /// Records an invariant violation and stops the run immediately, even when called from a task.
+    /// Only the first violation is kept.
     pub fn violate(&self, promise: Promise, detail: impl Into<String>) {
         let mut slot = self.shared.violation.borrow_mut();
         if slot.is_none() {
@@ -304,13 +310,13 @@ impl Handle {
         }
     }
 
-    /// The violated promise, if any.
+    /// Returns the first invariant violation, if any.
     #[must_use]
     pub fn violation(&self) -> Option<Violation> {
         self.shared.violation.borrow().clone()
     }
 
-    /// Waits in virtual time. For controllers inside the world.
+    /// Sleeps in virtual time. Intended for controllers that run inside the world.
     pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + use<> {
         let at = self.shared.now.get().saturating_add(nanos(duration));
         WorldSleep {
@@ -320,12 +326,14 @@ impl Handle {
         }
     }
 
-    /// Runs a controller or checker inside the world. It belongs to no node, so no fault affects it.
+    /// Spawns a controller or checker inside the world. The task belongs to no node, so faults do
+    /// not affect it.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static) {
         self.spawn_on(HOST, name, task);
     }
 
-    /// Runs a task in the current process of a node. The task is dropped at once when the node is down.
+    /// Spawns a task in a node's current process. If the node is down, the task is dropped
+    /// immediately.
     pub fn spawn_on(
         &self,
         node: NodeId,
@@ -346,23 +354,24 @@ impl Handle {
             .arm_in(nanos(delay), Fire::Call(Box::new(action)));
     }
 
-    /// Runs the world for this long. Ends earlier when a promise is violated.
+    /// Runs the world for `duration`, stopping early if an invariant is violated.
     pub fn run_for(&self, duration: Duration) {
         let limit = self.shared.now.get().saturating_add(nanos(duration));
         self.run(limit, || false);
     }
 
-    /// Runs until `done` returns true. It is asked whenever no task is ready at the current instant. Returns false when
-    /// `limit` of virtual time passes first or a promise is violated.
+    /// Runs the world until `done` returns `true`. `done` is called whenever no task is ready at
+    /// the current instant. Returns `false` if `limit` elapses in virtual time first, or if an
+    /// invariant is violated.
     pub fn run_until(&self, limit: Duration, done: impl FnMut() -> bool) -> bool {
         let limit = self.shared.now.get().saturating_add(nanos(limit));
         self.run(limit, done)
     }
 
-    /// Runs `task` on a node to its end and returns its result.
+    /// Runs `task` to completion on a node and returns its result.
     ///
     /// # Panics
-    /// When the task does not end within one virtual hour, or its node goes down.
+    /// Panics if the task does not finish within one virtual hour, or if its node goes down.
     pub fn block_on<T: 'static>(&self, node: NodeId, task: impl Future<Output = T> + 'static) -> T {
         let slot = Rc::new(RefCell::new(None));
         let result = Rc::clone(&slot);
@@ -419,7 +428,7 @@ impl Handle {
         }
     }
 
-    /// Polls one ready task. Returns false when none is ready.
+    /// Polls one ready task. Returns `false` if no task is ready.
     fn poll_one(&self) -> bool {
         let shared = &self.shared;
         let next = shared
@@ -495,7 +504,7 @@ impl Handle {
     }
 }
 
-/// Waits until a time of the world.
+/// A future that completes at a given world time.
 struct WorldSleep {
     shared: Rc<Shared>,
     at: u64,
@@ -516,7 +525,7 @@ impl Drop for WorldSleep {
     }
 }
 
-/// Ready once the world has reached `at`. Otherwise arms or refreshes the timer.
+/// Returns `Ready` once world time has reached `at`. Otherwise arms or refreshes the timer.
 pub(crate) fn poll_until(
     shared: &Shared,
     at: u64,
@@ -531,7 +540,7 @@ pub(crate) fn poll_until(
     let mut timers = shared.timers.borrow_mut();
     match *timer {
         Some(key) => {
-            // The timer fired before its time, as the clock's rate changed meanwhile.
+            // If the clock rate changed, the timer may have fired early and must be rearmed.
             let waker = cx.waker().clone();
             if !timers.replace(key, fire) {
                 *timer = Some(timers.arm(at, Fire::Wake(waker)));
@@ -550,7 +559,7 @@ pub(crate) fn disarm(shared: &Shared, timer: &mut Option<TimerKey>) {
     }
 }
 
-/// Runs a test's task on a node to its end.
+/// Runs a test task to completion on a node.
 #[cfg(test)]
 pub(crate) fn on<T: 'static, F: Future<Output = T> + 'static>(
     world: &World,

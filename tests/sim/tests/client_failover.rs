@@ -1,5 +1,5 @@
-//! The real client between several scripted NameNodes: which one it calls, when it changes over, and what it reports
-//! when none answers.
+//! Tests the real client against several scripted NameNodes: which one it calls, when it fails
+//! over, and what it reports when none of them responds.
 
 use futures_util::future::select;
 use hadal_client::{ClientError, ClientOptions, DistributedFileSystem, FaultClass};
@@ -17,20 +17,20 @@ use std::time::Duration;
 
 type Dfs = DistributedFileSystem<SimEnv>;
 
-/// How a NameNode answers.
+/// How a scripted NameNode responds to calls.
 #[derive(Clone)]
 enum Behaviour {
     Active,
     Standby(&'static str),
     /// Active, but every call fails with this fault.
     Failing(FaultClass),
-    /// Accepts calls and never answers.
+    /// Accepts calls but never responds.
     Mute,
-    /// Active, but it never finishes a call.
+    /// Active, but never finishes a call.
     Overloaded,
-    /// Active, but it loses that role during every call, and wins it back.
+    /// Active, but loses and then regains the active role during every call.
     Toppled,
-    /// Active, but every call takes this many ms.
+    /// Active, but every call takes this many milliseconds.
     Slow(u64),
 }
 
@@ -38,10 +38,10 @@ enum Behaviour {
 #[derive(Clone)]
 struct Fake {
     behaviour: Rc<RefCell<Behaviour>>,
-    /// The calls that arrived, without the questions for its state.
+    /// The calls received, excluding service state queries.
     calls: Rc<RefCell<Vec<CallId>>>,
     connections: Rc<Cell<usize>>,
-    /// Its last transaction.
+    /// The NameNode's latest txid.
     txid: Rc<Cell<TxId>>,
 }
 
@@ -165,7 +165,7 @@ fn scene(behaviours: &[Behaviour]) -> Scene {
 }
 
 impl Scene {
-    /// Creates a directory. Returns the outcome and how long it took, in virtual ms.
+    /// Creates a directory. Returns the result and the elapsed virtual time in milliseconds.
     fn mkdirs(&self) -> (Result<bool, ClientError>, u64) {
         let (dfs, env) = (self.dfs.clone(), self.world.env_of(self.client));
         self.world.block_on(self.client, async move {
@@ -206,8 +206,8 @@ fn a_connection_on_which_a_call_timed_out_is_not_used_again() {
     scene.succeeds_within(20);
 }
 
-/// A client connects to a real network shard while the NameNode is still starting. The start fails,
-/// for example because nothing is formatted yet, and the next one succeeds.
+/// A client connects to a real network shard while the NameNode is still starting. That startup
+/// fails, for example because the namespace is not formatted yet, and the next one succeeds.
 #[test]
 fn a_call_that_reached_a_namenode_whose_start_failed_is_retried() {
     let world = World::new(7);
@@ -233,7 +233,8 @@ fn a_call_that_reached_a_namenode_whose_start_failed_is_retried() {
 fn a_dead_namenode_does_not_hold_up_the_question_to_the_other() {
     let scene = scene(&[Behaviour::Active, Behaviour::Active]);
     scene.world.crash(scene.nodes[0], Crash::Process);
-    // Dialling the dead one fails after 3 s. The other one is asked after a short head start.
+    // Dialing the dead NameNode takes 3 s to fail. The client tries the other one after a short
+    // delay.
     scene.succeeds_within(400);
 }
 
@@ -248,7 +249,7 @@ fn a_stopped_active_is_left_once_another_is_active() {
         .world
         .at(promotion, move |_| promoted.set(Behaviour::Active));
     scene.succeeds_within(2_600);
-    // The client remembers the active, so the next call is quick.
+    // The client remembers the active NameNode, so the next call is fast.
     scene.succeeds_within(20);
 }
 
@@ -262,7 +263,8 @@ fn an_unanswered_call_goes_to_the_next_active_under_the_same_id() {
     );
 }
 
-/// A call this expensive may be what killed the NameNode, so it is not sent to one after the other.
+/// Such an expensive call may be what killed the NameNode, so the client must not try it on every
+/// NameNode in turn.
 #[test]
 fn a_count_of_a_large_tree_is_repeated_once() {
     let scene = scene(&[
@@ -301,7 +303,8 @@ fn long_calls_that_topple_namenodes_are_given_up() {
     }
 }
 
-/// NameNodes that hang did not all fall over this call.
+/// NameNodes that were already unresponsive were not brought down by this call, so they must not
+/// count against its retry limit.
 #[test]
 fn a_recursive_delete_passes_namenodes_that_were_not_active() {
     let standby = Behaviour::Standby("");
@@ -386,13 +389,13 @@ fn the_last_fault_is_told_when_the_window_closes_in_silence() {
         let error = outcome.expect_err("no majority of JournalNodes");
         assert_eq!(error.class(), Some(FaultClass::JournalUnavailable));
         assert_eq!(error.to_string(), "jn2 and jn3 do not answer");
-        // The silent one has another second to say that it is still there.
+        // The silent NameNode gets one more second to show that it is still alive.
         assert!((14_900..=16_100).contains(&took), "gave up after {took} ms");
     }
 }
 
-/// Some calls take minutes, such as the delete of a very large tree. The client waits while the NameNode is there, and no
-/// longer.
+/// Some calls, such as deleting a very large tree, take minutes. The client waits for as long as
+/// the NameNode is responsive, but no longer.
 #[test]
 fn a_long_call_is_waited_for_while_its_namenode_is_active() {
     for other in [None, Some(Behaviour::Standby("nn1")), Some(Behaviour::Mute)] {
@@ -444,7 +447,7 @@ fn a_closed_client_leaves_no_connection_behind() {
         .map(|fake| fake.connections.get())
         .collect();
     assert_eq!(left, [0, 0]);
-    // The client can still be used.
+    // The client is still usable.
     scene.succeeds_within(20);
 }
 
@@ -466,7 +469,7 @@ fn a_dropped_client_leaves_no_connection_behind() {
     assert_eq!(fakes[0].connections.get(), 0);
 }
 
-/// Reads from standbys would wait for a transaction that is gone.
+/// Otherwise, reads from standbys would wait for a transaction that no longer exists.
 #[test]
 fn a_client_forgets_transactions_that_a_restored_namenode_never_had() {
     let scene = scene(&[Behaviour::Active]);

@@ -1,5 +1,5 @@
-//! The simulator itself: determinism, clocks, processes, and planted bugs that must be found. Also seeds that once
-//! failed.
+//! Tests of the simulator itself (determinism, clocks, processes and detection of planted faults),
+//! plus regression tests for seeds that once failed.
 
 use hadal_env::{Clock, Env, Net, Random, Runtime};
 use hadal_proto::client::{Kind, Request};
@@ -13,7 +13,7 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// With the system's allocator a tenth of a run would be spent on memory.
+/// With the system allocator, a run would spend a tenth of its time on allocation.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -34,11 +34,12 @@ fn hash_of(seed: u64) -> u64 {
     run.trace_hash
 }
 
-/// The same seed gives the same trace twice in this process and in another process. Other seeds give other traces.
+/// A seed produces the same trace when repeated in this process and in a separate process.
+/// Different seeds produce different traces.
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     let here: Vec<u64> = (0..4).map(hash_of).collect();
-    // On another thread, after other worlds, in another order.
+    // Run the seeds again on a different thread and in reverse order, after other worlds have run.
     let again = std::thread::spawn(|| {
         let mut hashes: Vec<u64> = (0..4).rev().map(hash_of).collect();
         hashes.reverse();
@@ -61,11 +62,11 @@ fn the_same_seed_gives_the_same_trace() {
     assert_eq!(distinct.len(), 4);
 }
 
-/// Every bug that can be planted is found within 300 seeds, those in Hadal's own code included.
+/// Every planted fault is detected within 300 seeds, including the faults in Hadal's own code.
 #[cfg(planted_faults)]
 #[test]
 fn every_planted_bug_is_found_within_300_seeds() {
-    // The whole cluster has a test of its own, as its seeds cost more.
+    // The `cluster` scenario has its own test, because its seeds are more expensive.
     for scenario in sim::scenario::registry()
         .iter()
         .filter(|scenario| scenario.name() != "cluster")
@@ -80,49 +81,52 @@ fn every_planted_bug_is_found_within_300_seeds() {
     }
 }
 
-/// A seed of `cluster` that once failed.
+/// Runs a `cluster` seed that once failed.
 fn keeps_its_promises(seed: u64, minutes: u64) {
     let cluster = find(Some("cluster")).expect("the whole cluster");
     let mut run = Run::new(cluster.name(), seed, minutes, None);
     run_caught(cluster, &mut run).unwrap_or_else(|violation| panic!("{seed}: {violation}"));
 }
 
-/// A NameNode that had been cut off heard from the first of four DataNodes, considered the others dead, and dropped a
-/// block that two of them had. Synced bytes were lost.
+/// After a partition, a NameNode heard from the first of four DataNodes, considered the rest dead,
+/// and dropped a block that two of them held. Synced bytes were lost.
 #[test]
 fn seed_620_no_block_is_dropped_while_datanodes_still_come() {
     keeps_its_promises(620, 10);
 }
 
-/// After a failover the new active knew only one of the two nodes of a pipeline: the one that had lost power. It
-/// recovered the block from that replica alone, and flushed bytes that the other still had were lost.
+/// After a failover, the new active NameNode knew about only one of a pipeline's two nodes, the one
+/// that had lost power. It recovered the block from that replica alone, losing flushed bytes that
+/// the other node still had.
 #[test]
 fn seed_758_restarted_replicas_wait_for_better_ones() {
     keeps_its_promises(758, 10);
 }
 
-/// A NameNode that was giving up the active role refused the DataNodes' reports, got the role back, and dropped a block
-/// that nobody had reported to it. Synced bytes were lost.
+/// A NameNode rejected DataNode reports while it was stepping down, then became active again and
+/// dropped a block that had never been reported to it. Synced bytes were lost.
 #[test]
 fn seed_434_no_block_is_dropped_before_all_reported_to_the_active() {
     keeps_its_promises(434, 10);
 }
 
-/// The role ended during an upload. The NameNode, active again, ordered the next upload at once, and so on without end.
+/// A NameNode lost the active role during an upload. On becoming active again, it immediately
+/// requested the next upload, and the cycle repeated forever.
 #[test]
 fn seed_344_an_active_orders_no_uploads() {
     keeps_its_promises(344, 10);
 }
 
-/// Power failed everywhere while a flush waited for a NameNode; its bytes were already at the DataNodes. The durability
-/// ledger took the nodes for ones that had run without interruption since the flush. The bug was in the ledger.
+/// All nodes lost power while a flush was waiting for a NameNode, after its bytes had reached the
+/// DataNodes. The durability ledger wrongly assumed that the nodes had been running continuously
+/// since the flush. This was a bug in the ledger.
 #[test]
 fn seed_13_who_ended_during_a_flush_does_not_live_on_since() {
     keeps_its_promises(13, 1);
 }
 
-/// Copies that could not be finalised on a full disk stayed TEMPORARY and blocked every later copy. Their block was
-/// under-replicated for ever.
+/// Transferred replicas that could not be finalized on a full disk stayed TEMPORARY and blocked all
+/// later transfers, so the block remained under-replicated forever.
 #[test]
 fn seed_22_a_copy_that_met_a_full_disk_is_made_again() {
     for seed in [22, 94, 96, 130] {
@@ -130,52 +134,55 @@ fn seed_22_a_copy_that_met_a_full_disk_is_made_again() {
     }
 }
 
-/// Two nodes failed to read the same synced replica twice while starting, and gave it up. The disk was well again a
-/// moment later, but the replica was lost. Reads are now repeated more often.
+/// At startup, two nodes each failed twice to read the same synced replica, and discarded it. The
+/// disk recovered a moment later, but the replica was lost. Reads are now retried more times.
 ///
-/// Later this seed found a DataNode that denied having a replica after its volume failed. A reader
-/// took the block for empty.
+/// This seed later exposed a DataNode that denied having a replica after its volume failed, which
+/// made a reader treat the block as empty.
 #[test]
 fn seed_16_a_replica_is_not_given_up_for_a_read_that_fails_now_and_then() {
     keeps_its_promises(16, 1);
 }
 
-/// A power failure took an open replica from the only DataNode of its pipeline that the new active NameNode knew. A
-/// reader took the block for empty and showed none of the flushed bytes.
+/// A power failure destroyed an open replica on the only pipeline node that the new active NameNode
+/// knew about. A reader treated the block as empty and returned none of the flushed bytes.
 #[test]
 fn seed_22_a_replica_that_is_gone_is_no_empty_block() {
     keeps_its_promises(22, 2);
 }
 
-/// A power failure took the flushed bytes of an open block from two nodes, and the final fault of the run struck the
-/// third. Nothing of that block is owed any more, and its recovery waits for the third node. The check took bytes of
-/// the previous block for bytes that this block owes.
+/// A power failure destroyed the flushed bytes of an open block on two nodes, and the run's final
+/// fault hit the third. None of the block's bytes are guaranteed at that point, so its recovery may
+/// wait for the third node. The check wrongly attributed guaranteed bytes from the previous block
+/// to this one.
 #[test]
 fn seed_36_an_open_block_of_which_nothing_is_owed_may_wait_for_its_node() {
     keeps_its_promises(36, 2);
 }
 
-/// One JournalNode was rolled back, and another one held a tail that nobody had committed. The audit took that tail for
-/// the acknowledged edits.
+/// One JournalNode was rolled back, and another held an uncommitted tail. The audit mistook that
+/// tail for the acknowledged edits.
 #[test]
 fn seed_1000_a_tail_is_not_taken_for_what_was_acknowledged() {
     keeps_its_promises(1000, 1);
 }
 
-/// One JournalNode was rolled back, so it has no vote, and power failed on another one in the middle of a write.
-/// Recovery waited for the first for ever, and no NameNode became active. The log of the third JournalNode bounds what
-/// the torn record can have been. (This seed has since changed its course and passes without that rule. A test in
-/// `nodes/core/qjournal` shows the rule directly.)
+/// One JournalNode was rolled back and so could not vote, and a second lost power in the middle of
+/// a write. Recovery waited forever for the first, so no NameNode became active. The fix uses the
+/// third JournalNode's log to bound what the torn record could have been.
+///
+/// This seed has since taken a different course and passes even without the fix. A test in
+/// `nodes/core/qjournal` covers the rule directly.
 #[test]
 fn seed_70_a_torn_journal_beside_one_that_forgot_is_recovered() {
     keeps_its_promises(70, 2);
 }
 
-/// Counts the edits of a deposed writer that a JournalNode refused.
+/// The counter for edits from a deposed writer that a JournalNode rejected.
 const FENCED: &str = "fenced writes";
 
-/// Overlapping claims for the journal and for the active role leave one writer and every acknowledged edit. About 15
-/// CPU seconds.
+/// Overlapping claims on the journal and the active role leave exactly one writer and lose no
+/// acknowledged edit. Takes about 15 CPU seconds.
 #[test]
 fn duels_leave_one_writer_and_every_acknowledged_edit() {
     let duel = find(Some("duel")).expect("duels");
@@ -188,20 +195,22 @@ fn duels_leave_one_writer_and_every_acknowledged_edit() {
     }
 }
 
-/// The whole cluster finds each bug of the simulated disk, of daemons and of clients.
+/// The `cluster` scenario detects every planted fault in the simulated disk, the daemons and the
+/// client.
 #[cfg(planted_faults)]
 #[test]
 fn bugs_planted_in_the_cluster_are_found_within_300_seeds() {
     let cluster = find(Some("cluster")).expect("the whole cluster");
     let bugs = [cluster.planted(), cluster.finds_disk_bugs()].concat();
-    // Only one seed in 200 notices this one. `--nightly` looks for it, and a test in `nodes/core/blocks`.
+    // Skip this fault, because only one seed in 200 detects it. It is covered by `--nightly` and by
+    // a test in `nodes/core/blocks`.
     for bug in bugs.into_iter().filter(|bug| *bug != "trust-any-digest") {
         let summary = sweep(cluster, 0..300, 1, Some(bug), true, 2, &|_| {});
         assert!(!summary.failures.is_empty(), "{bug} is not found");
     }
 }
 
-/// The cluster keeps its promises, and the run exercised what it checks.
+/// The cluster upholds its invariants, and the sweep actually exercises what it checks.
 #[test]
 fn the_whole_cluster_keeps_its_promises() {
     let cluster = find(Some("cluster")).expect("the whole cluster");
@@ -219,14 +228,16 @@ fn the_whole_cluster_keeps_its_promises() {
             "no client sent {call}: add it to the workload and the model of `cluster`"
         );
     }
-    // A deposed writer that still writes is rare while leases hold, so the duels test that.
+    // Deposed writers rarely get to write while leases are in effect, so the `duel` scenario covers
+    // that case instead.
     let exercised = cluster.exercised().iter();
     for name in exercised.filter(|name| **name != FENCED) {
         assert!(summary.counters.get(name) > 0, "{name} is zero");
     }
 }
 
-/// Nodes, disks, certificates and software are replaced one by one, and the cluster goes on.
+/// The cluster keeps running while nodes, disks, certificates and software are replaced one at a
+/// time.
 #[test]
 fn a_cluster_lives_for_a_year() {
     let year = find(Some("year")).expect("a year of a cluster's life");
@@ -239,7 +250,7 @@ fn a_cluster_lives_for_a_year() {
     }
 }
 
-/// Clients that work on the same few names neither see nor lose bytes of each other's files.
+/// Clients that contend for the same few paths never lose data or see bytes from the wrong file.
 #[test]
 fn files_keep_apart_whoever_works_on_their_names() {
     let contention = find(Some("contention")).expect("clients on the same names");
@@ -252,15 +263,16 @@ fn files_keep_apart_whoever_works_on_their_names() {
     }
 }
 
-/// A seed of `contention` that once failed.
+/// Runs a `contention` seed that once failed.
 fn keeps_files_apart(seed: u64) {
     let contention = find(Some("contention")).expect("clients on the same names");
     let mut run = Run::new(contention.name(), seed, 1, None);
     run_caught(contention, &mut run).unwrap_or_else(|violation| panic!("{seed}: {violation}"));
 }
 
-/// The answer to a create was lost, and the call is repeated after others closed the file and the same client reopened
-/// it. The client now has two streams for one file, and one of them removed what the other wrote.
+/// The response to a create was lost, and the call was retried after other clients had closed the
+/// file and the same client had reopened it. The client ended up with two streams for one file, and
+/// one of them removed what the other had written.
 #[test]
 fn a_client_has_one_stream_for_a_file() {
     for seed in [2, 27, 1011] {
@@ -268,13 +280,15 @@ fn a_client_has_one_stream_for_a_file() {
     }
 }
 
-/// A client that means to recover a file of its own must not take it from another client that opened it meanwhile.
+/// A client that is recovering one of its own files must not take it away from another client that
+/// has opened it in the meantime.
 #[test]
 fn a_client_recovers_no_file_that_another_one_writes() {
     keeps_files_apart(22);
 }
 
-/// A writer that was away flushes into a block that lease recovery has dropped.
+/// A writer that had been unresponsive flushed into a block that lease recovery had already
+/// dropped.
 #[test]
 fn a_flush_is_not_acknowledged_once_the_block_is_dropped() {
     keeps_files_apart(40);
@@ -306,7 +320,8 @@ fn the_ledger_keeps_its_promises_and_every_fault_strikes() {
     }
 }
 
-/// A counter below its floor is named if there are enough seeds to tell. The floor grows with seeds and minutes.
+/// A counter below its floor is reported only if there are enough seeds to tell. The floor scales
+/// with the number of seeds and minutes.
 #[test]
 fn a_counter_below_its_floor_is_named() {
     let cluster = find(Some("cluster")).expect("the whole cluster");
@@ -550,7 +565,6 @@ fn random_streams_are_independent_and_seeded() {
     assert_ne!(draw(8), draw(9));
 }
 
-/// Writing an event log does not change the run.
 #[test]
 fn logging_does_not_change_the_run() {
     let scenario = find(None).expect("a default scenario");
@@ -560,7 +574,7 @@ fn logging_does_not_change_the_run() {
     assert_eq!(run.trace_hash, hash_of(11));
 }
 
-/// Tasks, timers and start closures that hold handles on their world must not keep it alive.
+/// Tasks, timers and start closures must not keep their world alive through the handles they hold.
 #[test]
 fn a_dropped_world_leaves_nothing() {
     let token = Rc::new(());

@@ -1,4 +1,4 @@
-//! Aligned I/O buffers, and the bound on their total size.
+//! Aligned I/O buffers, with a limit on their total size.
 
 use hadal_env::{ALIGN, DiskBuf};
 use std::cell::RefCell;
@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Waker};
 
-/// The bound on the bytes of buffers that one process holds. Behind an `Arc`, as a buffer can be dropped on any thread.
+/// Limits the total size of the buffers that one process holds. It is shared through an `Arc`
+/// because buffers can be dropped on any thread.
 #[derive(Debug)]
 pub(crate) struct Pool {
     bound: usize,
@@ -26,8 +27,8 @@ impl Pool {
         })
     }
 
-    /// Waits until `size` more bytes fit under the bound. A buffer larger than the bound is given out when it is the
-    /// only one.
+    /// Waits until `size` more bytes fit within the limit. A buffer that exceeds the limit is only
+    /// handed out when no other buffers are in use.
     pub(crate) async fn take(self: &Arc<Self>, size: usize) -> SimBuf {
         poll_fn(|cx| {
             let used = self.used.load(Ordering::Relaxed);
@@ -55,15 +56,15 @@ impl Pool {
 }
 
 thread_local! {
-    /// Memory of dropped buffers, refilled with the pattern, to save allocations.
+    /// Memory from dropped buffers, refilled with the pattern and reused to avoid allocations.
     static SPARE: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
 const SPARE_MAX: usize = 64;
 const PATTERN: u8 = 0xa5;
 
-/// A buffer aligned to [`ALIGN`]. New ones are filled with a pattern, so that code which relies on their content fails,
-/// and always in the same way.
+/// A buffer aligned to [`ALIGN`]. New buffers are filled with a pattern, so that code that relies
+/// on their initial contents fails deterministically.
 pub struct SimBuf {
     memory: Vec<u8>,
     start: usize,
@@ -93,7 +94,7 @@ impl SimBuf {
         }
     }
 
-    /// Lets `read` fill a range from its start. `read` returns how many bytes it wrote.
+    /// Calls `read` to fill `range` from its start. `read` returns the number of bytes it wrote.
     pub(super) fn fill<E>(
         &mut self,
         range: Range<usize>,
@@ -119,10 +120,11 @@ impl Drop for SimBuf {
     fn drop(&mut self) {
         let mut memory = std::mem::take(&mut self.memory);
         memory[self.start..][self.dirty.clone()].fill(PATTERN);
-        // While a thread ends, its storage may be gone. The memory is freed then.
+        // Thread-local storage may already be destroyed during thread exit, in which case the
+        // memory is simply freed.
         let _ = SPARE.try_with(|spare| {
             if let Ok(mut spare) = spare.try_borrow_mut() {
-                // Large buffers are the most expensive to allocate, so the smallest one is freed.
+                // Large buffers are the most expensive to allocate, so evict the smallest one.
                 if spare.len() >= SPARE_MAX
                     && let Some(smallest) = (0..spare.len()).min_by_key(|at| spare[*at].len())
                 {

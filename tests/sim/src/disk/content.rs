@@ -1,4 +1,4 @@
-//! The bytes of a file as sparse, shared pages; writes as lists of parts of pages.
+//! Stores file contents as sparse, shared pages, and writes as lists of page fragments.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,10 +7,11 @@ use std::rc::Rc;
 /// The size of a page in bytes.
 pub(crate) const PAGE: usize = 4096;
 
-/// Bytes the medium writes atomically.
+/// The number of bytes that the medium writes atomically.
 pub(crate) const SECTOR: usize = 512;
 
-/// The part of a write that falls into one page. Full pages are shared with the contents that they are written to.
+/// The part of a write that falls within one page. Full pages are shared with the file contents
+/// instead of being copied.
 #[derive(Clone, Debug)]
 struct Piece {
     page: u64,
@@ -18,7 +19,7 @@ struct Piece {
     data: Rc<[u8]>,
 }
 
-/// One write of a file.
+/// A single write to a file.
 #[derive(Clone)]
 pub(crate) struct WriteOp {
     pub(crate) offset: u64,
@@ -62,7 +63,7 @@ impl WriteOp {
         self.offset < other.end() && other.offset < self.end()
     }
 
-    /// The same write, shifted by whole pages.
+    /// Returns the same write, shifted by a whole number of pages.
     pub(crate) fn moved_by_pages(&self, pages: u64) -> Self {
         let mut moved = self.clone();
         moved.offset += pages * PAGE as u64;
@@ -72,7 +73,8 @@ impl WriteOp {
         moved
     }
 
-    /// What is left of a torn write: of each aligned `unit` bytes, only those for which `keep` returns true.
+    /// Returns the parts of a torn write that survive. Splits the write at multiples of `unit`
+    /// bytes and keeps each part for which `keep` returns true.
     pub(crate) fn torn(&self, unit: usize, mut keep: impl FnMut() -> bool) -> Vec<Self> {
         let mut parts = Vec::new();
         for piece in &self.pieces {
@@ -91,7 +93,7 @@ impl WriteOp {
     }
 }
 
-/// The bytes of a file. Pages that were never written read as zero.
+/// A file's contents. Pages that were never written read as zeros.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Content {
     length: u64,
@@ -99,7 +101,8 @@ pub(crate) struct Content {
     version: u64,
 }
 
-/// The bytes as a shared piece. All-zero pages, of which preallocation makes many, share one allocation.
+/// Copies bytes into a shared allocation. Preallocation produces many all-zero pages, so those all
+/// share one allocation.
 fn shared(bytes: &[u8]) -> Rc<[u8]> {
     let is_zero = bytes.len() == PAGE
         && bytes
@@ -124,13 +127,14 @@ impl Content {
         self.length
     }
 
-    /// The end of the written part. What follows was allocated and never written.
+    /// Returns the offset where the written data ends. Anything after it was allocated but never
+    /// written.
     pub(crate) fn written_end(&self) -> u64 {
         let last = self.pages.keys().next_back();
         last.map_or(0, |last| ((last + 1) * PAGE as u64).min(self.length))
     }
 
-    /// Changes with every change of the content.
+    /// Returns a counter that increases whenever the content changes.
     pub(crate) fn version(&self) -> u64 {
         self.version
     }
@@ -171,14 +175,14 @@ impl Content {
         self.length = self.length.max(length);
     }
 
-    /// The whole content.
+    /// Returns a copy of the entire content.
     pub(crate) fn bytes(&self) -> Vec<u8> {
         let mut bytes = vec![0; self.length() as usize];
         self.read(0, &mut bytes);
         bytes
     }
 
-    /// Reads into `out` from `offset`. Returns how many bytes there were.
+    /// Reads into `out` starting at `offset`, and returns the number of bytes read.
     pub(crate) fn read(&self, offset: u64, out: &mut [u8]) -> usize {
         let count = self.length.saturating_sub(offset).min(out.len() as u64) as usize;
         let (mut at, mut rest) = (offset, &mut out[..count]);
@@ -196,7 +200,7 @@ impl Content {
         count
     }
 
-    /// Flips one bit. Returns false when the file is shorter.
+    /// Flips one bit. Returns false if the bit is past the end of the file.
     pub(crate) fn flip(&mut self, bit: u64) -> bool {
         let byte = bit / 8;
         if byte >= self.length {

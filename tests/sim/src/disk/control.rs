@@ -1,5 +1,5 @@
-//! Controls of a simulated disk: planned and random faults, bit rot, disk images, and views of the content for
-//! checkers.
+//! Controls for a simulated disk: planned and random faults, bit rot, disk images, and content
+//! inspection for checkers.
 
 use super::SimDisk;
 use super::faults::{DiskCounters, DiskFault, FaultRates, Omissions};
@@ -8,7 +8,7 @@ use super::names::{Entry, Names, clean};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// What a disk's medium held at some time.
+/// A snapshot of a disk's durable contents.
 #[derive(Clone, Debug)]
 pub struct DiskImage {
     names: Names,
@@ -16,31 +16,33 @@ pub struct DiskImage {
 }
 
 impl SimDisk {
-    /// How many operations were started that can be hit by faults; so this is the number of the next one.
+    /// Returns how many fault-eligible operations have been started, which is also the index of the
+    /// next one.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.cell.state.borrow().counters.operations
     }
 
-    /// Changes whenever the medium may hold something else than before. For checkers that look after each step.
+    /// Returns a counter that increases whenever the medium's contents may have changed. Intended
+    /// for checkers that run after every step.
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.cell.changes.get()
     }
 
-    /// Makes operation number `k` suffer `fault`. Operations are counted from 0 since the disk was new; see
-    /// [`Self::operations`].
+    /// Injects `fault` into operation number `k`. Operations are numbered from 0, starting when the
+    /// disk was created. See [`Self::operations`].
     pub fn fail_op(&self, k: u64, fault: DiskFault) {
         self.cell.state.borrow_mut().planned.insert(k, fault);
     }
 
-    /// Cancels planned faults that have not struck yet. Returns how many there were.
+    /// Cancels planned faults that have not triggered yet, and returns how many were canceled.
     pub fn forget_planned(&self) -> usize {
         std::mem::take(&mut self.cell.state.borrow_mut().planned).len()
     }
 
-    /// How many unsynced changes the next power failure could lose. Changes of names come first, then the changes of
-    /// each file.
+    /// Returns the number of unsynced changes that the next power failure could lose. Directory
+    /// changes are counted first, followed by each file's changes.
     #[must_use]
     pub fn unsynced_changes(&self) -> usize {
         let state = self.cell.state.borrow();
@@ -48,13 +50,15 @@ impl SimDisk {
         state.names.unsynced_changes() + files
     }
 
-    /// The next power failure, planned or not, keeps exactly those unsynced changes whose bit is set, in the order of
-    /// [`Self::unsynced_changes`], and tears none. This lets a test try every subset. Changes past the 64th are lost.
+    /// Makes the next power failure, planned or not, keep exactly the unsynced changes whose bit is
+    /// set in `kept`, without tearing any of them. Bits follow the order used by
+    /// [`Self::unsynced_changes`], and changes past the 64th are lost. This lets a test try every
+    /// subset.
     pub fn choose_loss(&self, kept: u64) {
         self.cell.state.borrow_mut().chosen_loss = Some(kept);
     }
 
-    /// Sets how often operations fail at random from now on.
+    /// Sets the rates of random faults for subsequent operations.
     pub fn set_rates(&self, rates: FaultRates) {
         self.cell.state.borrow_mut().rates = rates;
     }
@@ -64,39 +68,40 @@ impl SimDisk {
         self.cell.state.borrow_mut().omissions = omissions;
     }
 
-    /// Sets the capacity in bytes. It may be less than what is in use.
+    /// Sets the capacity in bytes. The capacity may be lower than the current usage.
     pub fn set_capacity(&self, capacity: u64) {
         self.cell.state.borrow_mut().config.capacity = capacity;
     }
 
-    /// The bytes in use by files.
+    /// Returns the number of bytes used by files.
     #[must_use]
     pub fn used(&self) -> u64 {
         self.cell.state.borrow().used
     }
 
-    /// Multiplies all latencies; 1 is normal.
+    /// Multiplies all latencies by `factor`. A factor of 1 restores normal speed.
     pub fn set_slow(&self, factor: u64) {
         self.cell.state.borrow_mut().slow = factor.max(1);
     }
 
-    /// Makes every operation fail (true), or no longer.
+    /// Sets whether the disk is dead. Every operation on a dead disk fails.
     pub fn set_dead(&self, dead: bool) {
         self.cell.state.borrow_mut().dead = dead;
     }
 
-    /// Refuses to reserve space from now on.
+    /// Makes all subsequent space reservations fail.
     pub fn refuse_reservations(&self) {
         self.cell.state.borrow_mut().reserves = false;
     }
 
-    /// Counts of operations and faults so far.
+    /// Returns the operation and fault counts so far.
     #[must_use]
     pub fn disk_counters(&self) -> DiskCounters {
         self.cell.state.borrow().counters
     }
 
-    /// Flips bit number `bit` of a file on the medium. Returns false when the file or the bit does not exist.
+    /// Flips bit number `bit` of a file on the medium. Returns false if the file or the bit does
+    /// not exist.
     pub fn flip_bit(&self, path: &Path, bit: u64) -> bool {
         let mut state = self.cell.state.borrow_mut();
         let Some(Entry::File(inode)) = state.names.get(&clean(path)) else {
@@ -110,7 +115,7 @@ impl SimDisk {
         flipped
     }
 
-    /// Flips a random bit of a random file that is not empty. Returns which file.
+    /// Flips a random bit in a random non-empty file, and returns the file's path.
     pub fn rot(&self) -> Option<PathBuf> {
         let mut state = self.cell.state.borrow_mut();
         let files: Vec<(PathBuf, u64)> = state
@@ -127,7 +132,7 @@ impl SimDisk {
         self.flip_bit(&path, bit).then_some(path)
     }
 
-    /// Empties the disk, as if it had been replaced by a new one. The node should be down.
+    /// Erases the disk, as if it had been replaced with a new one. The node should be down.
     pub fn wipe(&self) {
         let mut state = self.cell.state.borrow_mut();
         state.counters.replacements += 1;
@@ -136,7 +141,7 @@ impl SimDisk {
         state.used = 0;
     }
 
-    /// What the medium holds now: only durable data.
+    /// Takes a snapshot of the medium, which contains only durable data.
     #[must_use]
     pub fn image(&self) -> DiskImage {
         let state = self.cell.state.borrow();
@@ -158,7 +163,7 @@ impl SimDisk {
         state.recount();
     }
 
-    /// All files, with their lengths as programs see them. For checkers.
+    /// Returns all files and their lengths as programs see them. Intended for checkers.
     #[must_use]
     pub fn files(&self) -> Vec<(PathBuf, u64)> {
         let state = self.cell.state.borrow();
@@ -177,8 +182,8 @@ impl SimDisk {
             .collect()
     }
 
-    /// Changes when the synced bytes of the file with this name change. `None` when there is no such file. For checkers
-    /// that look after each step.
+    /// Returns a value that changes whenever this file's synced bytes change, or `None` if the file
+    /// does not exist. Intended for checkers that run after every step.
     #[must_use]
     pub fn mark(&self, path: &Path) -> Option<(u64, u64)> {
         let state = self.cell.state.borrow();
@@ -189,13 +194,14 @@ impl SimDisk {
         Some((inode, entry.durable.version()))
     }
 
-    /// Changes when files may have got other names.
+    /// Returns a counter that increases whenever file names may have changed.
     #[must_use]
     pub fn names_version(&self) -> u64 {
         self.cell.state.borrow().names.version()
     }
 
-    /// A file's bytes as programs see them. This is no disk operation, so no fault can hit it. For checkers.
+    /// Returns a file's bytes as programs see them. This is not a disk operation, so faults do not
+    /// affect it. Intended for checkers.
     #[must_use]
     pub fn peek(&self, path: &Path) -> Option<Vec<u8>> {
         let state = self.cell.state.borrow();
@@ -205,8 +211,8 @@ impl SimDisk {
         Some(state.inodes.get(&inode)?.live.bytes())
     }
 
-    /// The synced bytes of the file that has this name now, even if the name itself is not durable yet. Leaves out the
-    /// unwritten space at the end. For checkers.
+    /// Returns the synced bytes of the file currently at `path`, even if the name itself is not
+    /// durable yet. Unwritten space at the end is omitted. Intended for checkers.
     #[must_use]
     pub fn peek_synced(&self, path: &Path) -> Option<Vec<u8>> {
         let state = self.cell.state.borrow();
@@ -219,8 +225,9 @@ impl SimDisk {
         Some(bytes)
     }
 
-    /// A file's bytes as they would be after a power failure that loses everything unsynced. `None` when not even its
-    /// name is durable. For checkers that look after each step.
+    /// Returns a file's bytes as they would be after a power failure that loses all unsynced
+    /// changes, or `None` if the name is not durable. Intended for checkers that run after every
+    /// step.
     #[must_use]
     pub fn peek_durable(&self, path: &Path) -> Option<Vec<u8>> {
         let state = self.cell.state.borrow();

@@ -1,27 +1,29 @@
-//! The faults of a simulated disk, and counts of what it did.
+//! Fault types and counters for the simulated disk.
 
 use hadal_env::DiskOp;
 
-/// Latencies and sizes of a disk. Pairs are the ends of a uniform distribution in microseconds.
+/// A disk's latencies and sizes. Each pair gives the bounds of a uniform distribution, in
+/// microseconds.
 #[derive(Clone, Debug)]
 pub struct DiskConfig {
     /// Capacity in bytes.
     pub capacity: u64,
-    /// Limit for the I/O buffers of one process, in bytes.
+    /// Limit on the total size of one process's I/O buffers, in bytes.
     pub pool_bytes: usize,
-    /// A read.
+    /// Latency of a read.
     pub read_us: (u64, u64),
-    /// A write into the page cache, or by `O_DIRECT` into the device's cache.
+    /// Latency of a write to the page cache, or of an `O_DIRECT` write to the device's cache.
     pub write_us: (u64, u64),
-    /// An `O_DSYNC` write.
+    /// Latency of an `O_DSYNC` write.
     pub dsync_us: (u64, u64),
-    /// A sync of a file or directory.
+    /// Latency of syncing a file or directory.
     pub sync_us: (u64, u64),
-    /// Everything else.
+    /// Latency of all other operations.
     pub metadata_us: (u64, u64),
-    /// Bytes moved per microsecond, on top of the latency.
+    /// Throughput in bytes per microsecond. The transfer time is added to the latency.
     pub bytes_per_us: u64,
-    /// One operation in this many takes 10 to 50 ms; 0: none does.
+    /// On average, one in this many operations takes an extra 10 to 50 ms. Set to 0 to disable
+    /// these delays.
     pub hiccup_one_in: u64,
 }
 
@@ -41,51 +43,55 @@ impl Default for DiskConfig {
     }
 }
 
-/// What happens to one chosen operation.
+/// A fault to inject into a single operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskFault {
-    /// It fails with an I/O error. After a failed sync the pages count as clean, though part of their bytes is lost.
+    /// The operation fails with an I/O error. After a failed sync, the pages are marked clean even
+    /// though some of their bytes are lost.
     Eio,
-    /// It fails for lack of space. A write may have written a part.
+    /// The operation fails because the disk is full. A write may be partially applied.
     Full,
-    /// A write writes a part, then fails with an I/O error. Other operations just fail.
+    /// A write is partially applied and then fails with an I/O error. Other operations simply fail.
     Short,
-    /// A write reaches the page cache, but the kernel fails to write it back. Only the next sync of
-    /// the file reports that. Direct and synchronous writes are not affected.
+    /// A write reaches the page cache, but writeback fails. The error is only reported by the
+    /// file's next sync. Direct and synchronous writes are not affected.
     Writeback,
-    /// A write is confirmed but never reaches the medium. Other operations are not affected.
+    /// A write is acknowledged but never reaches the medium. Other operations are not affected.
     LostWrite,
-    /// A write is confirmed but lands some pages away; a read returns the bytes of another page.
+    /// A write is acknowledged but lands a few pages off, or a read returns data from the wrong
+    /// page.
     Misdirected,
     /// The node crashes before the operation takes effect.
     CrashBefore(crate::Crash),
-    /// The node crashes in the middle. The operation has taken effect wholly, partly (writes) or not at all, by seed.
+    /// The node crashes during the operation. The seed decides whether the operation is applied,
+    /// dropped or, for writes, partially applied.
     CrashDuring(crate::Crash),
-    /// The node crashes after the operation took effect, but before it learns of that.
+    /// The node crashes after the operation takes effect, but before it sees the result.
     CrashAfter(crate::Crash),
 }
 
-/// How often operations fail at random, per million.
+/// Rates of random faults, per million operations.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct FaultRates {
     /// Reads that fail.
     pub read_eio: u32,
-    /// Writes that fail after writing a part. As many cached writes fail at their writeback.
+    /// Writes that fail after being partially applied. Cached writes also fail during writeback at
+    /// this rate.
     pub write_eio: u32,
     /// Syncs that fail.
     pub sync_eio: u32,
-    /// Writes that fail for lack of space.
+    /// Writes that fail because the disk is full.
     pub write_full: u32,
-    /// Writes that are confirmed but never done.
+    /// Writes that are acknowledged but never performed.
     pub lost_write: u32,
-    /// Writes that land elsewhere on the medium.
+    /// Writes that land at the wrong position on the medium.
     pub misdirected_write: u32,
-    /// Reads that return another page's bytes.
+    /// Reads that return data from the wrong page.
     pub misdirected_read: u32,
 }
 
-/// Planted bugs below the storage code: the disk leaves out a step that it was asked for, as if nobody had asked. Every
-/// scenario that names them must find them.
+/// Bugs planted beneath the storage code. The disk skips a requested step, as if the code had never
+/// requested it. Any scenario that lists one of these bugs must detect it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Omissions {
     /// `sync_data` returns without syncing.
@@ -94,26 +100,26 @@ pub struct Omissions {
     pub dir_sync: bool,
     /// `O_DSYNC` is ignored.
     pub dsync: bool,
-    /// Failed writes and syncs are reported as done.
+    /// Failed writes and syncs are reported as successful.
     pub write_errors: bool,
 }
 
-/// What a disk did, and which faults it suffered.
+/// Counts of a disk's operations and the faults it experienced.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct DiskCounters {
-    /// Operations started that can be hit by faults.
+    /// Fault-eligible operations that were started.
     pub operations: u64,
-    /// Bytes read.
+    /// Total number of bytes read.
     pub bytes_read: u64,
-    /// Bytes written.
+    /// Total number of bytes written.
     pub bytes_written: u64,
-    /// Syncs of files and directories that succeeded.
+    /// Successful file and directory syncs.
     pub syncs: u64,
-    /// Operations failed with an I/O error.
+    /// Operations that failed with an I/O error.
     pub errors: u64,
-    /// Operations failed for lack of space.
+    /// Operations that failed because the disk was full.
     pub full: u64,
-    /// Writes confirmed but not done or done elsewhere, and reads from elsewhere.
+    /// Lost writes, misdirected writes and misdirected reads.
     pub lies: u64,
     /// Bits flipped at rest.
     pub bit_flips: u64,
@@ -123,13 +129,13 @@ pub struct DiskCounters {
     pub writes_kept: u64,
     /// Unsynced writes torn by power failures.
     pub writes_torn: u64,
-    /// Power failures.
+    /// Power failures that hit the disk's machine.
     pub power_failures: u64,
-    /// How often it was replaced by an empty one.
+    /// The number of times the disk was replaced with an empty one.
     pub replacements: u64,
 }
 
-/// The faults that can hit this kind of operation, with their rates.
+/// Returns the faults that apply to this kind of operation, along with their rates.
 pub(super) fn rolls(rates: &FaultRates, op: DiskOp) -> [(u32, DiskFault); 5] {
     match op {
         DiskOp::Read => [

@@ -1,4 +1,5 @@
-//! One file: what programs see, what the medium holds, and the unsynced writes between the two.
+//! A single file: the content that programs see, the content on the medium, and the unsynced writes
+//! that separate the two.
 
 use super::content::{Content, PAGE, SECTOR, WriteOp};
 use crate::rng::Rng;
@@ -12,26 +13,27 @@ enum Unsynced {
     Length(u64),
 }
 
-/// Which of the unsynced changes on a disk are lost in a power failure.
+/// Selects which of a disk's unsynced changes are lost in a power failure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Loss {
-    /// All.
+    /// Every change is lost.
     All,
-    /// None.
+    /// No changes are lost.
     None,
-    /// All but the oldest changes of each file and directory.
+    /// Only the oldest changes to each file and directory survive.
     AllButPrefix,
-    /// Any subset. Writes may be torn at 512 B or 4 KiB.
+    /// A random subset is lost. Writes may be torn at 512 B or 4 KiB boundaries.
     Any,
-    /// All but those whose bit is set, counted over the whole disk. None is torn.
+    /// Only the changes whose bit is set survive, numbered across the whole disk. No writes are
+    /// torn.
     Chosen(u64),
 }
 
-/// Decides for each change whether it survives a power failure.
+/// Decides which changes survive a power failure.
 pub(crate) struct Decision<'a> {
     loss: Loss,
     rng: &'a mut Rng,
-    /// How many changes were decided so far, on the whole disk.
+    /// The number of changes decided so far across the whole disk.
     decided: u32,
 }
 
@@ -44,7 +46,8 @@ impl<'a> Decision<'a> {
         }
     }
 
-    /// Decides for the `count` changes of one file or directory tree, oldest first, whether each survives.
+    /// Decides whether each of the `count` changes to one file or directory tree survives, oldest
+    /// first.
     pub(crate) fn kept(&mut self, count: usize) -> Vec<bool> {
         let prefix = self.rng.below(count as u64 + 1) as usize;
         let keep = |place: usize, decided: u32, rng: &mut Rng| match self.loss {
@@ -75,7 +78,7 @@ impl Loss {
     }
 }
 
-/// Counts what happened to unsynced writes in power failures.
+/// Counts the unsynced writes that power failures lost, kept or tore.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct LossTally {
     pub(crate) lost: u64,
@@ -83,32 +86,33 @@ pub(crate) struct LossTally {
     pub(crate) torn: u64,
 }
 
-/// A file of the simulated disk.
+/// A file on the simulated disk.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Inode {
     /// The content that reads return.
     pub(crate) live: Content,
     /// The content that survives any power failure.
     pub(crate) durable: Content,
-    /// Oldest first.
+    /// Changes that are not yet durable, oldest first.
     unsynced: VecDeque<Unsynced>,
     unsynced_bytes: u64,
-    /// The medium differs from `live` by more than the unsynced changes: a write was confirmed but lost, or a sync
-    /// failed.
+    /// Whether the medium differs from `live` by more than the unsynced changes. This happens after
+    /// a lost write or a failed sync.
     apart: bool,
-    /// For each page that was written since the last sync, whether that was with direct I/O.
+    /// Maps each page written since the last sync to whether it was written with direct I/O.
     written: BTreeMap<u64, bool>,
-    /// The kernel failed to write a page back, and the next sync will say so.
+    /// Whether writeback of a page has failed. The next sync reports the error.
     pub(crate) writeback_failed: bool,
-    /// Open handles.
+    /// The number of open handles.
     pub(crate) opens: u32,
-    /// The file has a name that programs see.
+    /// Whether the file has a name that is visible to programs.
     pub(crate) linked: bool,
-    /// Its length counts against the disk's capacity.
+    /// Whether the file's length counts against the disk's capacity.
     pub(crate) charged: bool,
 }
 
-/// Past this many unsynced changes or bytes of a file, the kernel writes the oldest ones back without a sync.
+/// Once a file has more unsynced changes or bytes than this, the kernel writes back the oldest ones
+/// without a sync.
 const WRITEBACK_OPS: usize = 512;
 const WRITEBACK_BYTES: u64 = 4 << 20;
 
@@ -117,7 +121,7 @@ fn pages(bytes: &Range<u64>) -> Range<u64> {
 }
 
 impl Inode {
-    /// A new, empty file that has a name.
+    /// Creates an empty file that has a name.
     pub(crate) fn linked() -> Self {
         Self {
             linked: true,
@@ -126,7 +130,7 @@ impl Inode {
         }
     }
 
-    /// A file whose content is all on the medium.
+    /// Creates a file whose entire content is durable.
     pub(crate) fn at_rest(content: &Content) -> Self {
         Self {
             live: content.clone(),
@@ -135,7 +139,8 @@ impl Inode {
         }
     }
 
-    /// Whether this access meets a page that was written the other way since the last sync.
+    /// Returns whether this access touches a page that was written in the other I/O mode (direct or
+    /// cached) since the last sync.
     pub(crate) fn is_mixed(&self, bytes: &Range<u64>, direct: bool) -> bool {
         self.written
             .range(pages(bytes))
@@ -155,7 +160,7 @@ impl Inode {
         }
     }
 
-    /// A write with `O_DSYNC`: durable when it returns.
+    /// Applies an `O_DSYNC` write, which is durable as soon as it returns.
     pub(crate) fn write_durably(&mut self, write: &WriteOp) {
         // Older unsynced writes to the same range must not reappear over this one after a crash.
         let last = self.unsynced.iter().rposition(|older| match older {
@@ -169,7 +174,8 @@ impl Inode {
         self.durable.apply(write);
     }
 
-    /// A write that the device confirmed but never did. The page cache still shows it.
+    /// Applies a write that the device acknowledged but never performed. A cached write is still
+    /// visible in the page cache.
     pub(crate) fn write_lost(&mut self, write: &WriteOp, cached: bool) {
         if cached {
             self.live.apply(write);
@@ -177,7 +183,7 @@ impl Inode {
         }
     }
 
-    /// A write that landed somewhere else on the medium.
+    /// Applies a write that landed at the wrong position on the medium.
     pub(crate) fn write_misdirected(&mut self, meant: &WriteOp, landed: &WriteOp, cached: bool) {
         self.apart = true;
         if cached {
@@ -204,7 +210,7 @@ impl Inode {
         }
     }
 
-    /// A sync begins. Whether it succeeds or not, no page is dirty afterwards.
+    /// Called when a sync starts. All pages are clean afterward, whether or not the sync succeeds.
     pub(crate) fn forget_writes(&mut self) {
         self.written.clear();
     }
@@ -215,8 +221,9 @@ impl Inode {
         }
     }
 
-    /// A failed sync: some pages reached the medium. The others count as clean all the same and will never be written.
-    /// Sometimes they leave the cache at once, so that reads return the old bytes.
+    /// Applies a failed sync. Some pages reach the medium, while the rest are marked clean anyway
+    /// and will never be written. Sometimes those pages are also evicted immediately, so reads
+    /// return the old bytes.
     pub(crate) fn sync_failed(&mut self, rng: &mut Rng) {
         self.apart = true;
         for change in std::mem::take(&mut self.unsynced) {
@@ -238,7 +245,8 @@ impl Inode {
     pub(crate) fn power_failure(&mut self, decision: &mut Decision<'_>, tally: &mut LossTally) {
         let changes = std::mem::take(&mut self.unsynced);
         self.unsynced_bytes = 0;
-        // Usually programs now see exactly what the medium has. This saves copying the whole list of pages.
+        // The live and durable contents are usually identical already, which saves copying the
+        // whole page list.
         let is_same = changes.is_empty() && !self.apart;
         let kept = decision.kept(changes.len());
         for (change, kept) in changes.into_iter().zip(kept) {
@@ -280,18 +288,18 @@ impl Inode {
         }
     }
 
-    /// How many changes a power failure could lose.
+    /// Returns the number of changes that a power failure could lose.
     pub(crate) fn unsynced_changes(&self) -> usize {
         self.unsynced.len()
     }
 
-    /// Flips one bit on the medium. The page cache hides it if it holds the page.
+    /// Flips one bit, both on the medium and in the content that programs see.
     pub(crate) fn flip(&mut self, bit: u64) -> bool {
         self.live.flip(bit);
         self.durable.flip(bit)
     }
 
-    /// Whether anything still refers to the file.
+    /// Returns whether anything still refers to the file.
     pub(crate) fn is_open_or_linked(&self) -> bool {
         self.opens > 0 || self.linked
     }

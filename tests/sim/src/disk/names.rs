@@ -1,4 +1,5 @@
-//! The directory tree: what programs see, what the medium holds, and the unsynced changes between the two.
+//! The directory tree: the names that programs see, the names on the medium, and the unsynced
+//! changes that separate the two.
 
 use super::inode::Decision;
 use crate::rng::Rng;
@@ -13,22 +14,23 @@ pub(crate) enum Entry {
     File(u64),
 }
 
-/// Keyed by text: comparing paths by component would dominate the cost of a look-up.
+/// Keyed by string, because comparing paths component by component would dominate the cost of a
+/// lookup.
 type Tree = BTreeMap<String, Entry>;
 
-/// A change of names that is not yet durable. A crash keeps or loses it as a whole.
+/// A directory change that is not yet durable. A crash either keeps or loses the whole change.
 #[derive(Clone, Debug)]
 struct Change {
     sets: Vec<(String, Option<Entry>)>,
 }
 
-/// A path as a key of the tree.
+/// Converts a path to a tree key.
 fn text(path: &Path) -> &str {
     path.to_str()
         .expect("paths of the simulated world are UTF-8")
 }
 
-/// The directory that contains a name; `None` for the root.
+/// Returns the directory that contains `name`, or `None` for the root.
 fn parent(name: &str) -> Option<&str> {
     match name.rsplit_once('/')? {
         ("", "") => None,
@@ -54,20 +56,21 @@ impl Change {
     }
 }
 
-/// All names on a disk. Paths are absolute and normalised.
+/// All the names on a disk. Paths are absolute and normalized.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Names {
     live: Tree,
     durable: Tree,
     unsynced: Vec<Change>,
-    /// Changes with every change of the names that programs see.
+    /// Increases whenever the visible names change.
     version: u64,
 }
 
-/// Past this many unsynced changes, the file system commits the older half without a sync.
+/// Once there are more unsynced changes than this, the file system commits the older half without a
+/// sync.
 const COMMIT_CHANGES: usize = 512;
 
-/// The path without `.` and `..`.
+/// Normalizes a path by resolving `.` and `..`.
 pub(crate) fn clean(path: &Path) -> Cow<'_, Path> {
     let names = text(path).strip_prefix('/');
     let is_plain = |name: &str| !matches!(name, "" | "." | "..");
@@ -100,7 +103,7 @@ impl Names {
         self.get(path) == Some(Entry::Dir)
     }
 
-    /// Entries directly under a directory.
+    /// Returns a directory's immediate children.
     pub(crate) fn children(&self, directory: &Path) -> Vec<(PathBuf, Entry)> {
         self.within(directory)
             .filter(|(name, _)| parent(name) == Some(text(directory)))
@@ -108,7 +111,7 @@ impl Names {
             .collect()
     }
 
-    /// All entries under a directory, in order.
+    /// Returns all of a directory's descendants in sorted order.
     pub(crate) fn below(&self, directory: &Path) -> Vec<(PathBuf, Entry)> {
         self.within(directory)
             .map(|(name, entry)| (PathBuf::from(name), entry))
@@ -126,7 +129,7 @@ impl Names {
             .map(|(name, entry)| (name.as_str(), *entry))
     }
 
-    /// Changes several names atomically. Durable only after [`Names::sync_dir`].
+    /// Changes several names atomically. The change is only durable after [`Names::sync_dir`].
     pub(crate) fn change(&mut self, sets: Vec<(PathBuf, Option<Entry>)>) {
         self.version += 1;
         let sets = sets.into_iter();
@@ -144,17 +147,18 @@ impl Names {
         }
     }
 
-    /// Changes when the names that programs see change, also by a power failure.
+    /// Returns a counter that increases whenever the visible names change, including on a power
+    /// failure.
     pub(crate) fn version(&self) -> u64 {
         self.version
     }
 
-    /// What the medium holds under a name.
+    /// Returns the entry stored on the medium for `path`.
     pub(crate) fn get_durable(&self, path: &Path) -> Option<Entry> {
         self.durable.get(text(path)).copied()
     }
 
-    /// Creates a directory whose name is durable at once. That is what `create_dir_all` promises.
+    /// Creates a directory whose name is immediately durable, as `create_dir_all` guarantees.
     pub(crate) fn create_dir_durably(&mut self, path: &Path) {
         self.change(vec![(path.to_path_buf(), Some(Entry::Dir))]);
         if let Some(parent) = path.parent() {
@@ -162,7 +166,7 @@ impl Names {
         }
     }
 
-    /// Makes the changes in a directory durable, and the older changes that they depend on.
+    /// Makes a directory's changes durable, along with any older changes that they depend on.
     pub(crate) fn sync_dir(&mut self, directory: &Path) {
         let directory = text(directory);
         let mut names = BTreeSet::new();
@@ -188,7 +192,7 @@ impl Names {
         });
     }
 
-    /// A failed sync: some changes reached the medium, the others never will.
+    /// Applies a failed sync. Some changes reach the medium, and the rest never will.
     pub(crate) fn sync_dir_failed(&mut self, directory: &Path, rng: &mut Rng) {
         let directory = text(directory);
         let durable = &mut self.durable;
@@ -203,7 +207,7 @@ impl Names {
         });
     }
 
-    /// How many changes a power failure could lose.
+    /// Returns the number of changes that a power failure could lose.
     pub(crate) fn unsynced_changes(&self) -> usize {
         self.unsynced.len()
     }
@@ -217,8 +221,8 @@ impl Names {
                 change.apply(&mut self.durable);
             }
         }
-        // The removal of a directory can survive while that of a file in it is lost. Then the directory must still
-        // exist.
+        // A directory's removal can survive while the removal of a file inside it is lost. In that
+        // case, the directory must still exist.
         let mut missing = BTreeSet::new();
         for name in self.durable.keys() {
             let mut above = parent(name);
@@ -234,7 +238,8 @@ impl Names {
         self.live = self.durable.clone();
     }
 
-    /// Every file that any name refers to: one that programs see, a durable one, or one in an unsynced change.
+    /// Returns every file that is referenced by a visible name, a durable name or an unsynced
+    /// change.
     pub(crate) fn referenced(&self) -> BTreeSet<u64> {
         let entries = self.live.values().chain(self.durable.values()).copied();
         let unsynced = self
@@ -250,7 +255,7 @@ impl Names {
             .collect()
     }
 
-    /// Every file that programs see, with its name.
+    /// Returns the path and inode of every file that is visible to programs.
     pub(crate) fn files(&self) -> impl Iterator<Item = (&Path, u64)> {
         self.live.iter().filter_map(|(name, entry)| match entry {
             Entry::File(inode) => Some((Path::new(name.as_str()), *inode)),
@@ -258,7 +263,7 @@ impl Names {
         })
     }
 
-    /// A tree with only what the medium holds.
+    /// Returns a copy of the tree that contains only durable names.
     pub(crate) fn durable_only(&self) -> Self {
         Self {
             live: self.durable.clone(),

@@ -1,4 +1,5 @@
-//! Disk operations in flight: submitted, hit by faults, completed, collected.
+//! The life cycle of a disk operation: submission, fault injection, completion and collection of
+//! the result.
 
 use super::buf::SimBuf;
 use super::content::{PAGE, WriteOp};
@@ -18,7 +19,7 @@ pub(crate) struct OpKey {
     pub(super) generation: u32,
 }
 
-/// What is asked of the disk.
+/// A request to the disk.
 #[derive(Debug)]
 pub(super) enum Request {
     Open {
@@ -98,7 +99,8 @@ impl Request {
         }
     }
 
-    /// Whether the operation is counted and can be hit by faults. Only questions that need no medium are not.
+    /// Returns whether the operation is counted and eligible for faults. Only queries that do not
+    /// touch the medium are exempt.
     fn counts(&self) -> bool {
         !matches!(
             self,
@@ -107,7 +109,7 @@ impl Request {
     }
 }
 
-/// What the disk answers.
+/// The disk's reply to a request.
 #[derive(Debug)]
 pub(super) enum Reply {
     Done,
@@ -120,7 +122,7 @@ pub(super) enum Reply {
     Locked(PathBuf),
 }
 
-/// An operation that is in flight, or completed but not yet collected.
+/// An operation that is in flight, or that has completed but has not been collected yet.
 #[derive(Debug)]
 struct Op {
     node: NodeId,
@@ -140,14 +142,14 @@ struct Slot {
     op: Option<Op>,
 }
 
-/// What the caller must do once it no longer borrows the state.
+/// Actions that the caller must perform after releasing its borrow of the disk state.
 pub(super) struct Completed {
     pub(super) waker: Option<Waker>,
     pub(super) crash: Option<(NodeId, crate::Crash)>,
     pub(super) buf: Option<SimBuf>,
 }
 
-/// The operations of a disk that are in flight or not yet collected.
+/// A disk's in-flight and uncollected operations.
 #[derive(Debug, Default)]
 pub(super) struct Ops {
     slots: Vec<Slot>,
@@ -189,7 +191,7 @@ impl Ops {
 }
 
 impl DiskState {
-    /// Submits an operation. Returns its key, and after how many nanoseconds it completes.
+    /// Submits an operation. Returns its key and its latency in nanoseconds.
     pub(super) fn submit(
         &mut self,
         node: NodeId,
@@ -254,7 +256,8 @@ impl DiskState {
         delay.saturating_mul(self.slow)
     }
 
-    /// Returns the outcome and the buffer if the operation has completed. Otherwise keeps the waker.
+    /// Returns the result and the buffer if the operation has completed. Otherwise, stores the
+    /// waker.
     pub(super) fn collect(
         &mut self,
         key: OpKey,
@@ -274,7 +277,8 @@ impl DiskState {
         }
     }
 
-    /// Nobody waits for the operation any more. It still takes effect.
+    /// Records that the caller has stopped waiting for the operation. The operation still takes
+    /// effect.
     pub(super) fn abandon(&mut self, key: OpKey) -> Option<SimBuf> {
         let op = self.ops.get(key)?;
         op.waker = None;
@@ -288,7 +292,7 @@ impl DiskState {
         op.buf
     }
 
-    /// Releases a lock or an open file that nobody will collect.
+    /// Releases a lock or open file from a result that will never be collected.
     fn undo_unwanted(&mut self, reply: Option<&Reply>, by: (NodeId, u32)) {
         match reply {
             Some(Reply::Locked(path)) => {
@@ -300,15 +304,15 @@ impl DiskState {
         }
     }
 
-    /// Completes an operation whose latency has passed.
+    /// Completes an operation whose latency has elapsed.
     pub(super) fn complete(&mut self, key: OpKey) -> Option<Completed> {
         let op = self.ops.get(key)?;
         let request = op.request.take()?;
         let (fault, node, incarnation) = (op.fault, op.node, op.incarnation);
         let mut buf = op.buf.take();
         if let Some(DiskFault::CrashDuring(crash)) = fault {
-            // The process crashes during this operation, so it stays in flight: the end of the process decides what
-            // happens to it.
+            // The process crashes during this operation, so leave it in flight. `process_ended`
+            // decides what happens to it.
             (op.request, op.buf) = (Some(request), buf);
             return Some(Completed {
                 waker: None,
@@ -356,8 +360,9 @@ impl DiskState {
         })
     }
 
-    /// A process ended. Its locks are released. Each operation it had in flight happens, happens in part, or does not
-    /// happen, by seed. Returns the buffers, for the caller to drop.
+    /// Cleans up after a process exits. Releases its locks and uses the seed to decide whether each
+    /// of its in-flight operations is applied, partially applied or dropped. Returns the buffers
+    /// for the caller to drop.
     pub(super) fn process_ended(&mut self, node: NodeId, incarnation: u32) -> Vec<SimBuf> {
         self.locks
             .retain(|_, holder| *holder != (node, incarnation));

@@ -1,4 +1,4 @@
-//! The state of one disk, and what each operation does to it.
+//! A disk's state and the effect of each operation on it.
 
 use super::buf::{Pool, SimBuf};
 use super::content::{PAGE, WriteOp};
@@ -14,7 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// One disk.
+/// The state of one simulated disk.
 #[derive(Debug)]
 pub(super) struct DiskState {
     pub(super) config: DiskConfig,
@@ -28,13 +28,14 @@ pub(super) struct DiskState {
     pub(super) omissions: Omissions,
     pub(super) counters: DiskCounters,
     pub(super) locks: BTreeMap<PathBuf, (NodeId, u32)>,
-    /// Which unsynced changes the next power failure keeps; random when `None`.
+    /// A bit mask of the unsynced changes that the next power failure keeps. If `None`, they are
+    /// chosen at random.
     pub(super) chosen_loss: Option<u64>,
-    /// Factor for all latencies.
+    /// The multiplier applied to all latencies.
     pub(super) slow: u64,
-    /// Every operation fails.
+    /// Whether every operation fails.
     pub(super) dead: bool,
-    /// It can reserve space.
+    /// Whether the disk supports space reservations.
     pub(super) reserves: bool,
     pub(super) used: u64,
     pub(super) removals: u32,
@@ -155,7 +156,7 @@ impl DiskState {
         }
     }
 
-    /// Performs operations that a fault can only fail as a whole.
+    /// Performs the operations that a fault can only fail completely, never partially.
     fn change(&mut self, request: Request) -> io::Result<Reply> {
         match request {
             Request::Open { path, options } => self.open(&clean(&path), options).map(Reply::Opened),
@@ -191,7 +192,8 @@ impl DiskState {
             .ok_or_else(|| eio("the file is gone from the medium"))
     }
 
-    /// Accounts for the file having `length` bytes. Fails when there is no room.
+    /// Updates the used space for a file whose length becomes `length`. Fails if the disk does not
+    /// have enough room.
     fn charge(&mut self, inode: u64, length: u64) -> io::Result<()> {
         let capacity = self.config.capacity;
         let used = self.used;
@@ -383,7 +385,7 @@ impl DiskState {
         self.recount();
     }
 
-    /// Recomputes which files are linked, and the used space.
+    /// Recomputes which files are linked and how much space is used.
     pub(super) fn recount(&mut self) {
         for entry in self.inodes.values_mut() {
             (entry.linked, entry.charged) = (false, false);

@@ -1,4 +1,4 @@
-//! The guarantees of the simulated disk, and the faults it may produce.
+//! Tests the simulated disk's guarantees and the faults it can produce.
 
 use super::{DiskFault, Omissions};
 use crate::world::on;
@@ -240,8 +240,8 @@ fn a_killed_process_leaves_its_page_cache() {
     }
 }
 
-/// A planned fault hits exactly the k-th operation. After a failed sync, a later sync that succeeds does not bring the
-/// lost bytes back.
+/// A planned fault hits exactly the k-th operation. After a sync fails, a later successful sync
+/// does not recover the lost bytes.
 #[test]
 fn planned_faults_strike_the_named_operation_and_a_failed_sync_is_final() {
     let mut lost = false;
@@ -269,7 +269,8 @@ fn planned_faults_strike_the_named_operation_and_a_failed_sync_is_final() {
     assert!(lost, "bytes of a failed sync can be gone");
 }
 
-/// The node can be made to crash at the k-th operation, before or after its effect.
+/// A crash can be scheduled for the k-th operation, either before or after the operation takes
+/// effect.
 #[test]
 fn crashes_can_be_planned_before_and_after_an_operation() {
     for (fault, expected) in [
@@ -519,7 +520,8 @@ fn the_subset_a_power_failure_keeps_can_be_chosen() {
     assert_eq!(seen.len(), 8);
 }
 
-/// A node loses power in the middle of a write, with or without `O_DSYNC`. The bytes are there, torn, or not there.
+/// A node loses power in the middle of a write. With or without `O_DSYNC`, the write can be
+/// complete, torn or missing.
 #[test]
 fn a_crash_during_a_write_tears_it() {
     let mut seen = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! How opening, renaming, removing and locking change the tree and its files.
+//! Implements the operations that open, rename, remove and lock entries in the directory tree.
 
 use super::inode::Inode;
 use super::names::Entry;
@@ -137,7 +137,7 @@ impl DiskState {
         if !self.names.is_dir(path) || path == Path::new("/") {
             return Err(missing());
         }
-        // Names are removed one by one, so a crash can leave any part of the tree.
+        // Remove names one at a time, so that a crash can leave any part of the tree behind.
         for (path, entry) in self.names.below(path).into_iter().rev() {
             self.names.change(vec![(path, None)]);
             if let Entry::File(inode) = entry {
@@ -176,7 +176,7 @@ impl DiskState {
         self.discharge(inode);
     }
 
-    /// Drops files that nothing refers to.
+    /// Drops files that are no longer referenced.
     pub(super) fn sweep(&mut self) {
         self.removals = 0;
         let referenced = self.names.referenced();

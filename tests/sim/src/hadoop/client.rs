@@ -11,27 +11,27 @@ use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
 
-/// The name of the NameNode's protocol for clients.
+/// The name of the NameNode's client protocol.
 pub const CLIENT_PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
-/// How long a call is retried, and the average pause between attempts.
+/// How long to keep retrying a call, and the average delay between attempts.
 const RETRY_WINDOW_MS: u64 = 15_000;
 const RETRY_PAUSE_MS: u64 = 200;
 
-/// One Java process with a `DistributedFileSystem`.
+/// Simulates one Java process with a `DistributedFileSystem`.
 pub struct Client {
     pub(super) env: SimEnv,
-    /// The name under which it holds leases.
+    /// The client name, which identifies the holder of its leases.
     pub name: String,
     user: String,
     process: u128,
     calls: i32,
-    /// The first one is tried first.
+    /// NameNode addresses, in the order they are tried.
     namenodes: Vec<SocketAddr>,
     connection: Option<Connection>,
 }
 
 impl Client {
-    /// A client that connects with its first call.
+    /// Creates a client that connects on its first call.
     #[must_use]
     pub fn new(env: &SimEnv, user: &str, namenodes: Vec<SocketAddr>) -> Self {
         let process = env.random_u64();
@@ -46,10 +46,10 @@ impl Client {
         }
     }
 
-    /// Calls a method of ClientProtocol on the active NameNode. Retries keep the call's id.
+    /// Calls a ClientProtocol method on the active NameNode. Retries reuse the call ID.
     ///
     /// # Errors
-    /// The exception, or the last error if no NameNode answered in time.
+    /// Returns the remote exception, or the last error if no NameNode responded in time.
     pub async fn call<R: Message + Default>(
         &mut self,
         method: &str,
@@ -96,10 +96,10 @@ impl Client {
         connection.response().await
     }
 
-    /// The blocks that hold a range of a file.
+    /// Returns the blocks that cover a range of a file.
     ///
     /// # Errors
-    /// As [`Self::call`].
+    /// Returns the same errors as [`Self::call`].
     pub async fn locate(
         &mut self,
         path: &str,
@@ -118,7 +118,8 @@ impl Client {
     /// Reads a range of a closed file.
     ///
     /// # Errors
-    /// As [`Self::call`], or the error of the last replica of a block that none can deliver.
+    /// Returns the same errors as [`Self::call`]. If none of a block's replicas can be read,
+    /// returns the error from the last one tried.
     pub async fn read(&mut self, path: &str, range: Range<u64>) -> Result<Vec<u8>, Error> {
         let mut bytes = Vec::new();
         for block in self.locate(path, range.clone()).await? {

@@ -1,4 +1,5 @@
-//! A client's TCP connection, which speaks Hadoop RPC or DataTransferProtocol message by message.
+//! A client's TCP connection, which speaks Hadoop RPC or DataTransferProtocol one message at a
+//! time.
 
 use crate::env::SimEnv;
 use crate::network::SimStream;
@@ -19,14 +20,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
 
-/// The checksum that Java's client uses by default.
+/// The Java client's default checksum.
 pub const JAVA_CHECKSUM: DataChecksum = DataChecksum::crc32c(512);
-/// How long the server may be silent (`dfs.client.socket-timeout`).
+/// How long to wait for an unresponsive server (`dfs.client.socket-timeout`).
 const TIMEOUT_MS: u64 = 60_000;
-/// The call id of a connection's context.
+/// The call ID used for the connection context.
 const CONTEXT: i32 = -3;
 
-/// Why an operation of a Hadoop client failed.
+/// An error from a Hadoop client operation.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The connection failed.
@@ -35,24 +36,24 @@ pub enum Error {
     /// A call threw an exception.
     #[error("{class}: {message}")]
     Remote {
-        /// The Java class.
+        /// The exception's Java class name.
         class: String,
-        /// Its message.
+        /// The exception's message.
         message: String,
     },
-    /// A DataNode refused an operation.
+    /// A DataNode rejected an operation.
     #[error("{0:?}")]
     Refused(Box<BlockOpResponseProto>),
 }
 
-/// A connection to a NameNode or a DataNode. Its methods panic if the server breaks the protocol.
+/// A connection to a NameNode or DataNode. Its methods panic if the server violates the protocol.
 pub struct Connection {
     env: SimEnv,
     stream: SimStream,
     buffer: BytesMut,
 }
 
-/// The header of an operation on a block, with the token that the NameNode gave for it.
+/// Builds the header for a block operation, including the token that the NameNode issued.
 #[must_use]
 pub fn header_of(block: &LocatedBlockProto) -> ClientOperationHeaderProto {
     ClientOperationHeaderProto {
@@ -64,7 +65,7 @@ pub fn header_of(block: &LocatedBlockProto) -> ClientOperationHeaderProto {
     }
 }
 
-/// The request that sets up a pipeline for a new block through its locations.
+/// Builds the request that sets up a pipeline through a new block's locations.
 #[must_use]
 pub fn write_request(block: &LocatedBlockProto, checksum: DataChecksum) -> OpWriteBlockProto {
     OpWriteBlockProto {
@@ -83,7 +84,7 @@ pub fn write_request(block: &LocatedBlockProto, checksum: DataChecksum) -> OpWri
     reason = "each method fails with its connection, as `Error` describes"
 )]
 impl Connection {
-    /// Connects, and sends nothing yet.
+    /// Opens a connection without sending anything.
     pub async fn open(env: &SimEnv, address: SocketAddr) -> io::Result<Self> {
         let stream = env.connect_tcp(address).await?;
         Ok(Self {
@@ -93,18 +94,18 @@ impl Connection {
         })
     }
 
-    /// Connects to the data port of a DataNode.
+    /// Connects to a DataNode's data port.
     pub async fn to_datanode(env: &SimEnv, node: &DatanodeInfoProto) -> io::Result<Self> {
         let host = node.id.ip_addr.parse().expect("an IP address");
         Self::open(env, SocketAddr::new(host, node.id.xfer_port as u16)).await
     }
 
-    /// Sends these bytes.
+    /// Sends raw bytes.
     pub async fn send(&self, bytes: &[u8]) -> io::Result<()> {
         write_all(&self.env, &self.stream, bytes, TIMEOUT_MS).await
     }
 
-    /// Reads until `take` finds something.
+    /// Reads until `take` returns a value.
     async fn next<T>(&mut self, take: impl Fn(&mut BytesMut) -> Option<T>) -> io::Result<T> {
         loop {
             if let Some(found) = take(&mut self.buffer) {
@@ -118,7 +119,8 @@ impl Connection {
         }
     }
 
-    /// All that the server still sends. Fails only if the server does not end the connection.
+    /// Reads until the connection closes and returns the remaining bytes. Fails only if the server
+    /// keeps the connection open.
     pub async fn read_to_end(&mut self) -> io::Result<Bytes> {
         match self.next(|_| None::<()>).await {
             Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(error),
@@ -126,7 +128,7 @@ impl Connection {
         }
     }
 
-    /// Begins Hadoop RPC as this user.
+    /// Performs the Hadoop RPC handshake as `user`.
     pub async fn greet(&self, user: &str) -> io::Result<()> {
         self.send(b"hrpc\x09\0\0").await?;
         let user_info = Some(UserInformationProto {
@@ -155,7 +157,8 @@ impl Connection {
             .await
     }
 
-    /// Sends a call. `id` names the client's process and the call's number there.
+    /// Sends a call. `id` consists of the client's process ID and the call number within that
+    /// process.
     pub async fn send_call(
         &self,
         id: (u128, i32),
@@ -175,7 +178,7 @@ impl Connection {
         self.send_frame(id.0, id.1, &body.concat()).await
     }
 
-    /// The next response to a call, without its length.
+    /// Reads the next response frame and strips its length prefix.
     pub async fn response_frame(&mut self) -> io::Result<Bytes> {
         self.next(|buffer| {
             let length = frame_length(buffer)
@@ -186,7 +189,7 @@ impl Connection {
         .await
     }
 
-    /// The outcome of the next call that finishes.
+    /// Reads the result of the next call to complete.
     pub async fn response<R: Message + Default>(&mut self) -> Result<R, Error> {
         let mut frame = self.response_frame().await?;
         let header = RpcResponseHeaderProto::decode_length_delimited(&mut frame).expect("a header");
@@ -199,7 +202,7 @@ impl Connection {
         }
     }
 
-    /// The next message of DataTransferProtocol.
+    /// Reads the next DataTransferProtocol message.
     pub async fn message<M: Message + Default>(&mut self) -> io::Result<M> {
         self.next(|buffer| {
             let before = buffer.len();
@@ -213,14 +216,14 @@ impl Connection {
         .await
     }
 
-    /// Sends an operation, and does not wait for the response.
+    /// Sends an operation without waiting for the response.
     pub async fn send_operation(&self, operation: &Operation) -> io::Result<()> {
         let mut out = BytesMut::new();
         put_operation(&mut out, operation);
         self.send(&out).await
     }
 
-    /// Sends an operation, and returns the response if it reports success.
+    /// Sends an operation and returns the response if it indicates success.
     pub async fn request(&mut self, operation: &Operation) -> Result<BlockOpResponseProto, Error> {
         self.send_operation(operation).await?;
         let response: BlockOpResponseProto = self.message().await?;
@@ -230,7 +233,7 @@ impl Connection {
         }
     }
 
-    /// Sends a packet. Its header gets the length of `data`.
+    /// Sends a packet, setting the length in its header from `data`.
     pub async fn send_packet(
         &self,
         mut header: PacketHeaderProto,
@@ -244,7 +247,7 @@ impl Connection {
         self.send(&out).await
     }
 
-    /// Reads a range of a block. Bytes that do not match their checksums are an error.
+    /// Reads a range of a block. Fails if the data does not match its checksums.
     pub async fn read(
         &mut self,
         block: &LocatedBlockProto,

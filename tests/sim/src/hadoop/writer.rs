@@ -1,5 +1,5 @@
-//! Writes a file as Java's `DataStreamer` does, including pipeline recovery. It never replaces a
-//! failed DataNode, and sends nothing between flushes.
+//! Writes a file the way Java's `DataStreamer` does, including pipeline recovery. This writer never
+//! replaces a failed DataNode and sends nothing between flushes.
 
 use super::client::Client;
 use super::connection::{Connection, Error, JAVA_CHECKSUM, write_request};
@@ -18,10 +18,10 @@ use hadal_hadoop::transfer::{
 };
 use std::io;
 
-/// The most data in a packet.
+/// Maximum amount of data per packet.
 const PACKET_BYTES: usize = 126 * CHUNK;
 const CHUNK: usize = JAVA_CHECKSUM.chunk() as usize;
-/// Attempts to get a pipeline for a new block, and to complete the file.
+/// How many times to try setting up a pipeline for a new block or completing the file.
 const ATTEMPTS: usize = 5;
 
 /// A file that is open for writing.
@@ -30,7 +30,7 @@ pub struct Writer<'a> {
     path: String,
     file_id: Option<u64>,
     block_size: usize,
-    /// The last block that is finished.
+    /// The most recently finished block.
     previous: Option<ExtendedBlockProto>,
     /// The bytes of the current block.
     data: Vec<u8>,
@@ -38,14 +38,14 @@ pub struct Writer<'a> {
 }
 
 struct Pipeline {
-    /// Its locations are the nodes that are left.
+    /// The block being written. Its locations list the nodes that remain in the pipeline.
     block: LocatedBlockProto,
     connection: Connection,
     acked: usize,
     seqno: i64,
 }
 
-/// What a packet asks for besides storing its data.
+/// What a packet requests in addition to storing its data.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ending {
     Flush,
@@ -54,10 +54,10 @@ enum Ending {
 }
 
 impl Client {
-    /// Creates a file in a directory that exists.
+    /// Creates a file in an existing directory.
     ///
     /// # Errors
-    /// As [`Self::call`].
+    /// Returns the same errors as [`Self::call`].
     pub async fn create(
         &mut self,
         path: &str,
@@ -91,7 +91,7 @@ impl Client {
     reason = "each method fails when the NameNode refuses, or no DataNode is left"
 )]
 impl Writer<'_> {
-    /// The DataNodes of the current pipeline; none between two blocks.
+    /// Returns the DataNodes in the current pipeline. The list is empty between blocks.
     #[must_use]
     pub fn pipeline(&self) -> &[DatanodeInfoProto] {
         self.pipeline
@@ -99,7 +99,7 @@ impl Writer<'_> {
             .map_or(&[], |pipeline| &pipeline.block.locs)
     }
 
-    /// Adds bytes to the file.
+    /// Appends bytes to the file.
     pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
         while !bytes.is_empty() {
             let (part, rest) = bytes.split_at(bytes.len().min(self.block_size - self.data.len()));
@@ -112,7 +112,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// `hflush`, or `hsync`.
+    /// Performs an `hsync` if `sync` is true, or an `hflush` otherwise.
     pub async fn flush(&mut self, sync: bool) -> Result<(), Error> {
         if self.data.is_empty() {
             return Ok(());
@@ -146,7 +146,7 @@ impl Writer<'_> {
         Err(io::Error::other("the last block has too few replicas").into())
     }
 
-    /// Gets another block from the NameNode, and leaves writing it to the caller.
+    /// Allocates another block from the NameNode. The caller is responsible for writing it.
     pub async fn add_block(
         &mut self,
         exclude: &[DatanodeInfoProto],
@@ -164,7 +164,7 @@ impl Writer<'_> {
     }
 
     async fn end_block(&mut self) -> Result<(), Error> {
-        // Java sends the last packet only when all others are acknowledged.
+        // The Java client only sends the last packet after all the others have been acknowledged.
         self.push(Ending::Flush).await?;
         self.push(Ending::LastInBlock).await?;
         let mut block = self.pipeline.take().expect("it has just been used").block.b;
@@ -173,13 +173,13 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Sends all that is not acknowledged, until it is.
+    /// Sends all unacknowledged data, retrying until it is acknowledged.
     async fn push(&mut self, ending: Ending) -> Result<(), Error> {
         let mut pipeline = match self.pipeline.take() {
             Some(pipeline) => pipeline,
             None => self.new_pipeline().await?,
         };
-        // Clients differ in the size of their packets.
+        // Vary the packet size, since real clients use different sizes.
         let packet_bytes = [PACKET_BYTES, 16 * CHUNK][self.client.env.random_u64() as usize % 2];
         while let Err(bad) = pipeline.send(&self.data, packet_bytes, ending).await {
             self.recover(&mut pipeline, bad, ending).await?;
@@ -222,7 +222,7 @@ impl Writer<'_> {
         Err(io::Error::other("no pipeline can be set up").into())
     }
 
-    /// The error is the index of the node at fault.
+    /// Sets up a pipeline. On failure, returns the index of the bad node.
     async fn set_up(
         &self,
         block: &LocatedBlockProto,
@@ -250,7 +250,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Continues without the node at index `bad`, under a new generation stamp.
+    /// Rebuilds the pipeline without the node at index `bad`, using a new generation stamp.
     async fn recover(
         &mut self,
         pipeline: &mut Pipeline,
@@ -309,15 +309,15 @@ impl Writer<'_> {
 }
 
 impl Pipeline {
-    /// Sends what is not acknowledged of `data`, and waits for the acknowledgments. The error is the
-    /// index of the node at fault.
+    /// Sends the unacknowledged part of `data` and waits for the acknowledgments. On failure,
+    /// returns the index of the bad node.
     async fn send(
         &mut self,
         data: &[u8],
         packet_bytes: usize,
         ending: Ending,
     ) -> Result<(), usize> {
-        // An incomplete chunk is sent again with the bytes that follow it.
+        // Resend a partial chunk together with the bytes that follow it.
         let mut start = if self.acked < data.len() {
             self.acked - self.acked % CHUNK
         } else {
@@ -334,7 +334,7 @@ impl Pipeline {
                 ..PacketHeaderProto::default()
             };
             let part = &data[start..end];
-            // If this fails, the acknowledgments may still say who is at fault.
+            // Ignore send errors, because the acknowledgments may still identify the bad node.
             drop(
                 self.connection
                     .send_packet(header, &JAVA_CHECKSUM.compute(part), part)

@@ -1,4 +1,4 @@
-//! Connections of the simulated network.
+//! Connections on the simulated network.
 
 use super::events::{close, wait_in, wake_all};
 use super::state::{ConnKey, StreamKey};
@@ -13,7 +13,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::Poll;
 
-/// Shared by all clones of a connection and by its streams. The connection closes when the last one is dropped.
+/// A handle shared by a connection's clones and streams. The connection closes when the last of
+/// them is dropped.
 pub(super) struct ConnHandle {
     pub(super) shared: Rc<Shared>,
     pub(super) key: ConnKey,
@@ -25,7 +26,7 @@ pub(super) struct ConnHandle {
 }
 
 impl ConnHandle {
-    /// Whether the process that holds this handle still runs.
+    /// Returns whether the process that holds this handle is still running.
     pub(super) fn alive(&self) -> bool {
         !self.shared.ending() && self.shared.alive(self.node, self.incarnation)
     }
@@ -58,7 +59,8 @@ impl fmt::Debug for SimConn {
 }
 
 impl SimConn {
-    /// A handle on one side. `None` when the connection is already forgotten.
+    /// Creates a handle for one side of a connection. Returns `None` if the connection has already
+    /// been removed.
     pub(super) fn new(shared: &Rc<Shared>, key: ConnKey, side: usize) -> Option<Self> {
         let mut net = shared.net.borrow_mut();
         let conn = net.conn(key)?;
@@ -213,7 +215,8 @@ impl Conn for SimConn {
     }
 }
 
-/// A half of a stream was released, so tasks that wait to open a stream may go on.
+/// Releases one half of a stream. If that frees the stream, wakes the tasks that are waiting to
+/// open one.
 pub(super) fn release_half(handle: &ConnHandle, stream: StreamKey) {
     let mut net = handle.shared.net.borrow_mut();
     let Some(conn) = net.conn(handle.key) else {

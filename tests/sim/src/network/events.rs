@@ -1,4 +1,4 @@
-//! Network events: deliveries, flow-control credit, closed connections, idle time-outs.
+//! Handles network events: deliveries, flow control credit, connection closes and idle timeouts.
 
 use super::pipe::Item;
 use super::state::{ConnKey, NetEvent, NetState, StreamKey};
@@ -16,14 +16,14 @@ pub(super) fn wake_all(wakers: &mut Vec<Waker>) {
     }
 }
 
-/// Adds a waker to the list, once per task.
+/// Adds a waker to the list unless its task is already there.
 pub(super) fn wait_in(list: &mut Vec<Waker>, waker: &Waker) {
     if !list.iter().any(|other| other.will_wake(waker)) {
         list.push(waker.clone());
     }
 }
 
-/// Sends an item. The items of a pipe arrive in order.
+/// Sends an item. Items on the same pipe arrive in order.
 pub(super) fn send(
     shared: &Shared,
     net: &mut NetState,
@@ -84,7 +84,8 @@ pub(crate) fn happen(shared: &Shared, event: NetEvent) {
         NetEvent::Close { conn, side, error } => {
             let Some(state) = net.conn(conn) else { return };
             let (from, to) = (state.sides[1 - side].node, state.sides[side].node);
-            // The close message is not repeated if it is lost. The peer finds out by its idle time-out.
+            // A lost close message is not retransmitted. The peer finds out when its idle timeout
+            // expires.
             if !net.is_cut(from, to) {
                 end_side(shared, &mut net, conn, side, error);
             }
@@ -162,7 +163,8 @@ fn deliver(shared: &Shared, net: &mut NetState, conn: ConnKey, stream: StreamKey
             )
         },
     );
-    // A stream becomes visible with its first frame, and so do all streams opened before it.
+    // A stream becomes visible to the peer with its first frame, along with all streams opened
+    // before it.
     if state
         .stream(stream)
         .is_some_and(|stream| stream.opener == side)
@@ -178,7 +180,7 @@ fn deliver(shared: &Shared, net: &mut NetState, conn: ConnKey, stream: StreamKey
     }
 }
 
-/// Ends the connection for one side.
+/// Ends one side of a connection.
 pub(super) fn end_side(
     shared: &Shared,
     net: &mut NetState,
@@ -201,12 +203,12 @@ pub(super) fn end_side(
     listen(shared, net, key);
 }
 
-/// How long it may take until a connection ends whose certificate has expired. Nodes end them one after the other, so that
-/// nobody loses all of them at once.
+/// The maximum delay before a connection with an expired certificate is closed. Nodes stagger these
+/// closes, so that no peer loses all of its connections at once.
 pub(crate) const REFUSED_WITHIN: Duration = Duration::from_secs(3);
 
-/// Lets the nodes end the connections on which they accept the certificate of the other side no longer. Whoever has a new
-/// one can dial again.
+/// Closes connections on which one side no longer accepts the other's certificate. A node that has
+/// a new certificate can reconnect.
 pub(crate) fn end_refused(shared: &Shared) {
     let mut net = shared.net.borrow_mut();
     if net.revoked.is_empty() && net.certificates.is_empty() {
@@ -231,7 +233,7 @@ pub(crate) fn end_refused(shared: &Shared) {
     }
 }
 
-/// One side closes the connection and tells the other.
+/// Closes one side of a connection and notifies the peer.
 pub(super) fn close(shared: &Shared, net: &mut NetState, key: ConnKey, side: usize, words: &str) {
     let Some(conn) = net.conn(key) else { return };
     if conn.sides[side].ended.is_some() {
@@ -276,7 +278,8 @@ pub(super) fn close(shared: &Shared, net: &mut NetState, key: ConnKey, side: usi
     );
 }
 
-/// Checks for both sides of a connection whether they hear their peer, and starts or stops the idle time-outs.
+/// Checks whether each side of a connection can hear its peer, and starts or stops the idle timers
+/// accordingly.
 fn listen(shared: &Shared, net: &mut NetState, key: ConnKey) {
     let now = shared.now.get();
     let idle = net.config.idle_timeout_ms * 1_000_000;
@@ -312,7 +315,7 @@ fn listen(shared: &Shared, net: &mut NetState, key: ConnKey) {
     }
 }
 
-/// Links or nodes changed, so other sides may hear their peers now.
+/// Rechecks which sides can hear their peers after a link or node has changed.
 pub(crate) fn hearing_changed(shared: &Shared) {
     let mut net = shared.net.borrow_mut();
     for key in net.keys() {
@@ -320,7 +323,7 @@ pub(crate) fn hearing_changed(shared: &Shared) {
     }
 }
 
-/// Links were repaired: what was held back is sent again.
+/// Resends held-back messages after links have been repaired.
 pub(super) fn mended(shared: &Shared) {
     {
         let mut net = shared.net.borrow_mut();
@@ -369,8 +372,8 @@ pub(super) fn mended(shared: &Shared) {
     hearing_changed(shared);
 }
 
-/// A process ended. Its peers learn of it at once, as its host answers their packets, or by their idle time-out. The
-/// seed decides.
+/// Handles a process exit. The seed decides whether peers find out immediately, because the host
+/// responds to their packets, or only when their idle timeout expires.
 pub(crate) fn node_ended(shared: &Shared, node: NodeId) {
     {
         let mut net = shared.net.borrow_mut();
@@ -410,7 +413,8 @@ pub(crate) fn node_ended(shared: &Shared, node: NodeId) {
     hearing_changed(shared);
 }
 
-/// A process started. It answers packets of connections that it does not know with resets.
+/// Handles a process start. The new process responds to packets from unknown connections with
+/// resets.
 pub(crate) fn node_started(shared: &Shared, node: NodeId) {
     let mut net = shared.net.borrow_mut();
     for key in net.keys() {

@@ -11,7 +11,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 impl Handle {
-    /// Changes which versions a node speaks, reads and writes, as other software would. For that it must be restarted, too.
+    /// Changes the format versions that a node speaks, reads and writes, to simulate a different
+    /// software version. The node must also be restarted.
     pub fn set_formats(&self, node: NodeId, formats: FormatRange) {
         self.shared.net.borrow_mut().formats.insert(node, formats);
     }
@@ -43,12 +44,13 @@ impl Handle {
             .collect()
     }
 
-    /// Cuts one direction between two nodes.
+    /// Cuts the link between two nodes in one direction.
     pub fn cut_one_way(&self, from: NodeId, to: NodeId) {
         self.cut_links(&[(from, to)]);
     }
 
-    /// Cuts both directions between two nodes. Both still reach all others (a partial partition).
+    /// Cuts the link between two nodes in both directions. Both can still reach all other nodes (a
+    /// partial partition).
     pub fn cut(&self, a: NodeId, b: NodeId) {
         self.cut_links(&[(a, b), (b, a)]);
     }
@@ -63,7 +65,7 @@ impl Handle {
         self.cut_links(&pairs);
     }
 
-    /// Cuts this group off from all other nodes. Within the group everything passes.
+    /// Cuts this group off from all other nodes. Nodes within the group can still reach each other.
     pub fn split(&self, group: &[NodeId]) {
         let others: Vec<_> = self
             .everyone()
@@ -77,7 +79,7 @@ impl Handle {
         self.cut_links(&pairs);
     }
 
-    /// Repairs all links and removes all delays and losses.
+    /// Repairs all links and removes any added delay and packet loss.
     pub fn heal(&self) {
         for link in self.shared.net.borrow_mut().all_links() {
             *link = super::state::Link::default();
@@ -87,7 +89,7 @@ impl Handle {
         mended(&self.shared);
     }
 
-    /// Repairs both directions between two nodes.
+    /// Repairs the link between two nodes in both directions.
     pub fn heal_between(&self, a: NodeId, b: NodeId) {
         {
             let mut net = self.shared.net.borrow_mut();
@@ -101,35 +103,37 @@ impl Handle {
         mended(&self.shared);
     }
 
-    /// Whether this direction is cut.
+    /// Returns whether the link is cut in this direction.
     #[must_use]
     pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
         self.shared.net.borrow().is_cut(from, to)
     }
 
-    /// Delays messages from one node to the other by this much. Zero ends the delay.
+    /// Adds `extra` delay to messages from `from` to `to`. Pass zero to remove the delay.
     pub fn clog(&self, from: NodeId, to: NodeId, extra: Duration) {
         self.shared.net.borrow_mut().link(from, to).extra_ns = crate::world::nanos(extra);
     }
 
-    /// Sets how many messages per million, from one node to the other, lose a packet and therefore arrive later.
+    /// Sets how many messages per million from `from` to `to` lose a packet and therefore arrive
+    /// late.
     pub fn set_loss(&self, from: NodeId, to: NodeId, loss_ppm: u32) {
         self.shared.net.borrow_mut().link(from, to).loss_ppm = loss_ppm;
     }
 
-    /// Makes the next `count` dials to this node fail at once.
+    /// Makes the next `count` dials to this node fail immediately.
     pub fn fail_dials(&self, to: NodeId, count: u32) {
         self.shared.net.borrow_mut().refusals.insert(to, count);
     }
 
-    /// Revokes a node's certificate. Nobody speaks with the node until it has a new one.
+    /// Revokes a node's certificate. All peers reject the node until it gets a new one.
     pub fn revoke(&self, node: NodeId) {
         self.shared.net.borrow_mut().revoked.push(node);
         end_refused(&self.shared);
     }
 
-    /// Gives a node a new certificate, which it uses for new connections. It is valid for so long by the node's own clock. Before
-    /// the first one, nodes have certificates without an end.
+    /// Issues a new certificate that the node uses for new connections. The certificate expires
+    /// after `validity`, measured on the node's own clock. A node's initial certificate never
+    /// expires.
     pub fn certify(&self, node: NodeId, validity: Duration) {
         let ends = self.shared.wall_ms(node) + validity.as_millis() as u64;
         let mut net = self.shared.net.borrow_mut();
@@ -137,7 +141,8 @@ impl Handle {
         net.certificates.insert(node, ends);
     }
 
-    /// Ends all connections between two nodes at once, on both sides. Returns how many.
+    /// Immediately resets both sides of every connection between two nodes. Returns the number of
+    /// connections.
     pub fn reset_connections(&self, a: NodeId, b: NodeId) -> usize {
         let mut net = self.shared.net.borrow_mut();
         let mut count = 0;
@@ -156,10 +161,10 @@ impl Handle {
         count
     }
 
-    /// Moves a node's endpoint to another address. Its connections survive.
+    /// Moves a node's endpoint to another address without breaking its connections.
     ///
     /// # Panics
-    /// When the address is taken.
+    /// Panics if the address is already in use.
     pub fn move_endpoint(&self, node: NodeId, shard: usize, addr: SocketAddr) {
         let endpoint = self.shared.nodes.borrow()[node.index()].endpoints[shard];
         let mut net = self.shared.net.borrow_mut();

@@ -1,10 +1,11 @@
-//! One direction of a stream: data in flight, data that arrived, and the credit between the two ends.
+//! One direction of a stream: the data in flight, the data that has arrived, and the flow control
+//! credit.
 
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::task::Waker;
 
-/// What travels on a pipe.
+/// A unit of data or control information sent on a pipe.
 #[derive(Clone, Debug)]
 pub(super) enum Item {
     Data(Bytes),
@@ -25,27 +26,27 @@ impl Item {
 /// One direction of a stream.
 #[derive(Default)]
 pub(super) struct Pipe {
-    /// Items in flight with their arrival times, which never decrease.
+    /// Items in flight with their arrival times, in nondecreasing order.
     flying: VecDeque<(u64, Item)>,
-    /// When the last item arrives.
+    /// The arrival time of the most recently sent item.
     pub(super) last_at: u64,
-    /// A delivery event is scheduled.
+    /// Whether a delivery event is scheduled.
     pub(super) scheduled: bool,
-    /// The pipe waits for a cut link to be repaired.
+    /// Whether the pipe is waiting for a cut link to be repaired.
     pub(super) stalled: bool,
-    /// Data that arrived and was not read yet.
+    /// Data that has arrived but has not been read yet.
     arrived: VecDeque<Bytes>,
     fin_arrived: bool,
     reset_arrived: Option<u64>,
-    /// Bytes sent whose credit has not returned.
+    /// Number of bytes sent that have not been credited back yet.
     outstanding: usize,
-    /// Credit that is held back because the way to the sender is cut.
+    /// Credit that is held back because the link to the sender is cut.
     pub(super) held_credit: usize,
-    /// The sender finished or reset.
+    /// Whether the sender has finished or reset the stream.
     pub(super) sender_done: bool,
-    /// The code with which the reader stopped the stream, once it reached the sender.
+    /// The reader's stop code, once it has reached the sender.
     pub(super) stopped: Option<u64>,
-    /// The reader has stopped reading.
+    /// Whether the reader has stopped reading.
     pub(super) reader_done: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -60,7 +61,7 @@ pub(super) enum Found {
 }
 
 impl Pipe {
-    /// Sends an item. Returns when its delivery must be scheduled, if none is.
+    /// Queues an item. If no delivery is pending, returns the time at which one must be scheduled.
     pub(super) fn push(&mut self, at: u64, item: Item) -> Option<u64> {
         self.outstanding += item.len();
         self.last_at = self.last_at.max(at);
@@ -72,7 +73,8 @@ impl Pipe {
         Some(self.last_at)
     }
 
-    /// Moves due items to the reader. Returns how many bytes, and when the next item is due.
+    /// Delivers the items whose arrival time has passed. Returns the number of bytes delivered and
+    /// the next item's arrival time.
     pub(super) fn arrive(&mut self, now: u64) -> (usize, Option<u64>) {
         let mut bytes = 0;
         while let Some((at, _)) = self.flying.front() {
@@ -129,18 +131,18 @@ impl Pipe {
         }
     }
 
-    /// Discards what is still in flight.
+    /// Discards all items still in flight.
     pub(super) fn discard_flying(&mut self) {
         self.flying.clear();
     }
 
-    /// The reader stops: discards what arrived. Returns how many bytes.
+    /// Marks the reader as stopped and discards unread data. Returns the number of bytes discarded.
     pub(super) fn discard_arrived(&mut self) -> usize {
         self.reader_done = true;
         self.arrived.drain(..).map(|bytes| bytes.len()).sum()
     }
 
-    /// Whether everything was read.
+    /// Returns whether the reader has reached the end of the stream.
     pub(super) fn is_read_out(&self) -> bool {
         self.reset_arrived.is_some() || (self.fin_arrived && self.arrived.is_empty())
     }

@@ -17,14 +17,14 @@ pub(crate) struct ConnKey {
     generation: u32,
 }
 
-/// Identifies a stream: its slot in the connection, and how often the slot was used.
+/// Identifies a stream by its slot in the connection and the slot's generation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct StreamKey {
     pub(super) index: u32,
     pub(super) generation: u32,
 }
 
-/// An event on the network. `side` is 0 for the node that dialled and 1 for the other.
+/// A network event. `side` is 0 for the node that dialed and 1 for the node that accepted.
 #[derive(Debug)]
 pub(crate) enum NetEvent {
     /// Bytes sent by `side` arrive.
@@ -33,35 +33,35 @@ pub(crate) enum NetEvent {
         stream: StreamKey,
         side: usize,
     },
-    /// Flow-control credit for bytes sent by `side` arrives there.
+    /// Flow control credit arrives at `side` for bytes that it sent.
     Credit {
         conn: ConnKey,
         stream: StreamKey,
         side: usize,
         bytes: usize,
     },
-    /// The reader's request to stop arrives at the sender `side`.
+    /// The reader's stop request arrives at `side`, the sender.
     Stop {
         conn: ConnKey,
         stream: StreamKey,
         side: usize,
         code: u64,
     },
-    /// The peer's message that it closed the connection arrives at `side`.
+    /// The peer's close message arrives at `side`.
     Close {
         conn: ConnKey,
         side: usize,
         error: NetError,
     },
-    /// `side` has heard nothing since that time.
+    /// The idle timer fires for `side`, which has heard nothing since `since`.
     Idle {
         conn: ConnKey,
         side: usize,
         since: u64,
     },
-    /// A reset arrives at `side`: the peer's process does not know the connection.
+    /// A reset arrives at `side` because the peer's process does not recognize the connection.
     Unknown { conn: ConnKey, side: usize },
-    /// The peer of `side` ends the connection, because it accepts the certificate of `side` no longer.
+    /// The peer closes the connection because it no longer accepts the certificate of `side`.
     Refused { conn: ConnKey, side: usize },
 }
 
@@ -69,7 +69,7 @@ pub(super) struct Endpoint {
     pub(super) node: NodeId,
     pub(super) addr: SocketAddr,
     pub(super) accept: VecDeque<ConnKey>,
-    /// TCP connections that wait to be accepted, if the process listens for them.
+    /// TCP connections waiting to be accepted, or `None` if the process is not listening on TCP.
     pub(super) tcp_backlog: Option<VecDeque<(ConnKey, StreamKey)>>,
     pub(super) waiting: Vec<Waker>,
 }
@@ -80,27 +80,28 @@ pub(super) struct Side {
     pub(super) incarnation: u32,
     pub(super) endpoint: usize,
     pub(super) principal: Principal,
-    /// When the certificate ends with which it connected, in ms since 1970.
+    /// The expiration time of the certificate that this side connected with, in ms since the Unix
+    /// epoch.
     pub(super) valid_until: u64,
     pub(super) ended: Option<NetError>,
-    /// No handle is left on this side, or its process has ended.
+    /// Whether this side has dropped all its handles or its process has exited.
     pub(super) gone: bool,
     pub(super) silent_since: Option<u64>,
     /// Streams opened by this side that the peer has not seen yet, oldest first.
     pub(super) unannounced: VecDeque<StreamKey>,
-    /// Streams opened by the peer that wait to be accepted.
+    /// Streams opened by the peer that are waiting to be accepted.
     pub(super) accept: VecDeque<StreamKey>,
-    /// How many streams of this side are open.
+    /// Number of streams that this side currently has open.
     pub(super) open_streams: usize,
-    /// Tasks that wait to accept or open a stream, or for the end of the connection.
+    /// Tasks that are waiting to accept a stream, to open a stream, or for the connection to close.
     pub(super) waiting: Vec<Waker>,
 }
 
 pub(super) struct StreamState {
     pub(super) opener: usize,
-    /// The data sent by side 0, and by side 1.
+    /// The data in each direction, indexed by the sending side.
     pub(super) pipes: [Pipe; 2],
-    /// How many of the four halves are still held or can still be accepted.
+    /// How many of the stream's four halves are still held or waiting to be accepted.
     pub(super) halves: u8,
 }
 
@@ -111,9 +112,10 @@ pub(super) struct StreamSlot {
 
 pub(super) struct ConnState {
     pub(super) sides: [Side; 2],
-    /// What both sides speak.
+    /// The format version that both sides agreed on.
     pub(super) version: FormatVersion,
-    /// It has no certificates, and closing it does not discard what is in flight.
+    /// Whether this is a TCP connection, which has no certificates and still delivers in-flight
+    /// data after a close.
     pub(super) is_tcp: bool,
     pub(super) streams: Vec<StreamSlot>,
     free: Vec<u32>,
@@ -152,13 +154,14 @@ impl ConnState {
         key
     }
 
-    /// Releases one of the four halves. Returns true when that ends the stream.
+    /// Releases one of the stream's four halves. Returns true if that frees the stream.
     pub(super) fn release_half(&mut self, key: StreamKey) -> bool {
         let Some(stream) = self.stream(key) else {
             return false;
         };
         stream.halves -= 1;
-        // Written data is still delivered if somebody can read it.
+        // Keep the stream until every half is released, so that written data is still delivered
+        // while it has a reader.
         stream.halves == 0 && self.drop_stream(key)
     }
 
@@ -192,7 +195,7 @@ pub(super) struct Link {
     pub(super) loss_ppm: u32,
 }
 
-/// Counts network events.
+/// Counters for network events.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct NetCounters {
     pub(super) messages: u64,
@@ -204,7 +207,7 @@ pub(super) struct NetCounters {
     pub(super) stalls: u64,
 }
 
-/// The whole network.
+/// The state of the entire network.
 pub(crate) struct NetState {
     pub(super) config: NetConfig,
     pub(super) rng: Rng,
@@ -216,11 +219,12 @@ pub(crate) struct NetState {
     pub(super) counters: NetCounters,
     /// Nodes whose certificates are revoked.
     pub(super) revoked: Vec<NodeId>,
-    /// When the certificates of nodes end, in ms since 1970. Others have no end.
+    /// Certificate expiration times, in ms since the Unix epoch. Nodes without an entry have
+    /// certificates that never expire.
     pub(super) certificates: BTreeMap<NodeId, u64>,
-    /// The versions of nodes that do not speak the released ones.
+    /// Format version overrides for nodes that do not use the released versions.
     pub(super) formats: BTreeMap<NodeId, FormatRange>,
-    /// How many of the next dials to a node will fail.
+    /// The number of upcoming dials to each node that will fail.
     pub(super) refusals: BTreeMap<NodeId, u32>,
 }
 
@@ -266,12 +270,12 @@ impl NetState {
             .collect()
     }
 
-    /// The versions that a node speaks.
+    /// Returns the format versions that a node supports.
     pub(super) fn formats_of(&self, node: NodeId) -> FormatRange {
         self.formats.get(&node).copied().unwrap_or_default()
     }
 
-    /// When the certificate of a node ends, in ms since 1970.
+    /// Returns when a node's certificate expires, in ms since the Unix epoch.
     pub(super) fn valid_until(&self, node: NodeId) -> u64 {
         self.certificates.get(&node).copied().unwrap_or(u64::MAX)
     }
@@ -288,7 +292,7 @@ impl NetState {
         self.links[from.index()][to.index()].cut
     }
 
-    /// How long `bytes` take from one node to another.
+    /// Returns the time it takes to send `bytes` from one node to another, in nanoseconds.
     pub(super) fn delay(&mut self, from: NodeId, to: NodeId, bytes: usize) -> u64 {
         let link = self.links[from.index()][to.index()];
         let config = &self.config;
@@ -309,7 +313,7 @@ impl NetState {
         delay + link.extra_ns
     }
 
-    /// The pipe that carries what this side sends.
+    /// Returns the pipe that carries the data sent by `side`.
     pub(super) fn pipe(
         &mut self,
         conn: ConnKey,
@@ -357,7 +361,7 @@ impl NetState {
         }
     }
 
-    /// Removes a connection that neither side holds any more.
+    /// Removes a connection once neither side holds it.
     pub(super) fn forget_if_gone(&mut self, key: ConnKey) {
         let Some(conn) = self.conn(key) else { return };
         if conn.sides.iter().all(|side| side.gone) {
@@ -368,7 +372,7 @@ impl NetState {
         }
     }
 
-    /// Connections between two nodes.
+    /// Returns the connections between two nodes.
     pub(super) fn between(&mut self, a: NodeId, b: NodeId) -> Vec<ConnKey> {
         let mut keys = self.keys();
         keys.retain(|key| {

@@ -1,4 +1,4 @@
-//! Streams of the simulated network.
+//! Streams on the simulated network.
 
 use super::conn::{ConnHandle, release_half};
 use super::events::send;
@@ -31,7 +31,8 @@ impl SimSend {
         }
     }
 
-    /// Bytes sent that the peer has not read yet, as far as this side knows. At most the stream window.
+    /// Returns the number of sent bytes that, as far as this side knows, the peer has not read yet.
+    /// This never exceeds the stream window.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         let mut net = self.handle.shared.net.borrow_mut();
@@ -207,8 +208,8 @@ impl SimRecv {
         }
     }
 
-    /// Returns flow-control credit to the sender. If nobody waits for it the event is skipped, as it would have no
-    /// effect.
+    /// Returns flow control credit to the sender. If no writer is waiting, the credit is applied
+    /// directly, because scheduling an event would make no difference.
     fn give_credit(&self, net: &mut NetState, bytes: usize) {
         let handle = &self.handle;
         let side = 1 - handle.side;

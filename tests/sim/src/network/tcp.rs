@@ -1,8 +1,9 @@
-//! Simulated TCP: a connection with a single stream and without certificates.
+//! Simulated TCP, modeled as a connection with a single stream and no certificates.
 //!
-//! It suffers the same faults as the other connections. That includes the idle timeout, which real
-//! TCP would outlast, but which a firewall or a NAT gateway may cause at any time. Reads and writes
-//! stop at random points, so no code can rely on message boundaries.
+//! TCP connections are subject to the same faults as other connections. That includes the idle
+//! timeout: real TCP would survive the silence, but a firewall or NAT gateway can drop an idle
+//! connection at any time. Reads and writes stop at random points, so code cannot rely on message
+//! boundaries.
 
 use super::events::{wait_in, wake_all};
 use super::state::{ConnKey, Side, StreamKey};
@@ -19,7 +20,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::task::{Poll, ready};
 
-/// Listens on the port of a shard's endpoint until the process ends.
+/// A listener on the port of a shard's endpoint. It stays open until the process exits.
 pub struct SimListener {
     endpoint: usize,
 }
@@ -44,7 +45,8 @@ impl SimStream {
         })
     }
 
-    /// How many of `most` bytes a system call moves: usually all.
+    /// Picks how many bytes a system call transfers, up to `most`. Usually it transfers all of
+    /// them.
     fn portion(&self, most: usize) -> usize {
         let draw = self.env.random_u64();
         if draw.is_multiple_of(8) {
@@ -104,7 +106,7 @@ impl Drop for SimStream {
 }
 
 impl SimEnv {
-    /// Starts to listen for TCP connections, on the address of this shard.
+    /// Starts listening for TCP connections on this shard's address.
     #[must_use]
     pub fn listen(&self) -> SimListener {
         let endpoint = self.net().endpoint;
@@ -117,7 +119,8 @@ impl SimEnv {
     /// Opens a TCP connection.
     ///
     /// # Errors
-    /// `ConnectionRefused` if nothing listens there, and `TimedOut` if the host cannot be reached.
+    /// Returns `ConnectionRefused` if nothing is listening at `address`, or `TimedOut` if the host
+    /// is unreachable.
     pub async fn connect_tcp(&self, address: SocketAddr) -> io::Result<SimStream> {
         let Some(peer) = self.round_trip(address).await else {
             self.net()
@@ -127,7 +130,7 @@ impl SimEnv {
         };
         let side = |node: NodeId, endpoint| {
             let entry = &self.shared.nodes.borrow()[node.index()];
-            // Without a certificate there is none to expire.
+            // TCP has no certificate, so nothing ever expires.
             Side::new(
                 node,
                 entry.incarnation,
@@ -163,7 +166,7 @@ impl SimEnv {
         Ok(SimStream::new(self, made, 0).expect("just added"))
     }
 
-    /// Sends a packet to a host. Returns its node if an answer can come back.
+    /// Simulates a round trip to a host. Returns the host's node if a reply can get back.
     async fn round_trip(&self, address: SocketAddr) -> Option<NodeId> {
         if !self.shared.alive(self.node, self.incarnation) {
             return pending().await;
@@ -232,7 +235,7 @@ impl Sockets for SimEnv {
         if read.map_err(io::Error::other)? < length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        // The real call needs no buffer, so a slow reader must not hold this one.
+        // The real system call does not use a buffer, so a slow reader must not tie up this one.
         let mut bytes = head.chain(Bytes::copy_from_slice(&buf.as_ref()[..length]));
         drop(buf);
         while bytes.has_remaining() {
@@ -250,7 +253,7 @@ impl Sockets for SimEnv {
             .round_trip(address)
             .await
             .map(|peer| self.world().status(peer));
-        // The ICMP error is sometimes lost, or the host is down as well.
+        // Sometimes the ICMP error is lost, or the whole host is down.
         !matches!(status, None | Some(Status::Up | Status::Paused))
             && !self.random_u64().is_multiple_of(4)
     }

@@ -1,4 +1,4 @@
-//! The guarantees of the simulated network, and the faults it may produce.
+//! Tests the simulated network's guarantees and the faults it can produce.
 
 use super::NetConfig;
 use crate::world::on;
@@ -28,7 +28,7 @@ async fn echo(env: SimEnv) {
                         }
                     }
                     send.finish();
-                    // The halves must stay until the peer has read everything.
+                    // Keep both halves alive until the peer has read everything.
                     std::future::pending::<()>().await;
                 });
             }
@@ -121,8 +121,8 @@ fn the_expected_peer_is_checked() {
     });
 }
 
-/// A certificate is good until it is revoked, or has expired by the clock of the other side. Then its connections end, too. With a
-/// new one the node is accepted again.
+/// A certificate is valid until it is revoked or expires according to the peer's clock. At that
+/// point, existing connections close too. The node is accepted again once it has a new certificate.
 #[test]
 fn certificates_expire_are_revoked_and_renewed() {
     const DAY: Duration = Duration::from_secs(24 * 3_600);
@@ -261,7 +261,8 @@ fn partitions_cut_what_they_say() {
     assert_eq!(links(&world), "................");
 }
 
-/// With one direction cut, the side that hears nothing gives up first. The other one follows after another time-out.
+/// When a link is cut in one direction, the side that hears nothing times out first. The other side
+/// follows one timeout later.
 #[test]
 fn a_one_way_cut_ends_the_deaf_side_first() {
     let (world, server, client) = world(6);
@@ -299,7 +300,7 @@ fn a_crashed_peer_is_lost_at_once_or_by_time_out() {
         }
     }
     assert!(at_once > 0 && late > 0, "{at_once} at once, {late} late");
-    // A restarted peer does not know the old connection.
+    // A restarted peer does not recognize the old connection.
     for seed in 0..20 {
         let (world, server, client) = world(seed);
         on(&world, client, move |env| async move {
@@ -377,7 +378,8 @@ fn resets_stops_and_closes_reach_the_peer() {
     assert!(world.run_until(Duration::from_secs(1), || world.counters().get("seen") == 1));
 }
 
-/// As in QUIC, a stream becomes visible with its first frame, and so do all streams opened before it.
+/// As in QUIC, a stream becomes visible to the peer with its first frame, along with all streams
+/// opened before it.
 #[test]
 fn streams_show_once_written_and_bring_older_ones_along() {
     let world = World::new(9);

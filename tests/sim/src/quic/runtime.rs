@@ -1,4 +1,4 @@
-//! The runtime that quinn uses: the world's clock and executor.
+//! A quinn runtime backed by the world's clock and executor.
 
 use super::Hub;
 use crate::env::SimEnv;
@@ -13,13 +13,14 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-/// The `Instant` that stands for tick 0 of every machine. quinn uses only differences.
+/// Returns the `Instant` that represents tick 0 on every machine. The value is arbitrary, because
+/// quinn only uses differences between instants.
 fn origin() -> Instant {
     static ORIGIN: OnceLock<Instant> = OnceLock::new();
     *ORIGIN.get_or_init(Instant::now)
 }
 
-/// The process of a node that quinn's tasks and timers belong to.
+/// Identifies the process that owns quinn's tasks and timers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Owner {
     pub(super) hub: usize,
@@ -36,7 +37,7 @@ impl Owner {
         }
     }
 
-    /// The world, as long as the process runs in it.
+    /// Returns the world if the owning process is still alive.
     fn world(self) -> Option<std::rc::Rc<Shared>> {
         let (_, shared) = Hub::find(self.hub)?;
         (shared.alive(self.node, self.incarnation) && !shared.ending()).then_some(shared)

@@ -1,4 +1,4 @@
-//! UDP sockets, and what happens to a datagram between two of them.
+//! Simulated UDP sockets and datagram delivery.
 
 use super::Hub;
 use super::runtime::Owner;
@@ -16,23 +16,23 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// Size of a socket's receive buffer. What does not fit is lost.
+/// The size of a socket's receive buffer. Datagrams that do not fit are dropped.
 const BUFFER_BYTES: usize = 8 << 20;
-/// The most datagrams in one send.
+/// The maximum number of datagrams per send.
 const SEGMENTS: usize = 8;
 
-/// Faults of datagrams. Rates are per million.
+/// Faults to inject into the datagram network. Rates are in parts per million.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DatagramFaults {
-    /// Datagrams that are lost.
+    /// The rate at which datagrams are lost.
     pub loss_ppm: u32,
-    /// Datagrams that arrive twice, each time after its own delay.
+    /// The rate at which datagrams are duplicated. Each copy is delayed independently.
     pub duplicate_ppm: u32,
-    /// Shortest delay in microseconds.
+    /// The minimum delay in microseconds.
     pub delay_min_us: u64,
-    /// Longest delay. As delays are random, datagrams can overtake each other.
+    /// The maximum delay in microseconds. Delays are random, so datagrams can be reordered.
     pub delay_max_us: u64,
-    /// Datagrams that take ten times as long.
+    /// The rate at which datagrams take ten times as long to arrive.
     pub late_ppm: u32,
 }
 
@@ -48,24 +48,24 @@ impl Default for DatagramFaults {
     }
 }
 
-/// Counts of what happened to datagrams.
+/// Datagram counts by outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DatagramCounters {
-    /// Handed to the network.
+    /// Datagrams handed to the network.
     pub sent: u64,
-    /// Put into a socket.
+    /// Datagrams delivered to a socket.
     pub delivered: u64,
-    /// Lost by chance.
+    /// Datagrams dropped at random.
     pub lost: u64,
-    /// Arrived twice.
+    /// Datagrams that were duplicated.
     pub duplicated: u64,
-    /// Arrived before one that was sent earlier in the same direction.
+    /// Datagrams that arrived out of order.
     pub overtook: u64,
-    /// Lost at a cut link.
+    /// Datagrams dropped because the link was cut.
     pub cut: u64,
-    /// Larger than the path allows.
+    /// Datagrams dropped because they exceeded the MTU.
     pub too_large: u64,
-    /// Sent to nobody, or to a full socket.
+    /// Datagrams dropped because no socket was listening or its buffer was full.
     pub undeliverable: u64,
 }
 
@@ -75,7 +75,7 @@ struct Datagram {
     contents: Vec<u8>,
 }
 
-/// One bound socket.
+/// The state of a bound socket.
 struct Bound {
     id: u64,
     owner: Owner,
@@ -89,12 +89,12 @@ pub(super) struct State {
     pub(super) faults: DatagramFaults,
     pub(super) mtu: usize,
     pub(super) cuts: BTreeSet<(IpAddr, IpAddr)>,
-    /// The address that others see, by bound address.
+    /// Maps a socket's bound address to the address that its peers see.
     pub(super) moves: BTreeMap<SocketAddr, SocketAddr>,
     pub(super) counters: DatagramCounters,
     sockets: BTreeMap<SocketAddr, Bound>,
     next_id: u64,
-    /// The number of the newest datagram delivered, by direction.
+    /// The highest sequence number delivered for each pair of sender and receiver.
     newest: BTreeMap<(SocketAddr, SocketAddr), u64>,
 }
 
@@ -117,7 +117,7 @@ impl State {
         self.moves.get(&bound).copied().unwrap_or(bound)
     }
 
-    /// The socket that others see at this address.
+    /// Returns the bound address of the socket that peers see at `seen`.
     fn bound(&self, seen: SocketAddr) -> Option<SocketAddr> {
         let moved = self.moves.iter().find(|(_, now)| **now == seen);
         match moved {
@@ -126,7 +126,8 @@ impl State {
         }
     }
 
-    /// The delays of a datagram and its duplicates. Empty when it is lost.
+    /// Returns one delay for each copy of a datagram to deliver. The list is empty if the datagram
+    /// is lost.
     fn delays(&mut self, from: IpAddr, to: IpAddr, length: usize) -> Vec<Duration> {
         self.counters.sent += 1;
         if self.cuts.contains(&(from, to)) {
@@ -154,7 +155,7 @@ impl State {
     }
 }
 
-/// A socket of one process of a node.
+/// A socket owned by one incarnation of a node.
 #[derive(Debug)]
 pub(super) struct SimSocket {
     owner: Owner,
@@ -261,7 +262,7 @@ impl AsyncUdpSocket for SimSocket {
         let Some((hub, shared)) = Hub::find(self.owner.hub) else {
             return Ok(());
         };
-        // A process that has ended sends nothing.
+        // A dead process cannot send.
         if !shared.alive(self.owner.node, self.owner.incarnation) {
             return Ok(());
         }

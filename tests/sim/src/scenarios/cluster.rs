@@ -1,10 +1,14 @@
-//! The whole cluster: JournalNodes, one or two NameNodes, DataNodes and clients, with the real daemons and the real
-//! client library, under random faults.
+//! Runs an entire cluster under random faults: JournalNodes, one or two NameNodes, DataNodes and
+//! clients, using the real daemons and the real client library.
 //!
-//! The rules are in [`model`], [`workload`], [`check`] and [`audit`]. Acknowledged operations on the namespace take
-//! effect, once (P1, P2). JournalNodes agree on what is committed (P2, P3). Closed files are read back byte for byte
-//! (P4, P5). Deleted files stay deleted (P6). Once faults stop, the cluster is whole again within two minutes (P7). No
-//! node answers `Internal` (P10).
+//! The checks are in [`model`], [`workload`], [`check`] and [`audit`]:
+//!
+//! * Acknowledged namespace operations take effect exactly once (P1, P2).
+//! * JournalNodes agree on which edits are committed (P2, P3).
+//! * Closed files read back byte for byte (P4, P5).
+//! * Deleted files stay deleted (P6).
+//! * Once faults stop, the cluster is healthy again within two minutes (P7).
+//! * No node returns an `Internal` error (P10).
 
 pub(super) mod audit;
 mod blackout;
@@ -18,7 +22,7 @@ pub(super) mod nodes;
 mod planted;
 mod set_back;
 pub(super) mod tempo;
-// Release builds do not have a next version.
+// Release builds have no next version to upgrade to.
 #[cfg(debug_assertions)]
 mod upgrades;
 mod workload;
@@ -42,10 +46,10 @@ use std::time::Duration;
 use tempo::Tempo;
 pub(crate) use year::Year;
 
-/// The scenario.
+/// The `cluster` scenario.
 pub(crate) struct WholeCluster;
 
-/// Faults under which every promise must hold.
+/// The faults under which every invariant must hold.
 const FAULTS: [Fault; 16] = [
     Fault::Kill,
     Fault::PowerFailure,
@@ -77,12 +81,14 @@ const EXERCISED: [&str; 8] = [
     "disk faults hit",
 ];
 
-/// Time from an empty cluster to the first directory.
+/// How long a new cluster may take to create its first directory.
 const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// The number of NameNodes. A third of all seeds have one that serves alone, the others two. With a planted bug there
-/// is one, unless the bug needs two writers: most bugs show with one, and with two an active that is cut off steps down
-/// before some of them can show.
+/// Returns the number of NameNodes for a run: one in a third of all seeds, and two in the rest.
+///
+/// Runs with a planted fault use one NameNode unless the fault needs two writers. One is enough to
+/// expose most faults, and with two, a partitioned active NameNode steps down before some of them
+/// can surface.
 fn namenodes(run: &Run<'_>) -> usize {
     match run.planted {
         Some(name) if planted::needs_two(name) => 2,
@@ -92,7 +98,7 @@ fn namenodes(run: &Run<'_>) -> usize {
     }
 }
 
-/// One completed operation of a client.
+/// A completed client operation.
 #[derive(Clone, Debug)]
 pub(crate) struct Operation {
     client: usize,
@@ -103,23 +109,24 @@ pub(crate) struct Operation {
     seen_txid: u64,
 }
 
-/// State that clients and checkers share.
+/// State shared by the clients and the checkers.
 #[derive(Clone)]
 pub(crate) struct Ctx {
     handle: Handle,
-    /// Set when clients must start nothing new.
+    /// Set when clients must stop issuing operations for good.
     stop: Rc<Cell<bool>>,
-    /// Set while clients must start nothing new, and go on later.
+    /// Set while clients must temporarily stop issuing operations.
     rests: Rc<Cell<bool>>,
-    /// How many clients have ended, or rest.
+    /// The number of clients that have finished or are paused.
     ended: Rc<Cell<usize>>,
     /// The highest txid of an acknowledged mutation.
     frontier: Rc<Cell<u64>>,
     history: Rc<RefCell<Vec<Operation>>>,
-    /// Who was told that it created or renamed a name, where only one client can succeed.
+    /// For each create or rename that only one client can win, the client that was told it
+    /// succeeded.
     winners: Rc<RefCell<BTreeMap<String, usize>>>,
     trees: Rc<RefCell<Vec<model::Tree>>>,
-    /// Every DataNode that there has been.
+    /// Every DataNode that has ever been part of the cluster.
     datanodes: Rc<RefCell<Vec<NodeId>>>,
 }
 
@@ -138,12 +145,12 @@ impl Ctx {
         }
     }
 
-    /// Whether clients must start nothing new now.
+    /// Returns whether clients are currently barred from starting new operations.
     fn is_quiet(&self) -> bool {
         self.stop.get() || self.rests.get()
     }
 
-    /// The last operations of a client, for the message of a violation.
+    /// Formats a client's most recent operations for a violation message.
     fn last_operations(&self, client: usize) -> String {
         let history = self.history.borrow();
         let mut last: Vec<String> = history
@@ -167,7 +174,7 @@ impl Ctx {
     }
 }
 
-/// The world of a whole cluster.
+/// Creates the world for a full-cluster run.
 fn world_of(run: &mut Run<'_>) -> World {
     run.world(|config| {
         config.net.idle_timeout_ms = 10_000;
@@ -175,7 +182,8 @@ fn world_of(run: &mut Run<'_>) -> World {
     })
 }
 
-/// Starts two to four clients once the cluster is there. Returns their machines; `None` after a violation.
+/// Waits for the cluster to come up, then starts two to four clients. Returns their nodes, or
+/// `None` after a violation.
 fn start_clients(
     world: &Handle,
     ctx: &Ctx,
@@ -277,7 +285,7 @@ impl Scenario for WholeCluster {
     fn run(&self, run: &mut Run<'_>) -> Result<Counters, Violation> {
         let world = world_of(run);
         for name in EXERCISED {
-            // Counters appear in the output even when they stay at zero.
+            // Register the counter so that it appears in the output even if it stays at zero.
             world.count(name, 0);
         }
         let mut rng = world.rng(Stream::Workload, 0);

@@ -1,7 +1,8 @@
-//! Several clients work on the same few names, in the smallest cluster. Clients are killed, paused and cut off from the
-//! NameNode, so that others take over their files. DataNodes suffer no faults, so every acknowledged byte must stay.
+//! Several clients contend for the same few paths in a minimal cluster. Clients are killed, paused
+//! and cut off from the NameNode, so that other clients take over their files. No faults are
+//! injected into DataNodes, so every acknowledged byte must survive.
 //!
-//! The crate `contention` has the clients and the checks.
+//! The clients and the checks are in the `contention` crate.
 
 use crate::daemons::{
     SUPERUSER, await_datanodes, datanode_address, datanode_name, datanode_of_one,
@@ -27,28 +28,29 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The scenario.
+/// The `contention` scenario.
 pub(crate) struct SharedNames;
 
 const DATANODES: usize = 3;
-/// The block size, and the range for which a reader asks for block locations. So small that readers have to ask the
-/// NameNode again in the middle of a file.
+/// The block size, which is also the range for which a reader requests block locations. It is small
+/// enough that readers must query the NameNode again partway through a file.
 const BLOCK_BYTES: u64 = 8 << 10;
-/// The soft limit of leases: after this much silence of the writer others may take over its file.
+/// The lease soft limit. Once a writer has been silent for this long, other clients may take over
+/// its file.
 const SOFT_LIMIT_MS: u64 = 5_000;
-/// The most operations that one client runs at a time.
+/// The maximum number of concurrent operations per client.
 const HANDS_MAX: u64 = 3;
-/// Time from an empty cluster to the first file.
+/// How long a new cluster may take to become ready for its first file.
 const START_LIMIT: Duration = Duration::from_secs(120);
-/// Time limit for running operations, once clients are told to stop.
+/// How long in-flight operations may take once clients are told to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(300);
-/// Time limit for reading everything at the end.
+/// The timeout for reading everything back at the end.
 const SETTLE_LIMIT: Duration = Duration::from_secs(1_800);
 
 type Task = Pin<Box<dyn Future<Output = ()>>>;
 type Dfs = DistributedFileSystem<SimEnv>;
 
-/// Counts running tasks. A killed task stops counting, as this is dropped with it.
+/// A guard that counts running tasks. Killing a task drops its guard, which decrements the count.
 struct Running(Rc<Cell<usize>>);
 
 impl Running {
@@ -64,13 +66,13 @@ impl Drop for Running {
     }
 }
 
-/// State shared by the clients and the faults.
+/// State shared by the clients and the fault injector.
 #[derive(Clone)]
 struct Scene {
     ledger: SharedLedger,
     stop: Rc<Cell<bool>>,
     running: Rc<Cell<usize>>,
-    /// The instance of the client library on each client's machine.
+    /// Identifies the client instance currently running on each client machine.
     numbers: Rc<RefCell<BTreeMap<NodeId, ClientNumber>>>,
 }
 
@@ -86,7 +88,7 @@ impl Scene {
         dfs
     }
 
-    /// Runs a client's machine.
+    /// Runs the client on one machine.
     async fn client(self, env: SimEnv, hands: u64) {
         let client = Client::new(self.dfs(&env), env.clone(), &self.ledger, &self.stop);
         self.numbers
@@ -103,7 +105,7 @@ impl Scene {
     }
 }
 
-/// Starts the daemons. Returns the NameNode.
+/// Starts the daemons and returns the NameNode.
 fn start_cluster(world: &World) -> NodeId {
     let start = |env: SimEnv| -> Task { Box::pin(only_journalnode(env)) };
     let (name, address) = (journalnode_name(0), journalnode_address(0));
@@ -124,7 +126,7 @@ fn start_cluster(world: &World) -> NodeId {
     namenode
 }
 
-/// Kills, pauses and cuts off clients until `end`, and sometimes the NameNode.
+/// Kills, pauses and partitions clients until `end`, and occasionally kills the NameNode.
 async fn disturb(
     world: Handle,
     scene: Scene,
@@ -144,7 +146,7 @@ async fn disturb(
         let Some(number) = number.filter(|_| world.is_up(node)) else {
             continue;
         };
-        // Sometimes long enough for others to take over the client's files.
+        // This is sometimes long enough for other clients to take over this client's files.
         let long = Duration::from_millis(rng.range(100, 3 * SOFT_LIMIT_MS));
         let wall_ms = world.env_of(node).wall_ms();
         match rng.below(10) {
@@ -170,7 +172,7 @@ async fn disturb(
                 world.cut(node, namenode);
                 let scene = scene.clone();
                 world.at(long, move |world| {
-                    // The client may have been restarted meanwhile.
+                    // The client may have restarted in the meantime.
                     let number = scene.numbers.borrow().get(&node).copied();
                     if let Some(number) = number {
                         scene.ledger.borrow_mut().client_stopped(number);
@@ -285,7 +287,7 @@ impl Scenario for SharedNames {
         world.spawn("disturb", disturbing);
         world.run_for(run.duration + Duration::from_secs(1));
         scene.stop.set(true);
-        // The end of the last disturbances is still to come.
+        // Wait for the last faults to end.
         world.run_for(Duration::from_millis(3 * SOFT_LIMIT_MS));
         if world.violation().is_none() && !world.run_until(STOP_LIMIT, || scene.running.get() == 0)
         {
@@ -300,7 +302,7 @@ impl Scenario for SharedNames {
     }
 }
 
-/// Once no client works any more, checks every file.
+/// Checks every file after all clients have stopped.
 fn settle(world: &Handle, scene: &Scene, dfs: Dfs, admin: NodeId) {
     let settled = Rc::new(Cell::new(false));
     let done = Rc::clone(&settled);

@@ -1,15 +1,17 @@
-//! Duels: JournalNodes and NameNodes without DataNodes, under faults aimed at the rule of one writer. Such a cluster is
-//! cheap to simulate, so a run has many rounds.
+//! Runs JournalNodes and NameNodes, without DataNodes, under faults that target the single-writer
+//! rule. Such a cluster is cheap to simulate, so each run has many rounds.
 //!
-//! * Even seeds, **claims**: three NameNodes, each configured as the only one. Without a lease between them, claims for
-//!   the journal overlap all the time, and only the JournalNodes can keep the promises. See [`claims`].
-//! * Odd seeds, **roles**: two NameNodes that elect the active one by its lease. Their reads must be linearizable. See
-//!   [`roles`].
+//! * Even seeds run **claims**: three NameNodes, each configured as the only one. With no lease
+//!   between them, their claims on the journal constantly overlap, and only the JournalNodes can
+//!   uphold the invariants. See [`claims`].
+//! * Odd seeds run **roles**: two NameNodes that use a lease to elect the active one. Their reads
+//!   must be linearizable. See [`roles`].
 //!
-//! The journals are checked whenever a JournalNode's disk changes: an epoch has one writer and promises bind (P3);
-//! acknowledged edits are on a majority, and finalised ones stay (P2). Reads of an elected pair must see everything
-//! that was acknowledged before they began (P1). At the end a NameNode can write (P7), and every acknowledged directory
-//! exists (P2).
+//! The journals are checked whenever a JournalNode's disk changes. Each epoch must have one writer,
+//! and promises must be honored (P3). Acknowledged edits must be on a majority, and finalized edits
+//! must survive (P2). With an elected pair, a read must see everything that was acknowledged before
+//! it began (P1). At the end, a NameNode must be able to write (P7), and every acknowledged
+//! directory must exist (P2).
 
 mod callers;
 mod claims;
@@ -41,10 +43,10 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-/// The scenario.
+/// The `duel` scenario.
 pub(crate) struct Duel;
 
-/// Bugs in the journal, found by claims.
+/// Planted faults in the journal, which the claims variant detects.
 const OF_CLAIMS: [&str; 4] = [
     "skip-epoch-check",
     "forget-acceptance",
@@ -52,10 +54,10 @@ const OF_CLAIMS: [&str; 4] = [
     "longest-wins",
 ];
 
-/// Bugs in the lease, found by roles.
+/// Planted faults in the lease, which the roles variant detects.
 const OF_ROLES: [&str; 2] = ["grant-over-lease", "serve-after-lapse"];
 
-/// All bugs that it must find.
+/// All planted faults that this scenario must detect.
 const PLANTED: [&str; 6] = [
     OF_CLAIMS[0],
     OF_CLAIMS[1],
@@ -65,18 +67,19 @@ const PLANTED: [&str; 6] = [
     OF_ROLES[1],
 ];
 
-/// Bugs that it cannot find, as other rules prevent the damage. The README explains them.
+/// Planted faults that this scenario cannot detect, because other rules prevent the damage. See the
+/// README for details.
 const UNPROVEN: [&str; 2] = ["trust-marks", "count-old-incarnations"];
 
-/// The number of NameNodes in duels for the journal.
+/// The number of NameNodes that compete for the journal.
 const CLAIMANTS: usize = 3;
-/// The number of NameNodes in duels for the lease.
+/// The number of NameNodes that compete for the lease.
 const PAIR: usize = 2;
-/// Callers per NameNode that write.
+/// The number of writing callers per NameNode.
 const WRITERS: usize = 4;
-/// Callers per NameNode that read.
+/// The number of reading callers per NameNode.
 const READERS: usize = 1;
-/// Time from an empty cluster to the first directory.
+/// How long a new cluster may take to create its first directory.
 const START_LIMIT: Duration = Duration::from_secs(60);
 /// A NameNode must be able to write within this time after the last fault.
 const HEAL_LIMIT: Duration = Duration::from_secs(120);
@@ -91,16 +94,17 @@ struct Scene {
     /// The highest txid acknowledged to any caller, and the NameNode that acknowledged it.
     frontier: Rc<Cell<u64>>,
     acknowledged_by: Rc<Cell<usize>>,
-    /// Acknowledged directories.
+    /// The directories whose creation was acknowledged.
     made: Rc<RefCell<BTreeSet<String>>>,
-    /// How many callers of each NameNode write at the moment.
+    /// The number of callers currently writing to each NameNode.
     writers: Rc<[Cell<usize>]>,
     waiting: Rc<RefCell<Vec<Waker>>>,
     steps: Rc<Cell<u64>>,
 }
 
 impl Scene {
-    /// Checks what changed since the last step, and wakes the tasks that wait for a change.
+    /// Checks whatever changed since the last step, and wakes the tasks that are waiting for a
+    /// change.
     fn step(&self, seen: &Cell<u64>) {
         let frontier = self.frontier.get();
         let changed = self.audit.borrow_mut().step();
@@ -125,7 +129,7 @@ impl Scene {
         .await;
     }
 
-    /// Waits until `so` returns true. Returns false if that takes longer than the limit.
+    /// Waits until `so` returns `true`. Returns `false` on timeout.
     async fn until(&self, limit_ms: u64, mut so: impl FnMut(&Self) -> bool) -> bool {
         let end = self.handle.now() + Duration::from_millis(limit_ms);
         loop {
@@ -152,7 +156,7 @@ impl Scene {
         }
     }
 
-    /// Ends a JournalNode and restarts it a little later.
+    /// Crashes a JournalNode and restarts it after `after_ms`.
     fn restart_journalnode(&self, index: usize, crash: Crash, after_ms: u64) {
         let node = self.journalnodes[index];
         self.handle.crash(node, crash);
@@ -160,7 +164,7 @@ impl Scene {
         self.handle.at(wait, move |handle| handle.restart(node));
     }
 
-    /// Repairs everything, and lets all nodes run for a while.
+    /// Clears all faults and lets the cluster run for a while.
     async fn calm(&self, rng: &mut Rng) {
         let all = [&self.journalnodes[..], &self.namenodes[..]].concat();
         make_whole(&self.handle, &all);
@@ -169,14 +173,15 @@ impl Scene {
         self.audit.borrow_mut().check_all();
     }
 
-    /// Checks what must hold at the end.
+    /// Checks the invariants that must hold at the end of a run.
     fn check_end(&self, admin: NodeId, seen: &Cell<u64>) {
         let handle = &self.handle;
         let all = [&self.journalnodes[..], &self.namenodes[..]].concat();
         make_whole(handle, &all);
         self.write_all();
         if self.namenodes.len() == CLAIMANTS {
-            // All three would take the journal from each other for ever.
+            // Keep only one NameNode, or the three would keep taking the journal from each other
+            // forever.
             for node in &self.namenodes[1..] {
                 handle.crash(*node, Crash::Process);
             }
@@ -209,7 +214,7 @@ impl Scene {
     }
 }
 
-/// Whether the NameNodes of this run elect the active one by a lease.
+/// Returns whether the NameNodes in this run use a lease to elect the active one.
 fn has_leases(run: &Run<'_>) -> bool {
     match run.planted {
         Some(name) if OF_ROLES.contains(&name) => true,

@@ -1,9 +1,10 @@
-//! Servers log records and acknowledge them once they are durable. Clients remember every acknowledgement. This
-//! scenario does not test Hadal: it proves that the simulated world finds bugs in code that handles disks, crashes or
-//! networks wrongly.
+//! A self-test for the simulator. Servers log records and acknowledge them once they are durable,
+//! and clients remember every acknowledgment. This scenario does not test Hadal. It shows that the
+//! simulator finds bugs in code that mishandles disks, crashes or the network.
 //!
-//! An acknowledged record is in the server's log after every restart (P2). A record that is read back was sent by a
-//! client, byte for byte (P5). Once faults stop, every server acknowledges again within a minute (P7).
+//! An acknowledged record must be in the server's log after every restart (P2). Every record that
+//! is read back must match what a client sent, byte for byte (P5). Once faults stop, every server
+//! must resume acknowledging records within a minute (P7).
 
 mod log;
 mod wire;
@@ -29,21 +30,21 @@ use std::rc::Rc;
 use std::time::Duration;
 use wire::{Queue, Reader, Record, ack};
 
-/// The scenario.
+/// The `ledger` scenario.
 pub(crate) struct Ledger;
 
-/// Bugs planted in the server's own code.
+/// The faults that can be planted in the server's own code.
 #[derive(Clone, Copy, Default)]
 struct Bugs {
-    /// Acknowledges records, and syncs them a little later.
+    /// Acknowledges records first and syncs them a little later.
     ack_before_sync: bool,
-    /// After a failed sync, syncs again and relies on the result.
+    /// Retries a failed sync and trusts the result.
     retry_failed_sync: bool,
-    /// Accepts records whose hash is wrong.
+    /// Accepts records with an invalid hash.
     trust_torn_tail: bool,
-    /// Appends behind a torn record instead of cutting it off.
+    /// Appends after a torn record instead of truncating it.
     keep_torn_tail: bool,
-    /// After a restart, appends behind bytes that may never have reached the medium.
+    /// After a restart, appends after bytes that may never have reached the disk.
     reuse_unsynced_tail: bool,
 }
 
@@ -58,10 +59,10 @@ const PLANTED: [&str; 5] = [
 const SERVERS: u16 = 3;
 const CLIENTS: u16 = 2;
 
-/// The exit code of a server after an error of its disk.
+/// The exit code of a server after a disk error.
 const EXIT_DISK: i32 = 74;
 
-/// What the clients know.
+/// The acknowledgments that the clients have received.
 #[derive(Default)]
 struct Checker {
     acked: BTreeMap<NodeId, BTreeSet<(u32, u64)>>,
@@ -84,7 +85,8 @@ impl Ctx {
         checker.last_ack.insert(server, self.handle.now());
     }
 
-    /// Called when a server has started and read its log. Checks that exactly the right records are there.
+    /// Checks the records that a server read from its log at startup. No acknowledged record may be
+    /// missing, and no record may be corrupt.
     fn recovered(&self, server: NodeId, records: &[Record]) {
         self.handle.count("recoveries", 1);
         self.handle.count("records read back", records.len() as u64);
@@ -115,7 +117,7 @@ impl Ctx {
         }
     }
 
-    /// Called before the segment with these records is removed.
+    /// Stops expecting the given records. Called before their segment is removed.
     fn removed(&self, server: NodeId, ids: &[(u32, u64)]) {
         if let Some(acked) = self.checker.borrow_mut().acked.get_mut(&server) {
             for id in ids {
@@ -137,10 +139,10 @@ async fn within<T>(
     }
 }
 
-/// A record to be logged, and the queue for its acknowledgement.
+/// A record to log, and the queue to send its acknowledgment to.
 type Pending = (Record, Queue<(u32, u64)>);
 
-/// Runs a server until it ends.
+/// Runs a server until it exits.
 async fn serve(env: SimEnv, ctx: Ctx) {
     let dir = Path::new("/ledger");
     let disk = env.disk();
@@ -213,7 +215,7 @@ async fn accept_all(env: SimEnv, queue: Queue<Pending>) {
     }
 }
 
-/// Sends bursts of records to one server and waits for their acknowledgements.
+/// Sends bursts of records to one server and waits for their acknowledgments.
 async fn drive(env: SimEnv, ctx: Ctx, client: u32, server: NodeId, addr: SocketAddr, mut rng: Rng) {
     let expect = Expect::node(Role::Journalnode, ctx.handle.name(server));
     let mut sequence = u64::from(server.0) << 32;
@@ -330,8 +332,8 @@ impl Scenario for Ledger {
     }
 }
 
-/// Checks that every server acknowledges again within a minute after the last fault, and still has everything that it
-/// ever acknowledged.
+/// Checks that every server resumes acknowledging records within a minute of the last fault, and
+/// still has every record it ever acknowledged.
 fn check_progress(world: &Handle, ctx: &Ctx, servers: &[NodeId]) {
     let since = world.now();
     make_whole(world, servers);
@@ -348,7 +350,7 @@ fn check_progress(world: &Handle, ctx: &Ctx, servers: &[NodeId]) {
         if world.run_until(Duration::from_secs(1), all_acked) || world.violation().is_some() {
             break;
         }
-        // An error that was scheduled before the faults stopped can still end a server.
+        // An error scheduled before the faults stopped can still crash a server.
         make_whole(world, servers);
     }
     if !all_acked() {

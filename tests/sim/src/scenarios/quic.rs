@@ -1,12 +1,16 @@
-//! The real transport under faults: calls and append streams of `wire/quic` over quinn, between a server and several
-//! clients. Datagrams are lost, duplicated, delayed, cut off and limited in size. Clients change their addresses, and
-//! the server is killed, paused and restarted.
+//! Tests the real transport under faults. Several clients use `wire/quic` calls and append streams,
+//! over quinn, to talk to one server. Datagrams are dropped, duplicated, delayed, blocked and
+//! limited in size. Clients change addresses, and the server is killed, paused and restarted.
 //!
-//! A call gets its own answer once, or fails with a reason, and is executed at most once (P1). The frames of an append
-//! stream arrive in order, once and byte for byte, and acknowledgements never run ahead of them (P5). A sender is never
-//! further ahead of its reader than the window (P9). No call, stream or handshake outlives its time-out, and once
-//! faults stop everybody gets through (P7). A peer without a certificate of the cluster, and a dial that reaches the
-//! wrong node, get nowhere (P8).
+//! * A call executes at most once, and either gets its own response exactly once or fails with a
+//!   reason (P1).
+//! * The frames of an append stream arrive in order, exactly once and unchanged, and are never
+//!   acknowledged before they arrive (P5).
+//! * A sender is never more than one window ahead of its reader (P9).
+//! * No call, stream or handshake outlives its timeout, and every client gets through once faults
+//!   stop (P7).
+//! * A connection attempt fails if the peer has no cluster certificate, or if it reaches the wrong
+//!   node (P8).
 
 mod client;
 mod server;
@@ -28,10 +32,10 @@ use std::rc::Rc;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
-/// The scenario.
+/// The `quic` scenario.
 pub(crate) struct QuicInTheLoop;
 
-/// Bugs that can be planted in the server.
+/// The faults that can be planted in the server.
 const PLANTED: [&str; 4] = [
     "ack-too-much",
     "lose-frame",
@@ -40,10 +44,10 @@ const PLANTED: [&str; 4] = [
 ];
 
 const CLIENTS: usize = 3;
-/// The largest payload of a frame.
+/// The maximum payload size of a frame.
 const FRAME: usize = 16 << 10;
 
-/// A protocol whose messages are bytes.
+/// A protocol whose messages are raw bytes.
 struct Echo;
 
 impl Protocol for Echo {
@@ -56,7 +60,7 @@ impl Protocol for Echo {
 struct Certificates {
     server: Identity,
     client: Identity,
-    /// A certificate of another cluster.
+    /// A certificate from a different cluster.
     stranger: Identity,
 }
 
@@ -89,7 +93,7 @@ fn certificates() -> &'static Certificates {
     })
 }
 
-/// Time-outs so short that faults outlast them.
+/// Returns transport options with timeouts short enough for faults to outlast them.
 fn options() -> TransportOptions {
     TransportOptions {
         idle_timeout_ms: 3_000,
@@ -101,7 +105,7 @@ fn options() -> TransportOptions {
     }
 }
 
-/// What was received on one append stream.
+/// What the server received on one append stream.
 #[derive(Default)]
 struct Received {
     /// Payload bytes read in order.
@@ -109,10 +113,10 @@ struct Received {
     finished: bool,
 }
 
-/// What the server observed, over all its restarts.
+/// What the server has observed, across all restarts.
 #[derive(Default)]
 struct Log {
-    /// How often each call was executed.
+    /// The number of times each call was executed.
     executed: BTreeMap<u64, u32>,
     streams: BTreeMap<u64, Received>,
 }
@@ -139,7 +143,7 @@ fn client_addr(index: usize) -> SocketAddr {
     SocketAddr::from(([10, 0, 1, index as u8 + 1], 40_000))
 }
 
-/// The byte at `offset` of stream or call `id`.
+/// Returns the expected byte at `offset` in the stream or call `id`.
 fn byte(id: u64, offset: u64) -> u8 {
     let mixed = (id ^ offset.rotate_left(17)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (mixed >> 56) as u8
@@ -300,7 +304,7 @@ async fn faults(ctx: Ctx, server: NodeId, until: Duration) {
     ctx.net.set_faults(DatagramFaults::default());
 }
 
-/// An endpoint for the current process of a node.
+/// Creates an endpoint for the node's current process.
 fn endpoint(
     ctx: &Ctx,
     env: &crate::env::SimEnv,

@@ -1,5 +1,6 @@
-//! Small durable records (the real `engine/store/record`) on a disk that fails. What was stored, or returned by a read
-//! once, must never be forgotten, mixed with another version or reported as unreadable.
+//! Tests small durable records (the real `engine/store/record`) on a faulty disk. Once a version
+//! has been stored or returned by a read, it must never be lost, mixed with another version or
+//! reported as unreadable.
 
 use crate::env::SimEnv;
 use crate::nemesis::{Fault, Nemesis, make_whole};
@@ -17,17 +18,18 @@ use std::rc::Rc;
 use std::time::Duration;
 use store_record::{Contents, PAYLOAD_MAX, Record, RecordError};
 
-/// The scenario.
+/// The `records` scenario.
 pub(crate) struct Records;
 
-/// What the disk may hold: the newest version known to be durable, and the newest one attempted.
+/// The range of versions that the disk may hold, from the newest version known to be durable to the
+/// newest one attempted.
 struct Model {
     durable: u64,
     attempted: u64,
     rng: Rng,
 }
 
-/// The payload of a version, which follows from its number.
+/// Returns the payload for a version, derived from the version number.
 fn payload(version: u64) -> Vec<u8> {
     let mut rng = Rng::new(version, Stream::Workload, version);
     let length = 8 + rng.below(PAYLOAD_MAX as u64 - 7) as usize;
@@ -73,11 +75,11 @@ fn check(world: &Handle, model: &mut Model, contents: &Contents) {
         );
         world.violate(Promise::P2, detail);
     }
-    // What was returned once must stay.
+    // A version that has been read once must never be lost.
     model.durable = model.durable.max(found);
 }
 
-/// Opens the record, checks it, and stores a number of new versions.
+/// Opens the record, checks it, and stores a series of new versions.
 async fn live(env: &SimEnv, model: &RefCell<Model>) -> Result<(), RecordError> {
     let (world, disk) = (env.world(), env.disk());
     disk.create_dir_all(Path::new("/current")).await?;
@@ -93,7 +95,8 @@ async fn live(env: &SimEnv, model: &RefCell<Model>) -> Result<(), RecordError> {
         world.count("records stored", 1);
         model.borrow_mut().durable = version;
         env.sleep_until(env.now().after_ms(wait_ms)).await;
-        // A lost write shows only until the next one, and few crashes fall into that window.
+        // Reopen occasionally. A lost write is only detectable until the next write, and few
+        // crashes land in that window.
         if model.borrow_mut().rng.chance(1, 32) {
             return Ok(());
         }
@@ -148,7 +151,7 @@ impl Scenario for Records {
             start,
         );
         world.plant(run.planted, &[node]);
-        // Only the disk matters here. The client exists so that there is somebody to be cut off from.
+        // Only the disk matters here. The client exists only so that partitions have a second side.
         let bystander = world.add_client("user");
         let faults = [
             Fault::Kill,

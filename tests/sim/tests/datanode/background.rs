@@ -1,10 +1,10 @@
-//! Copies beside clients.
+//! Block replication that runs alongside client traffic.
 
 use crate::scene::{Plan, Scene, block, content};
 use hadal_proto::datanode::{Action, TransferWork};
 use hadal_types::ReplicaState;
 
-/// A client reads without a pause, so the copy gets only its share of the disk's time.
+/// A client reads continuously, so the transfer gets only its fair share of disk time.
 #[test]
 fn a_copy_is_completed_beside_a_client_who_never_pauses() {
     let scene = Scene::ready(&Plan::new(2));

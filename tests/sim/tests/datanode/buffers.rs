@@ -1,4 +1,4 @@
-//! The buffers of a DataNode are bounded, so streams that do not move must not keep them.
+//! A DataNode has a limited number of buffers, so stalled streams must not hold on to them.
 
 use crate::scene::{Plan, Scene, block, content};
 use hadal_proto::FaultClass;
@@ -6,8 +6,8 @@ use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::WriteStage;
 use std::time::Duration;
 
-/// DataNodes with room for six or seven buffers of a group. The network takes less than two of them for a reader that
-/// does not read.
+/// Returns a plan for DataNodes with room for six or seven group buffers. For a stalled reader, the
+/// network absorbs less than two buffers' worth of data.
 fn plan(datanodes: usize) -> Plan {
     let mut plan = Plan::new(datanodes);
     plan.world.disk.pool_bytes = 272 << 10;
@@ -15,8 +15,8 @@ fn plan(datanodes: usize) -> Plan {
     plan
 }
 
-/// More writers than there are buffers write a little and pause, on every node of their pipelines. Each still finds a
-/// buffer, and each can go on.
+/// More writers than there are buffers each write a little and then pause, on every node in their
+/// pipelines. Every writer still gets a buffer and can continue.
 #[test]
 fn idle_writers_give_their_buffers_back() {
     let scene = Scene::ready(&plan(2));
@@ -49,8 +49,8 @@ fn idle_writers_give_their_buffers_back() {
     }
 }
 
-/// Stalled readers hold all buffers. Others hear in time that the DataNode is busy, and are served once the stalled
-/// readers have been dropped.
+/// Stalled readers hold all the buffers. Other clients are promptly told that the DataNode is busy,
+/// and are served once the stalled readers have been dropped.
 #[test]
 fn stalled_readers_are_dropped_and_others_hear_that_the_datanode_is_busy() {
     let scene = Scene::ready(&plan(1));

@@ -1,4 +1,4 @@
-//! HDFS's checksum of a block, as clients get it.
+//! The HDFS block checksums that DataNodes return to clients.
 
 use crate::scene::{Plan, Scene, block};
 use hadal_proto::datanode::{Action, TransferWork};
@@ -20,7 +20,8 @@ fn checksum(scene: &Scene, node: usize, length: u64, kind: BlockChecksumKind) ->
     }
 }
 
-/// The values are those of HDFS 3.5.0. A copy remembers what the writer chose.
+/// The expected values come from HDFS 3.5.0. A transferred replica keeps the checksum type that the
+/// writer chose.
 #[test]
 fn every_replica_has_the_checksum_that_hdfs_would_have() {
     const CRC32: u128 = 0x4da4_ed64_2de3_7469_6205_666e_db7f_a938;
@@ -54,7 +55,7 @@ fn every_replica_has_the_checksum_that_hdfs_would_have() {
             );
             let composite = checksum(&scene, node, LENGTH, BlockChecksumKind::CompositeCrc);
             assert_eq!(composite.value, crc.to_be_bytes()[..]);
-            // Of less than the block: here its first byte, a zero.
+            // Request the checksum of part of the block: just the first byte, which is zero.
             let part = checksum(&scene, node, 1, BlockChecksumKind::CompositeCrc);
             let zero = match crc_type {
                 CrcType::Crc32 => 0xd202_ef8d_u32,
@@ -65,7 +66,7 @@ fn every_replica_has_the_checksum_that_hdfs_would_have() {
     }
 }
 
-/// The replica itself has a CRC32C for each 512 bytes in all these cases.
+/// In all these cases, the replica itself stores one CRC32C per 512 bytes.
 #[test]
 fn the_checksum_follows_the_writers_chunk_size_and_type() {
     let data: Vec<u8> = (0..LENGTH).map(|at| (at % 251) as u8).collect();

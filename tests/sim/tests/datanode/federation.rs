@@ -1,4 +1,5 @@
-//! DataNodes of several nameservices: their blocks have the same ids, and nothing else in common.
+//! DataNodes that serve several nameservices. The nameservices use the same block IDs, but their
+//! blocks are unrelated.
 
 use crate::scene::{Plan, Scene, block, claim, content, pool_of};
 use hadal_datanode::EXIT_VOLUMES_FAILED;
@@ -11,7 +12,7 @@ use hadal_types::{BlockId, Epoch, GenerationStamp, HaState, ReplicaState, Tick};
 use sim::{Crash, FaultRates, Status};
 use std::time::Duration;
 
-/// Two nameservices of one active NameNode each.
+/// Returns a plan with two nameservices, each with one active NameNode.
 fn plan(datanodes: usize) -> Plan {
     Plan {
         claims: vec![claim(HaState::Active, 1, 10), claim(HaState::Active, 1, 10)],
@@ -20,7 +21,7 @@ fn plan(datanodes: usize) -> Plan {
     }
 }
 
-/// The same block id has another content in each nameservice.
+/// Returns block contents that differ between nameservices.
 fn data(nameservice: usize) -> Vec<u8> {
     content(nameservice as u64 + 1, 3_000 + 1_000 * nameservice)
 }
@@ -54,7 +55,8 @@ fn blocks_of_the_same_id_are_told_apart() {
         scene.until("the finished replica is told", |_| is_told(nameservice));
         assert!(!is_told(1 - nameservice), "only to its own NameNode");
     }
-    // One NameNode has its replica copied, and then the first one deleted. The other one's stay.
+    // One NameNode replicates its block and then deletes the original. The other nameservice's
+    // replica is unaffected.
     let work = vec![TransferWork {
         block: block(1, 1, data(1).len() as u64),
         targets: scene.targets(&[1]),
@@ -73,7 +75,8 @@ fn blocks_of_the_same_id_are_told_apart() {
     assert_eq!(scene.replica(1, 1), None);
 }
 
-/// The NameNode of one nameservice dies, and then the DataNode restarts. The other nameservice notices neither.
+/// One nameservice's NameNode dies, and then the DataNode restarts. Neither event affects the other
+/// nameservice.
 #[test]
 fn a_nameservice_does_not_need_the_others() {
     let scene = Scene::ready(&plan(1));
@@ -107,7 +110,8 @@ fn a_nameservice_does_not_need_the_others() {
     }
 }
 
-/// Each NameNode may only order what concerns its own blocks, whatever epoch the others are in.
+/// A NameNode's commands apply only to its own blocks, regardless of the other nameservices'
+/// epochs.
 #[test]
 fn epochs_of_nameservices_are_independent() {
     let scene = Scene::new(&Plan {
@@ -136,7 +140,8 @@ fn epochs_of_nameservices_are_independent() {
     assert_eq!(scene.read(0, 1), Ok(data(0)));
 }
 
-/// A block token does not name the block pool. It is good in the pool of the NameNode that signed it, and in no other.
+/// A block token does not name a block pool. It is valid only in the pool of the NameNode that
+/// signed it.
 #[test]
 fn a_token_opens_blocks_of_its_own_nameservice_only() {
     let signer = |seed: u64| {
@@ -173,7 +178,7 @@ fn a_token_opens_blocks_of_its_own_nameservice_only() {
     }
 }
 
-/// All nameservices use the same disks. One that fails is out of use for all of them.
+/// All nameservices share the same disks, so a failed disk is taken out of service for all of them.
 #[test]
 fn a_disk_fails_for_all_nameservices() {
     let scene = Scene::ready(&Plan {

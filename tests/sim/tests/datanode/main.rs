@@ -1,4 +1,4 @@
-//! The real DataNode under NameNodes and writers that do what the test says.
+//! Tests the real DataNode against scripted NameNodes and writers.
 
 mod background;
 mod buffers;

@@ -1,4 +1,5 @@
-//! One DataNode and several NameNodes: whom it obeys, whom it reports to, and what makes it give up.
+//! One DataNode with several NameNodes: whose commands it executes, which NameNodes it reports to,
+//! and when it gives up.
 
 use crate::scene::{Plan, Scene, block, claim, content, info};
 use hadal_proto::FaultClass;
@@ -12,7 +13,7 @@ use hadal_types::{Epoch, HaState, NamespaceInfo, ReplicaState, Role};
 use sim::{Crash, DiskFault, Status};
 use std::time::Duration;
 
-/// A DataNode that was refused asks again after this time at the earliest.
+/// The minimum time that a rejected DataNode waits before retrying.
 const REFUSED: Duration = Duration::from_secs(30);
 
 fn invalidate(id: u64) -> Action {
@@ -21,7 +22,8 @@ fn invalidate(id: u64) -> Action {
     }
 }
 
-/// Both NameNodes get the registration, a full report of every storage, and every change.
+/// Both NameNodes receive the registration, a full report for every storage, and every incremental
+/// change.
 #[test]
 fn every_namenode_gets_registrations_reports_and_changes() {
     let scene = Scene::ready(&Plan::pair(1));
@@ -51,8 +53,9 @@ fn every_namenode_gets_registrations_reports_and_changes() {
     }
 }
 
-/// RECEIVING is reported when a replica is opened, RECEIVED when it is finished, DELETED when it goes. A block of
-/// another pool is refused, and the refusal names the pool.
+/// A replica is reported as RECEIVING when it is opened, RECEIVED when it is finalized, and DELETED
+/// when it is removed. A request for a block in another pool is rejected with an error that names
+/// the pool.
 #[test]
 fn receiving_received_and_deleted_replicas_are_reported() {
     let scene = Scene::ready(&Plan::pair(1));
@@ -87,7 +90,8 @@ fn receiving_received_and_deleted_replicas_are_reported() {
     );
 }
 
-/// Commands of a standby are ignored. Those of the acknowledged active are carried out.
+/// The DataNode ignores commands from a standby, and executes commands from the active NameNode
+/// that it has acknowledged.
 #[test]
 fn only_the_acknowledged_active_is_obeyed() {
     let scene = Scene::ready(&Plan::pair(1));
@@ -108,7 +112,8 @@ fn only_the_acknowledged_active_is_obeyed() {
     });
 }
 
-/// Neither the digest nor the list of a report has them. If the NameNode took them for good replicas, it could have others deleted.
+/// Replicas that are being deleted appear in neither the digest report nor the full report. If the
+/// NameNode counted them as good replicas, it could delete the other replicas.
 #[test]
 fn a_report_lists_no_replica_that_is_being_deleted() {
     let scene = Scene::ready(&Plan::new(1));
@@ -118,7 +123,7 @@ fn a_report_lists_no_replica_that_is_being_deleted() {
     }
     scene.world.run_for(Duration::from_secs(5));
     let before = namenode.count("dn1", "BlockReport");
-    // The deletion takes seconds now.
+    // Slow the disk so that the deletion takes several seconds.
     scene.world.disk_of(scene.nodes[0]).set_slow(50_000);
     namenode.order("dn1", 1, 1, invalidate(1));
     namenode.order("dn1", 1, 2, Action::ReportNow);
@@ -145,7 +150,7 @@ fn a_report_lists_no_replica_that_is_being_deleted() {
     assert_eq!(digested, Some(2));
 }
 
-/// The deletions of one command share the device's flushes. Each is durable before it is reported.
+/// All deletions in one command share disk flushes. Each deletion is durable before it is reported.
 #[test]
 fn the_deletions_of_one_command_share_flushes() {
     const REPLICAS: u64 = 64;
@@ -175,9 +180,9 @@ fn the_deletions_of_one_command_share_flushes() {
     assert_eq!(scene.replicas(0), []);
 }
 
-/// Any one disk operation fails while the storage is created, and the first NameNode answers its first question with a
-/// fault. Both NameNodes still see a registration and a storage, the process goes on, and after a restart both storages
-/// are there.
+/// Fails each disk operation of storage creation in turn, and also fails the first request to the
+/// first NameNode. Both NameNodes must still see a registration and a storage, the process must
+/// keep running, and both storages must be present after a restart.
 #[test]
 fn a_failure_while_a_storage_is_created_is_retried() {
     let plan = Plan {
@@ -220,7 +225,8 @@ fn a_failure_while_a_storage_is_created_is_retried() {
     assert!(struck > 10, "{struck} of {operations}");
 }
 
-/// A NameNode of another cluster is asked again only now and then, and the DataNode's own NameNode is served meanwhile.
+/// The DataNode retries a NameNode from another cluster only occasionally, and keeps serving its
+/// own NameNode in the meantime.
 #[test]
 fn a_namenode_of_another_cluster_does_not_keep_a_datanode_from_its_own() {
     let plan = Plan {
@@ -228,7 +234,7 @@ fn a_namenode_of_another_cluster_does_not_keep_a_datanode_from_its_own() {
         ..Plan::pair(1)
     };
     let scene = Scene::new(&plan);
-    // The DataNode adopts the cluster of whoever answers first.
+    // The DataNode joins the cluster of whichever NameNode responds first.
     scene.until("one serves", |scene| {
         let reports = |n: usize| scene.namenodes[n].count("dn1", "BlockReport");
         reports(0) + reports(1) > 0
@@ -243,8 +249,9 @@ fn a_namenode_of_another_cluster_does_not_keep_a_datanode_from_its_own() {
     assert_eq!(scene.world.status(scene.nodes[0]), Status::Up);
 }
 
-/// The only NameNode was started with the wrong directory, and the DataNode starts meanwhile. It tells the NameNode whose data it
-/// has, obeys nothing, and serves without another restart once the mistake is corrected.
+/// The DataNode starts while its only NameNode is running with the wrong directory. It tells the
+/// NameNode which cluster its data belongs to and executes no commands. Once the mistake is fixed,
+/// it starts serving without a restart.
 #[test]
 fn a_datanode_that_starts_among_namenodes_of_another_cluster_waits_for_its_own() {
     let scene = Scene::ready(&Plan::new(1));
@@ -266,14 +273,16 @@ fn a_datanode_that_starts_among_namenodes_of_another_cluster_waits_for_its_own()
     assert!(scene.read(0, 1).is_ok());
 }
 
-/// Once the reason for a refusal is corrected at the NameNode, nobody has to restart the DataNode.
+/// Once the reason for a rejection is fixed on the NameNode, the DataNode recovers without a
+/// restart.
 #[test]
 fn a_datanode_refused_by_every_namenode_serves_once_they_take_it() {
     let scene = Scene::ready(&Plan::new(1));
     scene.put(block(1, 1, 0), &content(1, 100), &[0]);
     let registrations = || scene.namenodes[0].count("dn1", "Register");
     let reported = scene.namenodes[0].count("dn1", "BlockReport");
-    // Another cluster answers at the address, as when a NameNode was started with the wrong directory.
+    // A different cluster responds at this address, as if the NameNode had been started with the
+    // wrong directory.
     *scene.namenodes[0].info.borrow_mut() = info("CID-b");
     scene.namenodes[0].order("dn1", 0, 0, Action::Register);
     scene.world.run_for(Duration::from_secs(100));
@@ -284,7 +293,7 @@ fn a_datanode_refused_by_every_namenode_serves_once_they_take_it() {
     scene.world.run_for(REFUSED);
     scene.until("registered again", |_| reports() > reported);
     assert!(scene.read(0, 1).is_ok());
-    // The NameNode has another version, or its include list lacks the host.
+    // The NameNode runs a different version, or the host is missing from its include list.
     for class in [FaultClass::IncorrectVersion, FaultClass::Forbidden] {
         let before = registrations();
         scene.namenodes[0].fail_next("Register", class);
@@ -297,8 +306,8 @@ fn a_datanode_refused_by_every_namenode_serves_once_they_take_it() {
     }
 }
 
-/// The identity in the answer to a registration is compared with the first one, too: another process may be listening
-/// by now.
+/// The DataNode also checks the identity in the registration response, because a different process
+/// may have started listening since the first response.
 #[test]
 fn a_registration_with_another_namespace_is_no_registration() {
     let other = [
@@ -325,8 +334,8 @@ fn a_registration_with_another_namespace_is_no_registration() {
     }
 }
 
-/// A DataNode with a certificate of another role is registered nowhere. The process stays up, so that the operator can
-/// look at it.
+/// A DataNode whose certificate has the wrong role cannot register with any NameNode. The process
+/// keeps running so that the operator can inspect it.
 #[test]
 fn a_datanode_with_a_certificate_of_another_role_registers_nowhere() {
     let plan = Plan {
@@ -339,7 +348,8 @@ fn a_datanode_with_a_certificate_of_another_role_registers_nowhere() {
     assert_eq!(scene.namenodes[0].count("dn1", "Register"), 0);
 }
 
-/// A registration that fails is tried again. REGISTER is the one command that is obeyed from a standby, too.
+/// A failed registration is retried. REGISTER is the only command that the DataNode also accepts
+/// from a standby.
 #[test]
 fn register_is_obeyed_from_a_standby() {
     let scene = Scene::ready(&Plan::pair(1));
@@ -354,14 +364,14 @@ fn register_is_obeyed_from_a_standby() {
     assert_eq!(scene.namenodes[0].count("dn1", "Register"), 1);
 }
 
-/// The acknowledged epoch is durable before a command of that epoch runs. So the deposed active cannot order deletions,
-/// not even after a power failure.
+/// The DataNode persists the acknowledged epoch before it executes any command from that epoch. A
+/// deposed NameNode therefore cannot delete replicas, even after a power failure.
 #[test]
 fn a_deposed_active_is_not_obeyed_after_a_power_failure() {
     let scene = Scene::ready(&Plan::pair(1));
     scene.put(block(1, 1, 0), &content(1, 5_000), &[0]);
     scene.put(block(2, 1, 0), &content(2, 5_000), &[0]);
-    // The old active does not know that it was deposed.
+    // The old active NameNode does not know that it was deposed.
     *scene.namenodes[1].claim.borrow_mut() = claim(HaState::Active, 2, 8);
     scene.namenodes[1].order("dn1", 2, 1, invalidate(1));
     scene.until("the new active is obeyed", |scene| {
@@ -379,8 +389,9 @@ fn a_deposed_active_is_not_obeyed_after_a_power_failure() {
     assert!(scene.replica(0, 2).is_some());
 }
 
-/// When the source of a copy turns out to be rotten, every NameNode is told, and a slow one does not delay the others.
-/// A report that a standby refused is not repeated; one whose answer was lost is.
+/// When the source replica of a transfer turns out to be corrupt, the DataNode reports it to every
+/// NameNode, and a slow NameNode does not delay the others. A report is not retried if a standby
+/// rejects it, but is retried if the response is lost.
 #[test]
 fn a_rotten_source_of_a_copy_is_reported_to_every_namenode() {
     for length in [3_000, 100_000] {
@@ -411,7 +422,8 @@ fn a_rotten_source_of_a_copy_is_reported_to_every_namenode() {
         scene.until("the failed copy is told after the bad replica", |_| {
             active.count("dn1", "TransferFailed") == 1
         });
-        // The second copy finds the same rot. The answer to this report is lost, so it is sent again.
+        // The second transfer finds the same corruption. The response to this report is lost, so
+        // the report is sent again.
         order(2);
         scene.until("told until it is taken", |_| bad(active) >= 3);
         scene.world.run_for(Duration::from_secs(20));
@@ -427,7 +439,8 @@ fn a_rotten_source_of_a_copy_is_reported_to_every_namenode() {
     }
 }
 
-/// A NameNode that orders a copy does not know that the target has an outdated replica. It is told, and can have that deleted.
+/// A NameNode requests a transfer without knowing that the target has a stale replica. The target
+/// reports that replica again, so that the NameNode can delete it.
 #[test]
 fn a_replica_that_keeps_a_copy_out_is_reported_again() {
     let scene = Scene::ready(&Plan::new(2));
@@ -465,7 +478,8 @@ fn a_replica_that_keeps_a_copy_out_is_reported_again() {
     });
 }
 
-/// A NameNode that is down delays nothing. It gets the changes it missed when it is back.
+/// A NameNode that is down does not delay the others, and receives the changes it missed when it
+/// returns.
 #[test]
 fn a_dead_namenode_delays_nothing_and_catches_up() {
     let scene = Scene::ready(&Plan::pair(1));
@@ -482,7 +496,8 @@ fn a_dead_namenode_delays_nothing_and_catches_up() {
     });
 }
 
-/// NameNode 2 is replaced by NameNode 3 at run time. The same list again changes nothing, and an empty one is refused.
+/// Replaces NameNode 2 with NameNode 3 at runtime. Reloading the same list has no effect, and an
+/// empty list is rejected.
 #[test]
 fn a_namenode_is_replaced_at_run_time() {
     let plan = Plan {
@@ -496,7 +511,7 @@ fn a_namenode_is_replaced_at_run_time() {
     let scene = Scene::new(&plan);
     let everyone = scene.list.borrow().clone();
     *scene.list.borrow_mut() = vec![everyone[0].clone(), everyone[1].clone()];
-    // The process had started with the old list.
+    // Restart the DataNode, because it started with the old list.
     scene.world.crash(scene.nodes[0], Crash::Process);
     scene.world.restart(scene.nodes[0]);
     let reports = |n: usize| scene.namenodes[n].count("dn1", "BlockReport");

@@ -1,4 +1,5 @@
-//! Pipelines that do more than create a block: append, recovery of an append or a close, and nodes that join.
+//! Pipeline operations beyond block creation: append, append recovery, close recovery, and adding
+//! replacement nodes.
 
 use crate::scene::{Plan, Scene, block, content};
 use hadal_proto::FaultClass;
@@ -27,7 +28,8 @@ fn holds(scene: &Scene, nodes: &[usize], id: u64, stamp: u64, data: &[u8]) {
     }
 }
 
-/// A finished block is continued under a new generation stamp from an unaligned length, on every node.
+/// Appends to a finalized block with an unaligned length. Every node continues the block under a
+/// new generation stamp.
 #[test]
 fn append_goes_on_from_an_unaligned_tail() {
     for (length, more) in [
@@ -70,7 +72,7 @@ fn append_goes_on_from_an_unaligned_tail() {
                 scene.namenodes[0].told(node, block(1, 2, data.len() as u64), ChangeKind::Received)
             })
         });
-        // A repeated set-up is refused as stale and changes nothing.
+        // Repeating the setup is rejected as stale and has no effect.
         let again = scene.open(block(1, 2, length as u64), stage, &[0, 1]);
         assert_eq!(
             again.err().map(|fault| fault.class),
@@ -80,13 +82,13 @@ fn append_goes_on_from_an_unaligned_tail() {
     }
 }
 
-/// An open replica refuses a plain append, and accepts the recovery of one.
+/// An open replica rejects a plain append but accepts an append recovery.
 #[test]
 fn an_append_that_was_not_set_up_everywhere_is_set_up_again() {
     let scene = Scene::ready(&Plan::new(2));
     let data = content(3, 3_000);
     scene.put(block(1, 1, 0), &data[..1_000], &[0, 1]);
-    // The first set-up reached the first node only.
+    // The first setup attempt reached only the first node.
     let stage = |old| WriteStage::Append { old: gs(old) };
     let first = scene
         .open(block(1, 2, 1_000), stage(1), &[0])
@@ -116,14 +118,15 @@ fn an_append_that_was_not_set_up_everywhere_is_set_up_again() {
     );
 }
 
-/// After a failed close the remaining nodes finalise under the new stamp, whether or not they had finished before.
+/// After a failed close, the remaining nodes finalize the block under the new generation stamp,
+/// whether or not they had already finalized it.
 #[test]
 fn a_failed_close_is_done_again() {
     let scene = Scene::ready(&Plan::new(3));
     let data = content(3, 3_000);
     let writer = scene.begin(block(1, 1, 0), &[0, 1], &data, FrameKind::Flush);
     drop(writer);
-    // Node 2 had already finished.
+    // Node 2 has already finalized its replica.
     scene.put(block(1, 1, 0), &data, &[2]);
     let stage = WriteStage::CloseRecovery {
         old: gs(1),
@@ -134,7 +137,7 @@ fn a_failed_close_is_done_again() {
         .map(|_| ())
         .expect("closed");
     holds(&scene, &[0, 1, 2], 1, 2, &data);
-    // Every node insists on the right length.
+    // Every node requires the length to match.
     let short = WriteStage::CloseRecovery {
         old: gs(2),
         length: 2_999,
@@ -153,7 +156,8 @@ fn a_failed_close_is_done_again() {
     assert!(refused.is_err(), "the node behind is gone");
 }
 
-/// What a reader gets from the first node, which has bytes that the next one has not acknowledged.
+/// Returns what a reader sees on the first node while that node has bytes that the next node has
+/// not acknowledged.
 fn seen_before_the_next_node_has_it(data: &[u8]) -> Vec<u8> {
     let scene = Scene::ready(&Plan::new(2));
     let writer = scene.begin(block(1, 1, 0), &[0, 1], &data[..3_000], FrameKind::Flush);
@@ -164,14 +168,15 @@ fn seen_before_the_next_node_has_it(data: &[u8]) -> Vec<u8> {
     scene.read(0, 1).expect("it can be read")
 }
 
-/// Should the first node die, its bytes may be lost. So nobody may have seen more than all nodes have.
+/// Bytes that only the first node has would be lost if it died, so readers must only see bytes that
+/// all nodes have.
 #[test]
 fn readers_of_an_open_replica_see_only_acknowledged_bytes() {
     let data = content(4, 9_000);
     assert!(seen_before_the_next_node_has_it(&data) == data[..3_000]);
 }
 
-/// The test above would notice a node that shows what it alone has.
+/// Checks that the test above would detect a node that exposes unacknowledged bytes.
 #[cfg(planted_faults)]
 #[test]
 fn planted_bytes_that_are_seen_too_early_are_noticed() {
@@ -180,8 +185,9 @@ fn planted_bytes_that_are_seen_too_early_are_noticed() {
     assert!(seen_before_the_next_node_has_it(&data) == data);
 }
 
-/// A node that joins gets the readable bytes of the open replica, and takes part from then on. That includes an empty
-/// replica, and bytes past what the client knows to be acknowledged.
+/// A replacement node receives the readable bytes of the open replica and then takes part in the
+/// pipeline. This also works for an empty replica, and for bytes that the client does not know were
+/// acknowledged.
 #[test]
 fn a_replacement_gets_the_bytes_and_joins() {
     for (flushed, end) in [(1_535, 5_000), (0, 100), (40_000, 70_001)] {
@@ -220,8 +226,8 @@ fn a_replacement_gets_the_bytes_and_joins() {
     }
 }
 
-/// The NameNode may not have heard yet that a node has the finished block, and offers it for an append. That node joins with the
-/// replica it has.
+/// The NameNode may pick a node for an append before learning that the node already has the
+/// finalized block. The node then joins with its existing replica.
 #[test]
 fn a_node_joins_an_append_with_the_replica_it_has() {
     let scene = Scene::ready(&Plan::new(2));
@@ -239,8 +245,8 @@ fn a_node_joins_an_append_with_the_replica_it_has() {
     holds(&scene, &[0, 1], 1, 2, &data);
 }
 
-/// A recovery that failed half way has already raised the stamp on the node that is to send its bytes. It still sends
-/// them, and the new node joins under the final stamp.
+/// A recovery that failed halfway has already bumped the generation stamp on the source node. The
+/// source still sends its bytes, and the new node joins under the final generation stamp.
 #[test]
 fn a_node_joins_after_a_recovery_that_failed_half_way() {
     let scene = Scene::ready(&Plan::new(3));
@@ -270,8 +276,8 @@ fn a_node_joins_after_a_recovery_that_failed_half_way() {
     holds(&scene, &[0, 2], 1, 3, &data);
 }
 
-/// A node that died waits with an outdated replica (RWR). It joins its old pipeline again, and a copy replaces that
-/// replica.
+/// A restarted node holds a stale replica (RWR). When it rejoins its old pipeline, a transfer
+/// replaces that replica.
 #[test]
 fn a_restarted_node_joins_the_pipeline_it_had_left() {
     let scene = Scene::ready(&Plan::new(3));
@@ -307,7 +313,7 @@ fn a_restarted_node_joins_the_pipeline_it_had_left() {
     holds(&scene, &[0, 1], 1, 3, &data);
 }
 
-/// Bytes that were acknowledged but not flushed are copied to a node that joins, too.
+/// A replacement node also receives bytes that were acknowledged but not flushed.
 #[test]
 fn a_node_that_joins_gets_acknowledged_bytes_that_were_not_flushed() {
     let scene = Scene::ready(&Plan::new(2));
@@ -318,7 +324,8 @@ fn a_node_that_joins_gets_acknowledged_bytes_that_were_not_flushed() {
     drop(writer);
 }
 
-/// The last node stops while data flow. The node before it takes no more frames then, and says whose fault that is.
+/// The last node stalls while data is flowing. Its upstream neighbor then stops accepting frames
+/// and reports the last node as the cause.
 #[test]
 fn the_last_node_is_blamed_for_stopping_the_flow() {
     for seed in 0..5 {
@@ -335,7 +342,8 @@ fn the_last_node_is_blamed_for_stopping_the_flow() {
     }
 }
 
-/// Copies are accepted from DataNodes only: nobody else may replace a finished replica.
+/// Transfers are accepted only from DataNodes, because no other peer may replace a finalized
+/// replica.
 #[test]
 fn only_datanodes_may_send_copies() {
     let scene = Scene::ready(&Plan::new(1));
@@ -351,7 +359,7 @@ fn only_datanodes_may_send_copies() {
     holds(&scene, &[0], 1, 5, &data);
 }
 
-/// A frame whose offset would overflow is refused, and the DataNode goes on.
+/// A frame whose offset would overflow is rejected, and the DataNode keeps running.
 #[test]
 fn a_frame_beyond_all_offsets_is_a_bad_request() {
     let scene = Scene::ready(&Plan::new(1));
@@ -366,7 +374,7 @@ fn a_frame_beyond_all_offsets_is_a_bad_request() {
     scene.put(block(2, 1, 0), &content(2, 100), &[0]);
 }
 
-/// Nothing is left at the target of a copy that was refused.
+/// A rejected transfer leaves nothing behind on the target.
 #[test]
 fn a_copy_of_the_wrong_replica_is_refused() {
     let scene = Scene::ready(&Plan::new(2));
@@ -381,8 +389,8 @@ fn a_copy_of_the_wrong_replica_is_refused() {
     assert!(scene.replicas(1).is_empty());
 }
 
-/// The source dies in the middle of a copy. The target removes what has arrived, although its disk may be very slow just then.
-/// Otherwise it would refuse later copies.
+/// The source dies in the middle of a transfer. The target removes the partial replica, even if its
+/// disk is very slow at the time. Otherwise it would reject later transfers.
 #[test]
 fn a_copy_that_breaks_off_leaves_no_replica() {
     for slow in [1, 20_000] {

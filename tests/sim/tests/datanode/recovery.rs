@@ -1,4 +1,4 @@
-//! Block recovery among real DataNodes.
+//! Block recovery with real DataNodes.
 
 use crate::scene::{Namenode, Plan, Scene, block, claim, content};
 use hadal_proto::FaultClass;
@@ -83,7 +83,7 @@ fn recovered(scene: &Scene, nodes: &[usize], stamp: u64, data: &[u8]) {
     }
 }
 
-/// Open replicas are frozen, agree on the flushed length, and their writer is stopped.
+/// Recovery freezes the open replicas, brings them to the flushed length and stops their writer.
 #[test]
 fn recovery_makes_open_replicas_equal_and_stops_the_writer() {
     for length in [1_535, 40_000] {
@@ -102,7 +102,7 @@ fn recovery_makes_open_replicas_equal_and_stops_the_writer() {
     }
 }
 
-/// Dead or silent nodes delay a recovery by its time-out at most.
+/// Dead or unresponsive nodes delay a recovery by at most its timeout.
 #[test]
 fn recovery_leaves_dead_and_silent_nodes_out() {
     let scene = Scene::ready(&Plan::new(3));
@@ -117,8 +117,8 @@ fn recovery_leaves_dead_and_silent_nodes_out() {
     recovered(&scene, &[0], 9, &data);
 }
 
-/// After all nodes restarted, the shortest replica decides. Beside a replica that is still open, restarted ones do not
-/// count.
+/// If all nodes have restarted, the shortest replica determines the length. If any replica is still
+/// open, the replicas on restarted nodes are ignored.
 #[test]
 fn restarted_replicas_count_only_among_themselves() {
     for restarted in [&[1][..], &[0, 1][..]] {
@@ -148,13 +148,14 @@ fn restarted_replicas_count_only_among_themselves() {
     }
 }
 
-/// A recovery with a higher id elsewhere ends this one silently. One with a still higher id succeeds.
+/// A recovery is silently abandoned if another node is running one with a higher ID. A recovery
+/// with an even higher ID succeeds.
 #[test]
 fn a_pre_empted_recovery_commits_nothing() {
     let scene = Scene::ready(&Plan::new(2));
     let data = content(4, 3_000);
     let _writer = scene.begin(block(ID, 1, 0), &[0, 1], &data, FrameKind::Flush);
-    // The second node leads a recovery of its own, of which the first one does not hear.
+    // The second node leads its own recovery, which the first node does not know about.
     let work = RecoveryWork {
         awaits_others: false,
         block: block(ID, 1, 0),
@@ -176,7 +177,7 @@ fn a_pre_empted_recovery_commits_nothing() {
     recovered(&scene, &[0, 1], 21, &data);
 }
 
-/// No node has a byte of the block, so the block is removed.
+/// No node has any data for the block, so the block is removed.
 #[test]
 fn recovery_drops_a_block_without_bytes() {
     let scene = Scene::ready(&Plan::new(2));
@@ -188,7 +189,7 @@ fn recovery_drops_a_block_without_bytes() {
     assert!(commit.delete && commit.length == 0 && commit.nodes.is_empty());
 }
 
-/// A truncation cuts every replica to the length that the NameNode names.
+/// A truncate shortens every replica to the length that the NameNode specifies.
 #[test]
 fn a_truncation_cuts_every_replica() {
     for (length, cut) in [(5_000, 1_535), (70_000, 33_000)] {
@@ -202,13 +203,13 @@ fn a_truncation_cuts_every_replica() {
     }
 }
 
-/// The result is committed at whichever NameNode is active when the replicas agree.
+/// The result is committed to whichever NameNode is active by the time the replicas agree.
 #[test]
 fn a_recovery_commits_at_the_namenode_that_is_active_by_then() {
     let scene = Scene::ready(&Plan::pair(2));
     let data = content(4, 3_000);
     let _writer = scene.begin(block(ID, 1, 0), &[0, 1], &data, FrameKind::Flush);
-    // The silent node makes the recovery wait for its time-out, so that the roles can change meanwhile.
+    // The paused node makes the recovery wait for its timeout, which leaves time for a failover.
     scene.world.pause(scene.nodes[1]);
     recover(&scene, 0, 1, 9, None);
     scene.until("the recovery runs", |scene| {

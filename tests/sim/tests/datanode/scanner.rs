@@ -1,4 +1,4 @@
-//! The block scanner finds replicas that rot at rest, without a reader.
+//! The block scanner detects corrupt replicas even if no client reads them.
 
 use crate::scene::{Plan, Scene, block, content};
 use hadal_blockpool::ScannerConfig;
@@ -18,7 +18,7 @@ fn plan() -> Plan {
     }
 }
 
-/// The blocks that were reported to a NameNode as corrupt.
+/// Returns the blocks that were reported to a NameNode as corrupt.
 fn told_bad(scene: &Scene, namenode: usize) -> Vec<BlockId> {
     let heard = scene.namenodes[namenode].heard.borrow();
     let bad = heard.iter().flat_map(|(_, request)| match request {
@@ -30,7 +30,7 @@ fn told_bad(scene: &Scene, namenode: usize) -> Vec<BlockId> {
     ids
 }
 
-/// Flips a bit in a small and in a large replica among sound ones.
+/// Writes four replicas, and flips a bit in one small one and one large one.
 fn rotten(scene: &Scene) -> [BlockId; 2] {
     for (id, length) in [(1, 5_000), (2, 5_000), (3, 90_000), (4, 90_000)] {
         scene.put(block(id, 1, 0), &content(id, length), &[0]);
@@ -44,7 +44,7 @@ fn rotten(scene: &Scene) -> [BlockId; 2] {
     [BlockId(2), BlockId(3)]
 }
 
-/// Within two scan periods every NameNode hears of exactly the replicas that rotted.
+/// Within two scan periods, every NameNode learns of the corrupt replicas and of no others.
 #[test]
 fn rot_at_rest_is_reported_to_every_namenode_without_a_reader() {
     let scene = Scene::ready(&plan());
@@ -63,7 +63,7 @@ fn rot_at_rest_is_reported_to_every_namenode_without_a_reader() {
     }
 }
 
-/// The test above would notice a scanner that does not report.
+/// Checks that the test above would detect a scanner that never reports.
 #[cfg(planted_faults)]
 #[test]
 fn planted_a_scanner_that_does_not_report_is_noticed() {
@@ -74,7 +74,8 @@ fn planted_a_scanner_that_does_not_report_is_noticed() {
     assert_eq!(told_bad(&scene, 0), []);
 }
 
-/// A replica that failed a reader is scanned and reported at once, although its turn would be days away.
+/// After a read fails, the replica is scanned and reported immediately, even though its next
+/// regular scan is days away.
 #[test]
 fn a_replica_that_failed_a_reader_is_scanned_at_once() {
     let mut plan = plan();
@@ -85,7 +86,7 @@ fn a_replica_that_failed_a_reader_is_scanned_at_once() {
     scene.world.run_for(Duration::from_secs(60));
     assert_eq!(told_bad(&scene, 0), []);
     let replica = scene.replica(0, 2).expect("here");
-    // The bit is in the slot's header, which the DataNode itself must decode to answer.
+    // Flip a bit in the slot header, which the DataNode itself must decode to serve the read.
     let disk = scene.world.disk_of(scene.nodes[0]);
     assert!(disk.flip_bit(
         Path::new(&replica.file),
@@ -95,7 +96,8 @@ fn a_replica_that_failed_a_reader_is_scanned_at_once() {
     scene.until("it is told", |scene| told_bad(scene, 0) == [rotten[0]]);
 }
 
-/// Somebody told the NameNode that two replicas are corrupt. Their DataNode checks them, and reports the one that is.
+/// The NameNode has been told that two replicas are corrupt. The DataNode verifies both, and
+/// reports only the one that really is.
 #[test]
 fn only_a_replica_that_is_corrupt_is_reported() {
     let mut plan = plan();
@@ -110,22 +112,24 @@ fn only_a_replica_that_is_corrupt_is_reported() {
     assert_eq!(told_bad(&scene, 0), [rotten]);
 }
 
-/// The scanner's position outlives the process: a DataNode that restarts in the middle of a slow round still completes
-/// it in time.
+/// The scanner persists its position, so a DataNode that restarts in the middle of a slow scan
+/// still finishes it on time.
 #[test]
 fn a_restarted_scanner_goes_on_where_it_was() {
     let mut plan = plan();
-    // A round of 30 replicas of 9 000 bytes, each with a header, takes ninety seconds.
+    // At this rate, scanning 30 replicas of 9,000 bytes plus their headers takes 90 seconds.
     plan.scanner.bytes_per_second = 4_400;
     plan.scanner.period_ms = 100_000;
     let scene = Scene::ready(&plan);
-    // The first round, without blocks, is over. The next one begins a period later.
+    // The first scan found no blocks and has already finished. The next one starts one period
+    // later.
     for id in 1..=30 {
         scene.put(block(id, 1, 0), &content(id, 9_000), &[0]);
     }
     let disk = scene.world.disk_of(scene.nodes[0]);
     scene.world.run_for(Duration::from_secs(50));
-    // It restarts every 40 seconds: a scanner that began anew each time would never complete a round.
+    // The DataNode restarts every 40 seconds, so a scanner that started over each time would never
+    // finish.
     for id in 1..=30 {
         let replica = scene.replica(0, id).expect("here");
         assert!(disk.flip_bit(Path::new(&replica.file), (replica.file_offset + 100) * 8));

@@ -1,4 +1,5 @@
-//! DataNodes in a simulated world, scripted NameNodes, and a writer that speaks the transfer protocol itself.
+//! The test fixture: DataNodes in a simulated world, scripted NameNodes, and a writer that speaks
+//! the transfer protocol directly.
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
@@ -35,9 +36,9 @@ use std::rc::Rc;
 use std::time::Duration;
 use store_record::checksum::crc32c;
 
-/// Data bytes per checksum of every writer here.
+/// The number of data bytes per checksum for all writers in these tests.
 pub(crate) const CHUNK: usize = 512;
-/// Everything a test waits for happens within this much virtual time.
+/// The timeout, in virtual time, for anything that a test waits for.
 pub(crate) const SOON: Duration = Duration::from_secs(60);
 
 /// The frames that a reader receives.
@@ -67,17 +68,17 @@ pub(crate) fn claim(state: HaState, epoch: u64, txid: u64) -> Claim {
 pub(crate) struct Namenode {
     pub(crate) info: Rc<RefCell<NamespaceInfo>>,
     pub(crate) claim: Rc<RefCell<Claim>>,
-    /// The requests of DataNodes, with the sender's name.
+    /// The requests received from DataNodes, each with the sender's name.
     pub(crate) heard: Rc<RefCell<Vec<(String, Request)>>>,
-    /// Commands for DataNodes, given with the answer to the next heartbeat.
+    /// Commands to send to DataNodes in the response to their next heartbeat.
     orders: Rc<RefCell<Vec<(String, Command)>>>,
-    /// Faults for the next requests with these names.
+    /// Faults to return for the next request with each of these names.
     faults: Rc<RefCell<VecDeque<(&'static str, Fault)>>>,
-    /// Answers to ReportBadBlocks and ErrorReport take this long, in ms.
+    /// The delay before responding to ReportBadBlocks and ErrorReport, in milliseconds.
     pub(crate) slow_ms: Rc<Cell<u64>>,
-    /// If set, answers to registrations carry this identity.
+    /// If set, registration responses carry this identity.
     pub(crate) registered_as: Rc<RefCell<Option<NamespaceInfo>>>,
-    /// The keys for block tokens that DataNodes get.
+    /// The block token keys to send to DataNodes.
     pub(crate) keys: Rc<RefCell<Vec<BlockKey>>>,
     pub(crate) rolled_back: Rc<Cell<Option<RolledBack>>>,
 }
@@ -115,7 +116,7 @@ impl Namenode {
         self.faults.borrow_mut().push_back((request, fault));
     }
 
-    /// How many requests of this name came from this DataNode.
+    /// Returns how many requests with the given name were received from `datanode`.
     pub(crate) fn count(&self, datanode: &str, request: &str) -> usize {
         let heard = self.heard.borrow();
         heard
@@ -137,7 +138,7 @@ impl Namenode {
             })
     }
 
-    /// Whether this DataNode reported this kind of change for the block.
+    /// Returns whether `datanode` has reported a change of the given kind for `block`.
     pub(crate) fn told(
         &self,
         datanode: &str,
@@ -252,18 +253,18 @@ pub(crate) struct Scene {
     pub(crate) namenodes: Vec<Namenode>,
     pub(crate) nodes: Vec<NodeId>,
     pub(crate) client: NodeId,
-    /// The NameNodes in the configuration of the DataNodes.
+    /// The NameNodes listed in the DataNodes' configuration.
     pub(crate) list: Rc<RefCell<Vec<NamenodePeer>>>,
-    /// What the client presents.
+    /// The block token that the client presents.
     pub(crate) token: RefCell<BlockToken>,
-    /// The CRC that writers choose for HDFS's checksums.
+    /// The CRC settings that writers request for HDFS checksums.
     pub(crate) writer_crc: Cell<Option<WriterCrc>>,
-    /// The block pool in which the client writes, reads and looks.
+    /// The block pool that the client writes to, reads from and inspects.
     pub(crate) pool: RefCell<BlockPoolId>,
     admin: NodeId,
 }
 
-/// How a scene differs from the default one.
+/// The settings for a scene.
 #[derive(Clone)]
 pub(crate) struct Plan {
     pub(crate) claims: Vec<Claim>,
@@ -273,15 +274,15 @@ pub(crate) struct Plan {
     pub(crate) tolerated: u32,
     pub(crate) clusters: Vec<&'static str>,
     pub(crate) scanner: ScannerConfig,
-    /// Whether the DataNodes ask clients for tokens.
+    /// Whether the DataNodes require block tokens from clients.
     pub(crate) block_tokens: bool,
-    /// Every NameNode has a nameservice of its own.
+    /// Whether each NameNode has its own nameservice.
     pub(crate) federated: bool,
     pub(crate) world: WorldConfig,
 }
 
 impl Plan {
-    /// One active NameNode in epoch 1 and this many DataNodes.
+    /// Returns a plan with one active NameNode in epoch 1 and the given number of DataNodes.
     pub(crate) fn new(datanodes: usize) -> Self {
         Self {
             claims: vec![claim(HaState::Active, 1, 10)],
@@ -297,7 +298,7 @@ impl Plan {
         }
     }
 
-    /// An active NameNode in epoch 1, and a standby.
+    /// Returns a plan with an active NameNode in epoch 1 and a standby.
     pub(crate) fn pair(datanodes: usize) -> Self {
         Self {
             claims: vec![claim(HaState::Active, 1, 10), claim(HaState::Standby, 0, 9)],
@@ -320,10 +321,10 @@ fn config(plan: &Plan, index: usize) -> DatanodeConfig {
     config
 }
 
-/// The settings of a DataNode for each nameservice.
+/// Returns a DataNode's configuration for each nameservice.
 fn configs(plan: &Plan, index: usize, namenodes: &[NamenodePeer]) -> Vec<DatanodeConfig> {
     let whole = DatanodeConfig {
-        // A process starts with the NameNodes that are configured at that moment.
+        // A process uses the NameNodes that are configured when it starts.
         namenodes: namenodes.to_vec(),
         ..config(plan, index)
     };
@@ -343,7 +344,7 @@ fn configs(plan: &Plan, index: usize, namenodes: &[NamenodePeer]) -> Vec<Datanod
     namenodes.iter().map(one).collect()
 }
 
-/// The block pool of a NameNode that has a nameservice of its own.
+/// Returns the block pool of a NameNode that has its own nameservice.
 pub(crate) fn pool_of(index: usize) -> BlockPoolId {
     match index {
         0 => info("").block_pool_id,
@@ -413,7 +414,8 @@ impl Scene {
         }
     }
 
-    /// A scene whose DataNodes have registered with every NameNode and sent their first reports.
+    /// Creates a scene, and waits until its DataNodes have registered with every NameNode and sent
+    /// their first reports.
     pub(crate) fn ready(plan: &Plan) -> Self {
         let scene = Self::new(plan);
         scene.until("all DataNodes registered and reported", |scene| {
@@ -433,7 +435,7 @@ impl Scene {
         );
     }
 
-    /// Waits for a DataNode to end. Returns its exit code and its last message.
+    /// Waits for a DataNode to exit. Returns its exit code and final message.
     #[track_caller]
     pub(crate) fn exit(&self, index: usize) -> (i32, String) {
         self.until("the DataNode ends", |scene| {
@@ -448,7 +450,7 @@ impl Scene {
         }
     }
 
-    /// A DataNode as pipelines and recoveries address it.
+    /// Returns the target that identifies a DataNode in pipelines and recoveries.
     pub(crate) fn target(&self, index: usize) -> ReplicaTarget {
         let name = datanode_name(index);
         let uuid = self.namenodes[0]
@@ -472,7 +474,7 @@ impl Scene {
         self.world.block_on(self.client, task)
     }
 
-    /// Calls a DataNode. A missing answer is a fault, too.
+    /// Runs a call to a DataNode, turning a timeout into a fault.
     fn answered<T: 'static>(
         &self,
         task: impl Future<Output = Result<T, Fault>> + 'static,
@@ -531,8 +533,8 @@ impl Scene {
         })
     }
 
-    /// Sends `data[from..]` as a client does: packets start on a chunk boundary. Then sends a frame of this kind and
-    /// waits for its acknowledgement.
+    /// Sends `data[from..]` the way a client does, starting each packet on a chunk boundary. Then
+    /// sends a frame of kind `then` and waits for its acknowledgment.
     pub(crate) fn send(
         &self,
         writer: Writer,
@@ -547,7 +549,8 @@ impl Scene {
         })
     }
 
-    /// As [`Self::send`], but waits for no acknowledgement. Returns the sequence of the last frame.
+    /// Like [`Self::send`], but does not wait for an acknowledgment. Returns the sequence number of
+    /// the last frame.
     pub(crate) fn push(
         &self,
         mut writer: Writer,
@@ -577,7 +580,8 @@ impl Scene {
         })
     }
 
-    /// Sends data without a pause until the pipeline breaks. Returns the position of the node that is blamed.
+    /// Sends data continuously until the pipeline breaks. Returns the position of the node that is
+    /// blamed.
     pub(crate) fn send_until_broken(&self, mut writer: Writer) -> Result<Option<u8>, Fault> {
         let piece = Bytes::from(content(1, 128 * CHUNK));
         let sums = piece
@@ -592,7 +596,8 @@ impl Scene {
                 .await
                 .is_ok()
             {
-                // Bytes that a node has already are taken again, so this goes on for ever within the size of a block.
+                // Nodes accept bytes that they already have, so wrapping around lets this run
+                // forever without exceeding the block size.
                 at = (at + piece.len() as u64) % (1 << 20);
             }
             loop {
@@ -606,7 +611,7 @@ impl Scene {
         })
     }
 
-    /// Sends one chunk that claims to begin at `offset`, and waits for its acknowledgement.
+    /// Sends one chunk that claims to start at `offset`, and waits for its acknowledgment.
     pub(crate) fn send_at(
         &self,
         mut writer: Writer,
@@ -622,7 +627,7 @@ impl Scene {
         })
     }
 
-    /// Creates a block in a pipeline, sends this data and then a frame of this kind.
+    /// Creates a block on a pipeline, and sends `data` followed by a frame of kind `then`.
     #[track_caller]
     pub(crate) fn begin(
         &self,
@@ -636,13 +641,13 @@ impl Scene {
         sent.unwrap_or_else(|fault| panic!("{then:?}: {fault}"))
     }
 
-    /// Writes a whole block through a pipeline.
+    /// Writes a complete block through a pipeline.
     #[track_caller]
     pub(crate) fn put(&self, block: Block, data: &[u8], pipeline: &[usize]) {
         drop(self.begin(block, pipeline, data, FrameKind::Finish));
     }
 
-    /// Has a DataNode copy its replica of a block to another one.
+    /// Tells a DataNode to transfer its replica of a block to another DataNode.
     pub(crate) fn copy(
         &self,
         from: usize,
@@ -658,7 +663,7 @@ impl Scene {
         self.call(from, request)
     }
 
-    /// A call of the transfer protocol.
+    /// Makes a transfer protocol call.
     pub(crate) fn call(
         &self,
         index: usize,
@@ -669,7 +674,7 @@ impl Scene {
         self.block_on(async move { call::<TransferProtocol>(&env, &target, &request).await })
     }
 
-    /// An operator's call.
+    /// Makes an admin call.
     pub(crate) fn administer(
         &self,
         index: usize,
@@ -682,7 +687,7 @@ impl Scene {
         })
     }
 
-    /// The replicas of a DataNode, as `debug dn-replicas` shows them.
+    /// Returns a DataNode's replicas, as shown by `debug dn-replicas`.
     pub(crate) fn replicas(&self, index: usize) -> Vec<ReplicaStatus> {
         let request = admin::Request::Replicas {
             pool: Some(self.pool.borrow().clone()),
@@ -702,7 +707,8 @@ impl Scene {
             .find(|replica| replica.block.id == BlockId(id))
     }
 
-    /// Opens a replica for reading. Its frames are sent from now on, and wait in the stream.
+    /// Opens a replica for reading. The DataNode starts sending frames right away, and they queue
+    /// up in the stream.
     pub(crate) fn open_reader(&self, index: usize, id: u64) -> Result<Frames, Fault> {
         let env = self.world.env_of(self.client);
         let (target, token) = (self.target(index), self.token.borrow().clone());
@@ -727,7 +733,7 @@ impl Scene {
         })
     }
 
-    /// Reads all readable bytes of a replica and checks every chunk.
+    /// Reads all readable bytes of a replica, verifying each chunk's checksum.
     pub(crate) fn read(&self, index: usize, id: u64) -> Result<Vec<u8>, Fault> {
         let mut frames = self.open_reader(index, id)?;
         self.answered(async move {
@@ -790,7 +796,7 @@ async fn call<P: Protocol>(
         })
 }
 
-/// One open pipeline.
+/// The writer's end of an open pipeline.
 pub(crate) struct Writer {
     sender: AppendSender<SimConn>,
     acks: AckReceiver<SimConn>,
@@ -818,7 +824,7 @@ impl Writer {
         sent
     }
 
-    /// Waits until this frame is acknowledged; without one, until the pipeline is set up.
+    /// Waits until `frame` is acknowledged or, if it is `None`, until the pipeline is set up.
     async fn await_ack(&mut self, frame: Option<u64>) -> Result<(), Fault> {
         loop {
             let ack = self
@@ -845,7 +851,7 @@ pub(crate) fn block(id: u64, stamp: u64, length: u64) -> Block {
     }
 }
 
-/// Bytes that differ at each position and between seeds.
+/// Returns pseudorandom bytes that depend on the position and the seed.
 pub(crate) fn content(seed: u64, length: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     (0..length)

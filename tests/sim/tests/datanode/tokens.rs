@@ -1,4 +1,5 @@
-//! Who gets in at which door of a DataNode: clients with a block token of a NameNode, and others by their role alone.
+//! Access control on a DataNode. Clients need a block token signed by a NameNode, and internal
+//! operations are authorized by role alone.
 
 use crate::scene::{Plan, Scene, Task, block, content};
 use hadal_proto::client::BlockToken;
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 const NOW: Tick = Tick(0);
 const LIFE_MS: u64 = 3_600_000;
-/// Bytes of block 1, which the first DataNode has.
+/// The length of block 1, which is stored on the first DataNode.
 const LENGTH: u64 = 5_000;
 
 const fn write(stamp: u64) -> Access {
@@ -35,7 +36,8 @@ fn pool() -> BlockPoolId {
 
 type Door = fn(&Scene) -> Result<(), Fault>;
 
-/// Everything that clients can ask for, and what their token must allow. Each asks for block 1.
+/// Every operation available to clients, with the access that its token must grant. All of them
+/// target block 1.
 const DOORS: [(&str, Access, Door); 8] = [
     ("read", Access::Read, |scene| {
         scene.open_reader(0, 1).map(drop)
@@ -81,7 +83,7 @@ const DOORS: [(&str, Access, Door); 8] = [
     }),
 ];
 
-/// What only one role may ask for, whatever its token.
+/// Operations that are restricted to a single role, regardless of the token.
 const INNER_DOORS: [(&str, Role, Door); 6] = [
     ("begin of a recovery", Role::Datanode, |scene| {
         let request = Request::InitReplicaRecovery {
@@ -129,7 +131,7 @@ fn call(scene: &Scene, request: impl FnOnce(BlockToken) -> Request) -> Result<()
     scene.call(0, request(token)).map(drop)
 }
 
-/// Knocks at a door that stays closed. The log must say so, and who it was.
+/// Attempts an operation that must be denied. The log must record the denial and name the caller.
 #[track_caller]
 fn refused(scene: &Scene, door: &str, knock: Door) -> Fault {
     let (outcome, log) = logged(|| knock(scene));
@@ -141,7 +143,7 @@ fn refused(scene: &Scene, door: &str, knock: Door) -> Fault {
     fault
 }
 
-/// From now on, somebody with a certificate of this role knocks.
+/// Makes all subsequent requests with a certificate for `role`.
 fn come_as(scene: &mut Scene, role: Role) {
     let number = (1..).zip(Role::ALL).find(|(_, known)| *known == role);
     let number = number.expect("all are listed").0;
@@ -151,13 +153,15 @@ fn come_as(scene: &mut Scene, role: Role) {
     scene.client = scene.world.add_node(&name, role, address, idle);
 }
 
-/// A token with which Alice may create block 1 on these DataNodes, and write it up to this generation stamp.
+/// Returns a token that lets Alice create block 1 on the given DataNodes and write it with
+/// generation stamps up to `stamp`.
 fn creating(signer: &Signer, stamp: u64, datanodes: &[&str]) -> BlockToken {
     let new = (BlockId(1), GenerationStamp(stamp));
     signer.sign_new(NOW, "alice", new, datanodes.iter().copied())
 }
 
-/// Three DataNodes that ask for tokens and know these keys. The first has block 1, which `token` allows to create and write.
+/// Creates three DataNodes that require tokens and know `keys`, then uses `token` to write block 1
+/// to the first of them.
 fn scene(keys: Vec<BlockKey>, token: &BlockToken) -> Scene {
     let scene = Scene::new(&Plan {
         block_tokens: true,
@@ -174,7 +178,8 @@ fn scene(keys: Vec<BlockKey>, token: &BlockToken) -> Scene {
     scene
 }
 
-/// A client with a wrong token learns nothing and changes nothing. With the right one it passes every door.
+/// A client with an invalid token can neither read nor change anything. With a valid token, every
+/// operation is authorized.
 #[test]
 fn no_door_opens_without_the_right_token() {
     let (namenode, earlier, stranger) = (signer(1), signer(2), signer(3));
@@ -186,7 +191,8 @@ fn no_door_opens_without_the_right_token() {
     let forged = BlockToken {
         bytes: forged.into(),
     };
-    // The reason, the token, and what it allows nevertheless.
+    // Each entry holds the expected reason for the denial, the token, and the access that the token
+    // still grants.
     let wrong = [
         ("is missing", BlockToken::default(), None),
         ("is for blk_2", sign(&namenode, "alice", 2, write(3)), None),
@@ -232,7 +238,7 @@ fn no_door_opens_without_the_right_token() {
     }
 }
 
-/// Nodes and operators need the token of a user, too. Their certificates alone open nothing.
+/// Nodes and operators also need a user's token. A certificate alone grants no access.
 #[test]
 fn no_certificate_opens_a_block_without_a_token() {
     let namenode = signer(1);
@@ -244,7 +250,7 @@ fn no_certificate_opens_a_block_without_a_token() {
         come_as(&mut scene, role);
         for (door, _, knock) in DOORS {
             let fault = refused(&scene, door, knock);
-            // A JournalNode may not even begin to speak with a DataNode.
+            // A JournalNode is not allowed to talk to a DataNode at all.
             let is_refused = fault.class == FaultClass::InvalidToken || role == Role::Journalnode;
             assert!(is_refused, "{role} at {door}: {fault}");
         }
@@ -253,8 +259,9 @@ fn no_certificate_opens_a_block_without_a_token() {
     assert!(scene.replicas(1).is_empty() && scene.replicas(2).is_empty());
 }
 
-/// Writers keep their tokens after they have closed a file, and may have lost the right to write it since. Whatever they try with
-/// an old token, the replica stays as it is: its generation stamp is as high as the token allows, or higher.
+/// A writer keeps its token after closing a file, and may since have lost permission to write it.
+/// An old token cannot modify the replica, because the replica's generation stamp is already at
+/// least as high as the token allows.
 #[test]
 fn a_used_token_changes_no_closed_replica() {
     let namenode = signer(1);
@@ -279,7 +286,7 @@ fn a_used_token_changes_no_closed_replica() {
                 close,
             ] {
                 let opened = scene.open(block(1, 1, length), stage, &[0]);
-                // A close may be repeated: it does nothing then.
+                // Repeating a close is allowed and has no effect.
                 let is_repeated = stage == close && closed_under == 1;
                 assert!(opened.is_err() || is_repeated, "{stage:?}");
                 assert_eq!(seen(), before, "{stage:?}");
@@ -297,7 +304,8 @@ fn a_used_token_changes_no_closed_replica() {
     assert_eq!(scene.read(0, 1), Ok(all));
 }
 
-/// Nor does it put another replica beside it, or in its place once it is deleted: the NameNode could not tell which one is right.
+/// An old token also cannot create an additional replica, or recreate one that was deleted. The
+/// NameNode would not be able to tell which replica is correct.
 #[test]
 fn a_used_token_creates_no_other_replica() {
     let namenode = signer(1);
@@ -325,7 +333,7 @@ fn a_used_token_creates_no_other_replica() {
         let now = Tick::from_ms(scene.world.now().as_millis() as u64);
         *scene.namenodes[0].keys.borrow_mut() = namenode.keys(now);
     };
-    // It does not know any more what was created.
+    // After a restart, the DataNode no longer knows which replicas were created.
     scene.world.crash(scene.nodes[0], Crash::Process);
     renew_keys();
     scene.world.restart(scene.nodes[0]);
@@ -342,7 +350,7 @@ fn a_used_token_creates_no_other_replica() {
     assert!((0..3).all(|datanode| scene.replicas(datanode).is_empty()));
 }
 
-/// Every role knocks at every door that is not its own.
+/// Every role attempts every internal operation that is reserved for another role.
 #[test]
 fn inner_doors_open_for_one_role_only() {
     let mut scene = Scene::ready(&Plan::new(2));
@@ -353,7 +361,7 @@ fn inner_doors_open_for_one_role_only() {
         let doors = INNER_DOORS.into_iter();
         for (door, _, knock) in doors.filter(|(_, owner, _)| *owner != role) {
             let fault = refused(&scene, door, knock);
-            // A JournalNode may not even begin to speak with a DataNode.
+            // A JournalNode is not allowed to talk to a DataNode at all.
             let is_refused = fault.class == FaultClass::Forbidden || role == Role::Journalnode;
             assert!(is_refused, "{role} at {door}: {fault}");
         }
@@ -362,7 +370,7 @@ fn inner_doors_open_for_one_role_only() {
     assert!(scene.replicas(1).is_empty());
 }
 
-/// Java's client does this if `replace-datanode-on-failure.min-replication` is set.
+/// The Java client does this if `replace-datanode-on-failure.min-replication` is set.
 #[test]
 fn a_failed_setup_is_retried_with_a_new_stamp() {
     let namenode = signer(1);
@@ -379,7 +387,7 @@ fn a_failed_setup_is_retried_with_a_new_stamp() {
     let data = content(2, 1000);
     let writer = scene.send(writer, &data, 0, FrameKind::Flush);
     drop(writer.expect("acknowledged"));
-    // A replica that has data is not replaced.
+    // A replica that contains data is never replaced.
     let fault = create(3, &[0]).map(drop).expect_err("refused");
     assert_eq!(fault.class, FaultClass::InvalidToken, "{fault}");
     for node in [0, 2] {

@@ -1,4 +1,4 @@
-//! What a DataNode keeps while a rolling upgrade is open.
+//! The deleted replicas that a DataNode keeps in its trash during a rolling upgrade.
 
 use crate::scene::{Plan, Scene, block, content};
 use hadal_proto::datanode::{Action, ChangeKind, Request, RolledBack};
@@ -6,10 +6,10 @@ use hadal_types::{GenerationStamp, TxId};
 use sim::Crash;
 
 const UPGRADE: TxId = TxId(50);
-/// The first replica shares an extent with others, the second has a file of its own.
+/// The first replica shares an extent with other replicas, and the second gets its own file.
 const LENGTHS: [usize; 2] = [5_000, 200_000];
 
-/// A DataNode with a small and a large replica that were both set aside.
+/// Creates a DataNode with a small and a large replica, and moves both to the trash.
 fn set_aside() -> Scene {
     let scene = Scene::ready(&Plan::pair(1));
     let mut blocks = Vec::new();
@@ -31,7 +31,7 @@ fn set_aside() -> Scene {
     scene
 }
 
-/// The upgrades for which it kept something at its last heartbeat.
+/// Returns the upgrades for which the DataNode had replicas in its trash at its last heartbeat.
 fn kept(scene: &Scene) -> Vec<TxId> {
     let heard = scene.namenodes[0].heard.borrow();
     let last = heard.iter().rev().find_map(|(_, request)| match request {
@@ -41,7 +41,7 @@ fn kept(scene: &Scene) -> Vec<TxId> {
     last.expect("heartbeats come all the time")
 }
 
-/// All NameNodes say that the upgrade was rolled back.
+/// Makes all NameNodes report that the upgrade was rolled back.
 fn roll_back(scene: &Scene) {
     for namenode in &scene.namenodes {
         namenode.rolled_back.set(Some(RolledBack {

@@ -1,4 +1,5 @@
-//! DataNodes whose volumes fail, and the limit for that (HDFS: `dfs.datanode.failed.volumes.tolerated`), and slow ones.
+//! Failed and slow DataNode volumes, including the limit on failed volumes
+//! (`dfs.datanode.failed.volumes.tolerated` in HDFS).
 
 use crate::scene::{Plan, Scene, block, content};
 use hadal_datanode::EXIT_VOLUMES_FAILED;
@@ -18,7 +19,7 @@ const FAILING: FaultRates = FaultRates {
     misdirected_read: 0,
 };
 
-/// Writes a block while every write to the disk fails, so that it cannot be acknowledged.
+/// Writes a block while every disk write fails, and checks that it is not acknowledged.
 fn fail_a_write(scene: &Scene, id: u64) {
     let disk = scene.world.disk_of(scene.nodes[0]);
     let writer = scene
@@ -30,7 +31,7 @@ fn fail_a_write(scene: &Scene, id: u64) {
     disk.set_rates(FaultRates::default());
 }
 
-/// What the DataNode reported to this NameNode as errors.
+/// Returns the errors that the DataNode has reported to a NameNode.
 fn errors_told(scene: &Scene, namenode: usize) -> Vec<String> {
     let heard = scene.namenodes[namenode].heard.borrow();
     heard
@@ -42,7 +43,8 @@ fn errors_told(scene: &Scene, namenode: usize) -> Vec<String> {
         .collect()
 }
 
-/// The only volume fails: every NameNode hears of the failed storage, then the process ends.
+/// When its only volume fails, the DataNode reports the failed storage to every NameNode and then
+/// exits.
 #[test]
 fn a_datanode_reports_its_only_volume_as_failed_and_ends() {
     let scene = Scene::ready(&Plan::pair(1));
@@ -67,8 +69,8 @@ fn a_datanode_reports_its_only_volume_as_failed_and_ends() {
     }
 }
 
-/// One of two volumes may fail. Its replicas are lost, those of the other are still served. The second failure ends the
-/// process.
+/// The DataNode tolerates the failure of one of its two volumes. That volume's replicas are lost,
+/// but the other's are still served. A second failure makes the process exit.
 #[test]
 fn a_tolerated_failure_leaves_the_other_volume_serving() {
     let plan = Plan {
@@ -106,7 +108,8 @@ fn a_tolerated_failure_leaves_the_other_volume_serving() {
     assert_eq!(scene.exit(0).0, EXIT_VOLUMES_FAILED);
 }
 
-/// How long a DataNode said last that its disk takes to close a replica, in microseconds.
+/// Returns the time a DataNode's disk takes to close a replica, in microseconds, according to its
+/// latest heartbeat.
 fn sync_us(scene: &Scene, datanode: &str) -> u32 {
     let heard = scene.namenodes[0].heard.borrow();
     let mut latest = heard.iter().rev();

@@ -1,4 +1,4 @@
-//! Callers, standbys and JournalNodes that are slow, silent or cut off do not delay anybody else.
+//! A slow, unresponsive or partitioned caller, standby or JournalNode must not delay other callers.
 
 use crate::cluster::{Cluster, Started, automatic, manual};
 use hadal_client::ClientError;
@@ -7,7 +7,7 @@ use hadal_types::HaState;
 use sim::Crash;
 use std::time::Duration;
 
-/// An answer that depends on nobody else arrives within this much virtual time, in milliseconds.
+/// The maximum latency of a response that does not depend on another node, in virtual milliseconds.
 const AT_ONCE_MS: u64 = 150;
 
 fn all_done<T>(started: &[Started<T>]) -> bool {
@@ -24,8 +24,8 @@ fn mkdirs(
     cluster.begin(node, async move { dfs.mkdirs(&path, 0o755, true).await })
 }
 
-/// Calls share the syncs of the journal. With very slow JournalNode disks, two hundred calls take only a few times as
-/// long as one, and health probes are answered as fast as ever.
+/// Calls share journal syncs. With very slow JournalNode disks, 200 calls take only a few times as
+/// long as one, and health probes are as fast as usual.
 #[test]
 fn many_calls_share_a_slow_sync() {
     let cluster = Cluster::start(31, &manual());
@@ -57,8 +57,9 @@ fn many_calls_share_a_slow_sync() {
     );
 }
 
-/// One caller cannot receive its answers, and one JournalNode accepts edits but answers nothing. Other calls are
-/// answered at once. The caller gets its answers when it is back, and each call was executed once.
+/// One caller cannot receive responses, and one JournalNode accepts edits but never responds. Other
+/// calls still complete immediately. The caller gets its responses once it is reachable again, and
+/// each of its calls is executed exactly once.
 #[test]
 fn an_unreachable_caller_and_a_mute_journalnode_delay_nobody() {
     let cluster = Cluster::start(32, &manual());
@@ -93,8 +94,8 @@ fn an_unreachable_caller_and_a_mute_journalnode_delay_nobody() {
     assert_eq!(cluster.state(0), Some(HaState::Active));
 }
 
-/// The first JournalNode accepts connections and answers nothing. A NameNode still starts, and becomes active with the
-/// other two.
+/// The first JournalNode accepts connections but never responds. A NameNode still starts, and
+/// becomes active using the other two.
 #[test]
 fn one_silent_journalnode_delays_no_start() {
     let cluster = Cluster::start(33, &automatic());
@@ -114,8 +115,8 @@ fn one_silent_journalnode_delays_no_start() {
     assert!(took <= Duration::from_secs(15), "it took {took:?}");
 }
 
-/// All JournalNodes and NameNodes lose power in the middle of writes and come back one after the other. A NameNode
-/// becomes active without help, and everything acknowledged is there.
+/// All JournalNodes and NameNodes lose power during writes, and then restart one at a time. A
+/// NameNode becomes active without intervention, and every acknowledged edit survives.
 #[test]
 fn a_power_failure_of_the_whole_quorum_loses_nothing() {
     for seed in 34..38 {
@@ -161,8 +162,8 @@ fn a_power_failure_of_the_whole_quorum_loses_nothing() {
     }
 }
 
-/// A standby that has thousands of edits to apply answers health probes all the while. Its counts equal the active's,
-/// without a recount.
+/// A standby keeps responding to health probes while it applies thousands of edits. Afterward, its
+/// counts match the active NameNode's without a recount.
 #[test]
 fn a_standby_that_catches_up_answers_probes_at_once() {
     let cluster = Cluster::start(39, &manual());

@@ -1,4 +1,4 @@
-//! Checkpoints on a standby, while others want something of it or of the active.
+//! Checkpoints on a standby, while it or the active NameNode is handling other requests.
 
 use crate::cluster::{Cluster, PERIOD_MS, Setup, automatic, manual, namenode_name};
 use hadal_client::FaultClass;
@@ -9,10 +9,10 @@ use sim::{Crash, NodeId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// An answer that depends on nobody else arrives within this much virtual time, in milliseconds.
+/// The maximum latency of a response that does not depend on another node, in virtual milliseconds.
 const AT_ONCE_MS: u64 = 100;
 
-/// An image is due after this many edits.
+/// Returns settings that trigger a checkpoint every `txns` edits.
 fn every(txns: u64) -> CheckpointConfig {
     CheckpointConfig {
         txns,
@@ -21,8 +21,9 @@ fn every(txns: u64) -> CheckpointConfig {
     }
 }
 
-/// One of three NameNodes is down for ten checkpoint periods. One image per period is made, and the active has each of
-/// them. The NameNode that was down gets them later, without additional ones being made.
+/// One of three NameNodes is down for ten checkpoint periods. One image is saved per period, and
+/// the active NameNode receives each of them. The NameNode that was down receives images after it
+/// returns, without causing extra checkpoints.
 #[test]
 fn one_image_per_period_while_one_of_three_namenodes_is_down() {
     let setup = Setup {
@@ -64,8 +65,8 @@ fn one_image_per_period_while_one_of_three_namenodes_is_down() {
     assert!(newest(2).is_some() && newest(2) >= arrived.iter().next().copied());
 }
 
-/// A standby saves an image on a very slow disk. It refuses reads and answers health probes at once, and the save
-/// completes.
+/// While a standby saves an image to a very slow disk, it still rejects reads and responds to
+/// health probes immediately. The save eventually completes.
 #[test]
 fn a_standby_that_saves_refuses_reads_at_once() {
     let setup = Setup {
@@ -75,7 +76,8 @@ fn a_standby_that_saves_refuses_reads_at_once() {
     let cluster = Cluster::start(25, &setup);
     assert_eq!(cluster.order_active(0), Ok(()));
     let standby = cluster.namenodes[1];
-    // The client gives up with the last answer that arrives before half the limit.
+    // With a failover window of half the limit, the client gives up on the last response that
+    // arrives within that window.
     let (reader, dfs) = cluster.client("alice", &[1], AT_ONCE_MS / 2);
     cluster.world.disk_of(standby).set_slow(50_000);
     for at in 0..50 {
@@ -105,11 +107,13 @@ fn a_standby_that_saves_refuses_reads_at_once() {
     assert_eq!(cluster.world.incarnation(standby), incarnation);
 }
 
-/// An image is ordered while an edit is on its way to the JournalNodes. It waits until the edit is durable, and
-/// contains it. The journal ends a segment behind that edit, and the next one begins there.
+/// An image is requested while an edit is in flight to the JournalNodes. The save waits until the
+/// edit is durable, and the image includes it. The journal ends a segment after that edit and
+/// starts the next one there.
 #[test]
 fn an_image_waits_for_the_edits_under_way() {
-    // The delay falls between two messages: of what is sent at the same time either may arrive first.
+    // Leave a delay between the messages, because messages sent at the same time can arrive in
+    // either order.
     for lead_ms in [10, 50] {
         let cluster = Cluster::start(26, &manual());
         assert_eq!(cluster.order_active(0), Ok(()));
@@ -157,7 +161,7 @@ fn an_image_waits_for_the_edits_under_way() {
             jns.all(|jn| segments(cluster, *jn).len() > 1)
         });
         segments_are_contiguous(&cluster, txid);
-        // After a restart the image and the segments behind it give back everything.
+        // After a restart, the image and the segments that follow it restore everything.
         cluster.world.crash(cluster.namenodes[0], Crash::Power);
         cluster.world.restart(cluster.namenodes[0]);
         cluster.until("it is active again", |cluster| {
@@ -169,8 +173,9 @@ fn an_image_waits_for_the_edits_under_way() {
     }
 }
 
-/// After a restart of all nodes nobody knows where the journal ends before a NameNode is active. An ordered image would lack
-/// edits, and whoever begins a new journal from it would lose them. So it is refused until then.
+/// After all nodes restart, the end of the journal is unknown until a NameNode becomes active. An
+/// image saved before then would be missing edits, and starting a new journal from it would lose
+/// them. The request is therefore rejected until a NameNode is active.
 #[test]
 fn no_image_is_ordered_before_the_journal_is_read_to_its_end() {
     let cluster = Cluster::start(31, &manual());
@@ -203,7 +208,8 @@ fn no_image_is_ordered_before_the_journal_is_read_to_its_end() {
     assert!(cluster.exists("/a") && cluster.exists("/b"));
 }
 
-/// The segments on a JournalNode: first txid and, for those that have ended, last txid.
+/// Returns the first txid of each segment on a JournalNode, along with the last txid if the segment
+/// is finalized.
 fn segments(cluster: &Cluster, jn: NodeId) -> Vec<(u64, Option<u64>)> {
     let files = cluster.files(jn, "edits_");
     let parsed = files.iter().filter_map(|name| {
@@ -219,7 +225,8 @@ fn segments(cluster: &Cluster, jn: NodeId) -> Vec<(u64, Option<u64>)> {
     segments
 }
 
-/// On every JournalNode each segment begins where the one before ends, and one ends at or behind `image`.
+/// Asserts that on every JournalNode, each segment starts where the previous one ends, and some
+/// segment ends at or after `image`.
 fn segments_are_contiguous(cluster: &Cluster, image: TxId) {
     for jn in &cluster.journalnodes {
         let segments = segments(cluster, *jn);
@@ -233,8 +240,8 @@ fn segments_are_contiguous(cluster: &Cluster, image: TxId) {
     }
 }
 
-/// An image arrives slowly at the active, while segments end all the time. No call waits for that. The standby had
-/// written it as slowly.
+/// An image is slowly uploaded to the active NameNode while the edit log is rolled repeatedly. The
+/// upload does not delay any call. The standby wrote the image at the same slow rate.
 #[test]
 fn an_arriving_image_delays_no_call() {
     let setup = Setup {
@@ -256,8 +263,8 @@ fn an_arriving_image_delays_no_call() {
     cluster.until("an image is on its way", |cluster| {
         !cluster.files(active, "fsimage.ckpt").is_empty()
     });
-    // The image has more than 4 KiB at this rate. The standby writes at the rate of an upload, as others share its disk
-    // and processor.
+    // The image is larger than 4 KiB, so it takes a while at this rate. The standby throttles the
+    // save to the upload rate, because it shares its disk and CPU with other work.
     let took = cluster.world.now() - began;
     assert!(took >= Duration::from_secs(2), "written within {took:?}");
     let mut calls = 0;
@@ -278,8 +285,8 @@ fn an_arriving_image_delays_no_call() {
     assert_eq!(cluster.active().map(namenode_name), Some("nn1".into()));
 }
 
-/// A failover discards the edits that an ordered image waits for, and other edits take their txids. The image is not
-/// published, and whoever ordered it is told.
+/// A failover discards the edits that a requested image is waiting for, and different edits reuse
+/// their txids. The image is not published, and the request fails.
 #[test]
 fn no_image_holds_discarded_edits() {
     let cluster = Cluster::start(28, &automatic());

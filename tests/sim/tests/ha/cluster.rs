@@ -1,4 +1,4 @@
-//! A cluster of real NameNodes, JournalNodes and clients over virtual time.
+//! A test cluster of real NameNodes, JournalNodes and clients that runs in virtual time.
 
 use hadal_client::{ClientError, ClientOptions, DistributedFileSystem};
 use hadal_env::{Clock, Disk, Env, Expect};
@@ -21,16 +21,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub(crate) type Dfs = DistributedFileSystem<SimEnv>;
-/// The result of a task, once it has ended.
+/// A slot that holds a task's result once the task has finished.
 pub(crate) type Started<T> = Rc<RefCell<Option<T>>>;
 pub(crate) type Task = Pin<Box<dyn Future<Output = ()>>>;
 
 pub(crate) const JOURNALNODES: usize = 3;
-/// Where a JournalNode keeps its segments.
+/// The directory where a JournalNode stores its segments.
 pub(crate) const EDITS: &str = "/journal/edits";
-/// Where a test moves segments to, to hide them.
+/// The directory that tests move segments to in order to hide them.
 pub(crate) const AWAY: &str = "/away";
-/// The checkpoint period in milliseconds, for tests that want images.
+/// The checkpoint period for tests that need images, in milliseconds.
 pub(crate) const PERIOD_MS: u64 = 20_000;
 
 pub(crate) async fn journalnode(env: SimEnv, index: usize) {
@@ -39,21 +39,21 @@ pub(crate) async fn journalnode(env: SimEnv, index: usize) {
     env.stop(1, &format!("{ended:?}"));
 }
 
-/// Settings that differ between tests.
+/// The settings that vary between tests.
 #[derive(Clone)]
 pub(crate) struct Setup {
     pub(crate) namenodes: usize,
     pub(crate) automatic: bool,
     pub(crate) checkpoint: CheckpointConfig,
-    /// Limit for the upload of images; 0 for none.
+    /// The rate limit for image uploads, or 0 for no limit.
     pub(crate) image_bytes_per_second: u64,
-    /// A NameNode in safe mode does not become active.
+    /// Prevents a NameNode in safe mode from becoming active.
     pub(crate) not_become_active_in_safe_mode: bool,
-    /// Has the next NameNode that starts take the open upgrade back instead.
+    /// Makes the next NameNode that starts roll back the current upgrade instead of serving.
     pub(crate) rollback: Rc<Rollback>,
 }
 
-/// An order for `namenode -rollingUpgrade rollback`, and how it ended.
+/// A request to run `namenode -rollingUpgrade rollback`, and its outcome.
 #[derive(Default)]
 pub(crate) struct Rollback {
     pub(crate) is_ordered: Cell<bool>,
@@ -71,7 +71,8 @@ pub(crate) fn namenode_config(index: usize, setup: &Setup) -> NamenodeConfig {
     config
 }
 
-/// The first NameNode formats the namespace; the others copy it (`-bootstrapStandby`).
+/// Runs a NameNode. The first NameNode formats the namespace, and the others copy it
+/// (`-bootstrapStandby`).
 pub(crate) async fn namenode(env: SimEnv, index: usize, setup: Setup) {
     let config = namenode_config(index, &setup);
     if setup.rollback.is_ordered.take() {
@@ -180,7 +181,8 @@ impl Cluster {
         }
     }
 
-    /// `haadmin -transitionToActive --forceactive`. The error is the command's message.
+    /// Runs the equivalent of `haadmin -transitionToActive --forceactive`. On failure, returns the
+    /// command's error message.
     pub(crate) fn order_active(&self, nn: usize) -> Result<(), String> {
         let request = Request::Transition {
             to: HaState::Active,
@@ -209,7 +211,7 @@ impl Cluster {
         status.expect("an answer").is_some()
     }
 
-    /// A client on a machine of its own that knows the NameNodes `known`.
+    /// Creates a client on its own machine, configured with only the NameNodes in `known`.
     pub(crate) fn client(&self, name: &str, known: &[usize], window_ms: u64) -> (NodeId, Dfs) {
         let node = self.world.add_client(name);
         let known = known
@@ -223,7 +225,7 @@ impl Cluster {
         (node, dfs)
     }
 
-    /// Runs `task` on a node. Returns its result and how long it took, in virtual milliseconds.
+    /// Runs `task` on a node. Returns its result and the elapsed virtual time in milliseconds.
     pub(crate) fn timed<T: 'static>(
         &self,
         node: NodeId,
@@ -234,7 +236,7 @@ impl Cluster {
         (value, (self.world.now() - before).as_millis() as u64)
     }
 
-    /// Starts `task` on a node. Its result is there once it has ended.
+    /// Starts `task` on a node. The returned slot receives the result when the task finishes.
     pub(crate) fn begin<T: 'static>(
         &self,
         node: NodeId,
@@ -250,7 +252,7 @@ impl Cluster {
         slot
     }
 
-    /// Sends a request from the admin's machine, without waiting for the answer.
+    /// Sends a request from the admin's machine without waiting for the response.
     pub(crate) fn begin_asking(
         &self,
         nn: usize,
@@ -263,7 +265,7 @@ impl Cluster {
         })
     }
 
-    /// `debug nn-stats`.
+    /// Returns the statistics shown by `debug nn-stats`.
     pub(crate) fn stats(&self, nn: usize) -> NamenodeStats {
         match self.ask(nn, Request::NamenodeStats) {
             Ok(Response::NamenodeStats { stats }) => *stats,
@@ -271,12 +273,12 @@ impl Cluster {
         }
     }
 
-    /// The active NameNode, if there is one.
+    /// Returns the active NameNode, if there is one.
     pub(crate) fn active(&self) -> Option<usize> {
         (0..self.namenodes.len()).find(|nn| self.state(*nn) == Some(HaState::Active))
     }
 
-    /// Creates a directory that everybody may write to.
+    /// Creates a world-writable directory.
     pub(crate) fn mkdirs_for_all(&self, path: &str) {
         let (dfs, path) = (self.dfs.clone(), path.to_owned());
         let made = self.world.block_on(
@@ -293,14 +295,15 @@ impl Cluster {
         }
     }
 
-    /// The files of a NameNode or JournalNode whose names start like this.
+    /// Returns the names of a node's files that begin with `start`.
     pub(crate) fn files(&self, node: NodeId, start: &str) -> Vec<String> {
         let files = self.world.disk_of(node).files().into_iter();
         let names = files.filter_map(|(path, _)| Some(path.file_name()?.to_str()?.to_owned()));
         names.filter(|name| name.starts_with(start)).collect()
     }
 
-    /// Moves the finalised segments of every JournalNode to another directory, and restarts all of them.
+    /// Moves every JournalNode's finalized segments to another directory, then restarts all
+    /// JournalNodes.
     pub(crate) fn move_segments(&self, from: &'static str, to: &'static str) {
         for jn in &self.journalnodes {
             let env = self.world.env_of(*jn);
@@ -329,7 +332,7 @@ impl Cluster {
         }
     }
 
-    /// The txids of a NameNode's images.
+    /// Returns the txids of a NameNode's images.
     pub(crate) fn images(&self, nn: usize) -> BTreeSet<u64> {
         let files = self.world.disk_of(self.namenodes[nn]).files();
         let names = files.iter().filter_map(|(path, _)| {
@@ -340,7 +343,7 @@ impl Cluster {
     }
 }
 
-/// Two NameNodes whose roles change only by order.
+/// Returns a setup with two NameNodes that change roles only on command.
 pub(crate) fn manual() -> Setup {
     Setup {
         namenodes: 2,
@@ -352,7 +355,7 @@ pub(crate) fn manual() -> Setup {
     }
 }
 
-/// Two NameNodes that elect the active one themselves.
+/// Returns a setup with two NameNodes that elect the active one automatically.
 pub(crate) fn automatic() -> Setup {
     Setup {
         automatic: true,

@@ -1,4 +1,5 @@
-//! The election: it needs no other daemon, it is quick, and everybody can ask who won.
+//! Tests that elections are fast, need no additional daemon, and have a result that any client can
+//! query.
 
 use crate::cluster::{
     Cluster, Task, automatic, journalnode_address, journalnode_name, namenode_address,
@@ -14,11 +15,13 @@ use std::future::pending;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// From the death of the old active until the new one answers a call, in virtual time. HDFS 1 took 30 to 150 s.
+/// The maximum virtual time from the death of the active NameNode until its successor responds to a
+/// call. HDFS 1 took 30 to 150 s.
 const FAILOVER_MS: u64 = 2_000;
 
-/// Minutes of load on slow disks with drifting clocks move no role. The death of the active moves it within two
-/// seconds, detection, recovery of the journal and the first call included. Nothing acknowledged is lost.
+/// Sustained load with slow disks and drifting clocks causes no failover. When the active NameNode
+/// dies, failover takes at most two seconds, including detection, journal recovery and the first
+/// call. No acknowledged edit is lost.
 #[test]
 fn roles_move_when_the_active_dies_and_only_then() {
     for seed in 51..56 {
@@ -57,7 +60,7 @@ fn roles_move_when_the_active_dies_and_only_then() {
     }
 }
 
-/// What a JournalNode tells a client about the active NameNode.
+/// Returns the name of the active NameNode, as a JournalNode reports it to a client.
 fn told_by_journalnode(cluster: &Cluster, from: NodeId, index: usize) -> String {
     let env = cluster.world.env_of(from);
     let view = cluster.world.block_on(from, async move {
@@ -69,7 +72,7 @@ fn told_by_journalnode(cluster: &Cluster, from: NodeId, index: usize) -> String 
         env.spawn("calls", async move {
             driver.await;
         });
-        // Clients do not know the namespace id.
+        // Clients do not know the namespace ID.
         let request = Request {
             namespace_id: 0,
             call: Call::Ask,
@@ -83,8 +86,8 @@ fn told_by_journalnode(cluster: &Cluster, from: NodeId, index: usize) -> String 
     view.holder
 }
 
-/// Every NameNode and every JournalNode tells a client which one is active, before and after a failover. So no separate
-/// directory service is needed.
+/// Any NameNode or JournalNode can tell a client which NameNode is active, both before and after a
+/// failover, so no separate directory service is needed.
 #[test]
 fn any_namenode_or_journalnode_says_who_is_active() {
     let cluster = Cluster::start(57, &automatic());
@@ -131,8 +134,8 @@ fn any_namenode_or_journalnode_says_who_is_active() {
     assert_eq!(check(&cluster, None), second);
 }
 
-/// Sends heartbeats to a NameNode for five seconds. Returns when the last one was sent that was answered with a command
-/// of an active NameNode, in milliseconds.
+/// Sends heartbeats to a NameNode for five seconds. Returns the send time, in milliseconds, of the
+/// last heartbeat to which the NameNode responded with a command while claiming to be active.
 async fn last_command_ms(env: SimEnv, namenode: usize) -> Option<u64> {
     let expect = Expect::node(Role::Namenode, namenode_name(namenode));
     let address = namenode_address(namenode);
@@ -146,7 +149,7 @@ async fn last_command_ms(env: SimEnv, namenode: usize) -> Option<u64> {
     env.spawn("calls", async move {
         driver.await;
     });
-    // A DataNode that never registered gets a command each time: to register.
+    // An unregistered DataNode gets a command in every response, telling it to register.
     let heartbeat = Heartbeat {
         uuid: DatanodeUuid(7),
         ..Heartbeat::default()
@@ -169,8 +172,8 @@ async fn last_command_ms(env: SimEnv, namenode: usize) -> Option<u64> {
     last
 }
 
-/// The active NameNode is cut off from the JournalNodes, but not from the DataNodes. They get no command from it once its
-/// lease has ended, because another NameNode may be active by then.
+/// The active NameNode is cut off from the JournalNodes but not from the DataNodes. It must send
+/// them no commands after its lease expires, because another NameNode may be active by then.
 #[test]
 fn a_namenode_whose_lease_lapsed_commands_no_datanode() {
     let cluster = Cluster::start(58, &automatic());

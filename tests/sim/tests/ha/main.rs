@@ -1,5 +1,5 @@
-//! High availability over virtual time, with the real daemons: elections and ordered role changes, checkpoints, and
-//! callers, peers and JournalNodes that misbehave.
+//! High availability tests that run the real daemons in virtual time. They cover elections, manual
+//! role changes, checkpoints, and misbehaving callers, peers and JournalNodes.
 
 mod calls;
 mod checkpoints;
@@ -7,6 +7,6 @@ mod cluster;
 mod election;
 mod promotion;
 mod roles;
-// Release builds do not have a next version.
+// Release builds have no next version to upgrade to.
 #[cfg(debug_assertions)]
 mod versions;

@@ -1,5 +1,5 @@
-//! A standby becomes active while it makes or sends an image, or is in safe mode. The promotion must not wait. About 1
-//! s of CPU in all.
+//! Promotes a standby while it is saving or uploading an image, or while it is in safe mode. The
+//! promotion must not wait. These tests take about 1 s of CPU time in total.
 
 use crate::cluster::{Cluster, Setup, manual, namenode_name};
 use hadal_namesystem::CheckpointConfig;
@@ -8,10 +8,11 @@ use hadal_types::HaState;
 use sim::Crash;
 use std::time::Duration;
 
-/// An image is due after this many edits.
+/// The number of edits that triggers a checkpoint.
 const TXNS: u64 = 40;
 
-/// Two NameNodes. The standby checks this often whether an image is due.
+/// Returns a setup with two NameNodes, where the standby checks every `check_ms` whether a
+/// checkpoint is needed.
 fn checked_every(check_ms: u64) -> Setup {
     Setup {
         checkpoint: CheckpointConfig {
@@ -23,14 +24,14 @@ fn checked_every(check_ms: u64) -> Setup {
     }
 }
 
-/// Makes enough edits for an image to be due.
+/// Writes enough edits to trigger a checkpoint.
 fn write(cluster: &Cluster, name: &str) {
     for at in 0..TXNS + 5 {
         cluster.mkdirs(&format!("/{name}-{at}"));
     }
 }
 
-/// An image that falls due while the standby claims the journal is not begun.
+/// A standby does not start a checkpoint that comes due while it is claiming the journal.
 #[test]
 fn no_image_is_begun_while_the_journal_is_claimed() {
     const CHECK_MS: u64 = 10_000;
@@ -38,7 +39,7 @@ fn no_image_is_begun_while_the_journal_is_claimed() {
     assert_eq!(cluster.order_active(0), Ok(()));
     write(&cluster, "first");
     cluster.until("there is an image", |cluster| !cluster.images(1).is_empty());
-    // The next check comes this long after the image.
+    // The next check comes `CHECK_MS` after this image.
     let saved = cluster.world.now();
     let images = cluster.images(1);
     write(&cluster, "second");
@@ -68,8 +69,9 @@ fn no_image_is_begun_while_the_journal_is_claimed() {
     assert!(cluster.exists("/second-0"));
 }
 
-/// A standby is promoted while it saves an image on a very slow disk. The promotion does not wait: the save is given up
-/// between two writes. The directory stays usable, and the next image is made there.
+/// A standby is promoted while it is saving an image to a very slow disk. Instead of waiting, the
+/// promotion cancels the save between two writes. The directory remains usable, and the next image
+/// is saved there.
 #[test]
 fn a_promotion_cancels_a_save_and_harms_no_directory() {
     let cluster = Cluster::start(28, &checked_every(1_000));
@@ -104,8 +106,9 @@ fn a_promotion_cancels_a_save_and_harms_no_directory() {
     assert_eq!(cluster.world.incarnation(standby), incarnation);
 }
 
-/// The active role is handed to a standby that is uploading an image at 100 B/s. The hand-over does not wait: the
-/// upload is given up and nothing of it is published. The next image is made by the other NameNode.
+/// The active role is handed over to a standby that is uploading an image at 100 B/s. Instead of
+/// waiting, the handover cancels the upload, and the partial image is not published. The other
+/// NameNode saves the next image.
 #[test]
 fn a_hand_over_cancels_an_upload() {
     let setup = Setup {
@@ -144,8 +147,9 @@ fn a_hand_over_cancels_an_upload() {
     assert!(cluster.exists("/a-0") && cluster.exists("/b-0"));
 }
 
-/// With the corresponding setting a NameNode in safe mode does not become active, not even by force. The order fails
-/// with the reason, and no role changes. Once out of safe mode it may become active.
+/// With `not_become_active_in_safe_mode` set, a NameNode in safe mode does not become active, even
+/// when forced. The command fails with an explanation, and no roles change. The NameNode can become
+/// active once it leaves safe mode.
 #[test]
 fn no_promotion_in_safe_mode_when_configured_so() {
     let setup = Setup {

@@ -1,4 +1,4 @@
-//! Roles that change by order of an operator.
+//! Role changes requested by an operator.
 
 use crate::cluster::{AWAY, Cluster, EDITS, Setup, automatic, manual, namenode_name};
 use hadal_proto::admin::Request;
@@ -6,8 +6,8 @@ use hadal_types::HaState;
 use sim::{Crash, Status};
 use std::time::Duration;
 
-/// An operator tells both NameNodes to become active. The second one refuses and names the first. Once the first is
-/// gone, the second may become active.
+/// An operator tells both NameNodes to become active. The second rejects the command with an error
+/// that names the first. Once the first is down, the second can become active.
 #[test]
 fn two_namenodes_told_to_become_active_never_both_are() {
     let cluster = Cluster::start(21, &manual());
@@ -34,7 +34,8 @@ fn two_namenodes_told_to_become_active_never_both_are() {
     assert_eq!(cluster.state(1), Some(HaState::Active));
 }
 
-/// A NameNode that reaches no JournalNode does not become active, and names those it misses. Later it may.
+/// A NameNode that cannot reach any JournalNode does not become active, and the error names the
+/// unreachable nodes. Promotion succeeds once they are reachable again.
 #[test]
 fn no_promotion_without_the_journal() {
     let cluster = Cluster::start(22, &manual());
@@ -56,8 +57,9 @@ fn no_promotion_without_the_journal() {
     assert!(cluster.exists("/a"));
 }
 
-/// Edits are missing on every JournalNode. The promotion fails and names the missing range and who was asked. The
-/// NameNode stays a standby, and becomes active with all edits once the segments are back.
+/// Some edits are missing from every JournalNode. The promotion fails with an error that names the
+/// missing range and the nodes that were queried. The NameNode remains a standby, and becomes
+/// active with all edits once the segments are restored.
 #[test]
 fn a_gap_in_the_journal_fails_the_promotion_not_the_process() {
     let cluster = Cluster::start(23, &manual());
@@ -98,8 +100,9 @@ fn a_gap_in_the_journal_fails_the_promotion_not_the_process() {
     }
 }
 
-/// The last edit of a hand-over never commits: the JournalNodes are out of reach, and then hold a newer epoch. The old
-/// active gives up its role, and whoever ordered the hand-over gets an answer.
+/// The final edit of a handover never commits, because the JournalNodes are unreachable at first
+/// and have a newer epoch afterward. The old active NameNode steps down, and the handover request
+/// still gets a response.
 #[test]
 fn a_hand_over_ends_when_the_journal_is_lost() {
     let cluster = Cluster::start(24, &automatic());
@@ -140,7 +143,7 @@ fn a_hand_over_ends_when_the_journal_is_lost() {
     }
 }
 
-/// A JournalNode that is connected but does not answer delays no promotion.
+/// A JournalNode that is connected but unresponsive does not delay a promotion.
 #[test]
 fn a_silent_journalnode_delays_no_promotion() {
     let alone = Setup {
@@ -155,7 +158,7 @@ fn a_silent_journalnode_delays_no_promotion() {
     assert!(cluster.ask(0, Request::RollEdits).is_ok());
     cluster.mkdirs("/behind");
     cluster.world.crash(cluster.namenodes[0], Crash::Process);
-    // Each of its disk operations takes hours.
+    // Make every disk operation on this JournalNode take hours.
     let silent = cluster.world.disk_of(cluster.journalnodes[0]);
     silent.set_slow(100_000_000);
     cluster.world.restart(cluster.namenodes[0]);

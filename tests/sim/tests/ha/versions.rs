@@ -1,4 +1,4 @@
-//! Nodes of two versions in one cluster: an upgrade one node at a time, and the way back.
+//! Mixed-version clusters: rolling upgrade, downgrade and rollback.
 
 use crate::cluster::{Cluster, automatic};
 use hadal_client::{ClientError, Fault, FaultClass};
@@ -8,13 +8,13 @@ use hadal_types::{FormatRange, FormatVersion};
 use sim::{Crash, NodeId, Status};
 use std::time::Duration;
 
-/// What the next software speaks.
+/// The format versions that the next release supports.
 const NEXT: FormatRange = FormatRange {
     oldest: FormatVersion::OLDEST,
     newest: FormatVersion::NEXT,
 };
 
-/// Asks the active NameNode, and again while it cannot answer yet.
+/// Sends a request to the active NameNode, retrying until it is ready to respond.
 fn ask(cluster: &Cluster, request: &Request) -> Result<Response, Fault> {
     for _ in 0..600 {
         if let Some(active) = cluster.active() {
@@ -51,7 +51,7 @@ fn replace_software(cluster: &Cluster, node: NodeId, formats: FormatRange) {
     cluster.world.restart(node);
 }
 
-/// Replaces the software of all nodes, one after the other, while the cluster goes on working.
+/// Installs a different version on every node, one node at a time, while the cluster keeps serving.
 fn replace_all(cluster: &Cluster, formats: FormatRange, name: &str) {
     cluster.world.set_formats(cluster.admin, formats);
     for (at, jn) in cluster.journalnodes.iter().enumerate() {
@@ -71,7 +71,8 @@ fn replace_all(cluster: &Cluster, formats: FormatRange, name: &str) {
     }
 }
 
-/// The whole upgrade: what the next version adds can be used once it is finalized, and then old software does not start any more.
+/// Runs a complete upgrade. Once it is finalized, the new version's features become available and
+/// the old version no longer starts.
 #[test]
 fn a_cluster_takes_the_next_version_one_node_at_a_time() {
     let cluster = Cluster::start(41, &automatic());
@@ -92,7 +93,7 @@ fn a_cluster_takes_the_next_version_one_node_at_a_time() {
     assert_eq!(refused.class, FaultClass::Unsupported);
     assert!(refused.message.contains("finalize"), "{refused:?}");
 
-    // A NameNode that is down when the upgrade ends learns it from the journal.
+    // A NameNode that is down when the upgrade is finalized learns about it from the journal.
     let away = cluster.namenodes[1 - cluster.active().expect("one is active")];
     cluster.world.crash(away, Crash::Process);
     let ended = upgrade(&cluster, UpgradeAction::Finalize);
@@ -121,7 +122,8 @@ fn a_cluster_takes_the_next_version_one_node_at_a_time() {
     assert!(cluster.exists("/before") && cluster.exists("/during-nn1"));
 }
 
-/// Until the upgrade is finalized, the old software can take over again, and has everything that was written meanwhile.
+/// Until the upgrade is finalized, the cluster can be downgraded without losing anything written in
+/// the meantime.
 #[test]
 fn a_cluster_returns_to_the_old_version_with_all_its_data() {
     let cluster = Cluster::start(42, &automatic());
@@ -135,8 +137,9 @@ fn a_cluster_returns_to_the_old_version_with_all_its_data() {
     assert_eq!(ended.format, FormatVersion::RELEASED);
 }
 
-/// A rollback gives up all that was written since the upgrade began. So it happens once, while no NameNode serves. If it is killed in
-/// between, nothing else starts before it is complete.
+/// A rollback discards everything written since the upgrade began, so it runs only once, and only
+/// while no NameNode is serving. If it is interrupted, the NameNode does not start until the
+/// rollback has been completed.
 #[test]
 fn a_rollback_that_was_killed_is_completed_and_not_done_again() {
     let setup = automatic();

@@ -1,4 +1,4 @@
-//! The front ends for Hadoop's protocols, on real daemons in a simulated world.
+//! Tests the front ends for Hadoop's protocols, using real daemons in a simulated world.
 
 mod rpc;
 mod transfer;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 type Task = Pin<Box<dyn Future<Output = ()>>>;
 
-/// What a test runs on: the superuser's machine.
+/// The test fixture, which runs on the superuser's machine.
 struct Scene {
     env: SimEnv,
     /// The native client.
@@ -43,7 +43,7 @@ impl Scene {
     }
 }
 
-/// The class of the exception that a call threw.
+/// Returns the class of the exception that a call threw.
 #[track_caller]
 fn thrown<T: std::fmt::Debug>(outcome: Result<T, Error>) -> String {
     match outcome {
@@ -52,12 +52,12 @@ fn thrown<T: std::fmt::Debug>(outcome: Result<T, Error>) -> String {
     }
 }
 
-/// Runs a test on a cluster with so many DataNodes, in which `/` is writable by everyone.
+/// Runs a test on a cluster with the given number of DataNodes and a world-writable `/`.
 fn run(datanodes: usize, test: impl AsyncFn(Scene) + Clone + 'static) {
     run_with(datanodes, hadal_hadoop_namenode::Options::default(), test);
 }
 
-/// The seeds differ in the NameNode's number of shards.
+/// Runs a test under several seeds, which vary the number of NameNode shards.
 fn run_with(
     datanodes: usize,
     options: hadal_hadoop_namenode::Options,

@@ -23,7 +23,7 @@ fn path(value: &str) -> TextProto {
 }
 
 impl Scene {
-    /// How many requests have reached the namespace.
+    /// Returns the number of requests that have reached the namespace.
     async fn requests(&self) -> u64 {
         let expect = Expect::node(Role::Namenode, namenode_name(0));
         let dialing =
@@ -48,7 +48,7 @@ impl Scene {
     }
 }
 
-/// Anything assembled from several requests would not be atomic.
+/// A call assembled from several requests would not be atomic.
 #[test]
 fn each_call_is_one_request_and_hides_no_error() {
     let methods = [
@@ -68,7 +68,8 @@ fn each_call_is_one_request_and_hides_no_error() {
         "setPermission",
         "setTimes",
     ];
-    // An empty request of these fails in another way, or has an error for each of its paths.
+    // With an otherwise empty request, these methods either fail differently or return a separate
+    // error for each path.
     let others = [
         "getBlockLocations",
         "getBatchedListing",
@@ -187,7 +188,7 @@ fn what_is_not_there_is_refused_by_name() {
     });
 }
 
-/// Sends calls until the server stops reading. Returns how many it took.
+/// Sends calls until the server stops reading. Returns the number of calls sent.
 async fn flood(connection: &Connection) -> i32 {
     for call in 0..1_000_000 {
         if connection
@@ -222,13 +223,14 @@ fn clients_that_stall_delay_nobody_and_are_dropped() {
             assert!(scene.is_served().await);
         };
         let (sent, ()) = futures_util::join!(flood(&deaf), others);
-        // The network holds 1 MiB in each direction, and each response has 5 KB.
+        // The network buffers 1 MiB in each direction, and each response is 5 KB.
         let evaluated = scene.requests().await - before;
         assert!(
             sent > 5_000 && evaluated < 400,
             "{sent} calls sent, {evaluated} evaluated"
         );
-        // Well past the timeout, so that reading does not wake the deaf one up in time.
+        // Wait until well past the timeout, so that the reads below cannot unblock the `deaf`
+        // connection before it is dropped.
         scene.env.world().sleep(Duration::from_secs(10)).await;
         for mut stalled in [silent, halfway, deaf] {
             stalled.read_to_end().await.unwrap();
@@ -283,12 +285,14 @@ fn idle_connections_make_room_when_there_are_too_many() {
     });
 }
 
-/// A client that insists on Kerberos gives up when it hears that there is none. Others continue with a user name.
+/// The server reports that Kerberos is not available. A client that requires it then gives up, and
+/// other clients continue with a plain user name.
 #[test]
 fn a_client_that_wants_kerberos_is_told_that_there_is_none() {
     run(0, async |scene| {
         let mut connection = scene.connect(namenode_address(0)).await;
-        // As Hadoop 3.5.0 sends it: the preamble, then a question for the available methods.
+        // Send what Hadoop 3.5.0 sends: the preamble, followed by a request for the available
+        // authentication methods.
         connection.send(b"hrpc\x09\0\xdf").await.unwrap();
         let negotiate =
             b"\0\0\0\x15\x11\x08\x02\x10\0\x18\x41\x22\0\x28\x01\x3a\x05\x0a\x03CLI\x02\x10\x01";

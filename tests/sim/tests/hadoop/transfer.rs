@@ -46,7 +46,7 @@ fn refusal<T>(outcome: Result<T, Error>) -> BlockOpResponseProto {
     }
 }
 
-/// A pipeline that a test feeds packet by packet.
+/// A pipeline that a test writes to one packet at a time.
 struct Pipeline {
     connection: Connection,
     checksum: DataChecksum,
@@ -55,7 +55,7 @@ struct Pipeline {
 }
 
 impl Pipeline {
-    /// Sends a packet, which ends the block if it is empty, and returns the response.
+    /// Sends a packet and returns the response. An empty packet ends the block.
     async fn try_packet(&mut self, range: Range<u64>) -> PipelineAckProto {
         let header = PacketHeaderProto {
             offset_in_block: range.start as i64,
@@ -79,7 +79,7 @@ impl Pipeline {
 }
 
 impl Scene {
-    /// The first block of a new file.
+    /// Creates a file and returns its first block.
     async fn new_block(&self, path: &str, replication: u16) -> LocatedBlockProto {
         let mut java = self.java("ann");
         java.create(path, replication, BLOCK)
@@ -181,7 +181,7 @@ fn every_chunk_size_and_checksum_type_is_accepted() {
             for chunk in [1, 10, 100, 512, 1000, 4096, 100_000] {
                 let block = scene.new_block(&format!("/{kind:?}{chunk}"), 2).await;
                 let mut pipeline = scene.create(&block, checksum(kind, chunk)).await;
-                // After each hflush, Java starts again with the incomplete chunk.
+                // After each hflush, the Java client resends the incomplete chunk.
                 let mut length = 0;
                 for end in [7, 1234, 1235, 100_001] {
                     pipeline
@@ -195,7 +195,7 @@ fn every_chunk_size_and_checksum_type_is_accepted() {
     });
 }
 
-/// Hadoop's protocol does not tell an `hflush` from any other packet.
+/// Hadoop's protocol does not distinguish an `hflush` from any other packet.
 #[test]
 fn every_acknowledged_packet_survives_the_death_of_the_process() {
     run(1, async |scene| {
@@ -213,7 +213,7 @@ fn every_acknowledged_packet_survives_the_death_of_the_process() {
                 pipeline.packet(length - length % 512..*end).await;
                 length = *end;
             }
-            // A heartbeat, and an hsync without new data.
+            // Send a heartbeat, and then an hsync with no new data.
             for seqno in [HEARTBEAT, pipeline.seqno]
                 .into_iter()
                 .filter(|_| crash == Crash::Power)
@@ -288,7 +288,7 @@ fn java_appends_to_a_block_with_larger_chunks() {
             ..write_request(&block, JAVA)
         };
         let mut pipeline = scene.begin(&block, append).await.unwrap();
-        // First the rest of the chunk in two packets, then whole chunks.
+        // Complete the partial chunk in two packets, then send whole chunks.
         for range in [5000..5050, 5000..5120, 5120..70_000, 70_000..70_000] {
             pipeline.packet(range).await;
         }
@@ -311,14 +311,14 @@ fn the_node_at_fault_is_named() {
             pipeline.packet(0..512).await;
             let victim = &streaming.locs[bad];
             scene.env.world().crash(scene.node(victim), Crash::Process);
-            // While data flows, the list of statuses ends with the failed node.
+            // During streaming, the failed node is the last entry in the list of statuses.
             let ack = pipeline.try_packet(512..1024).await;
             assert_eq!(
                 ack.reply,
                 PipelineAckProto::failed(1, bad, Status::Error).reply
             );
             assert_eq!(pipeline.connection.read_to_end().await.unwrap(), "");
-            // During setup, the node is named by its address.
+            // During setup, the failed node is identified by its address.
             let response = refusal(scene.begin(&starting, write_request(&starting, JAVA)).await);
             assert_eq!(
                 response.first_bad_link,
@@ -373,7 +373,7 @@ fn malformed_requests_and_other_protocols_end_the_connection() {
             connection.send(words).await.unwrap();
             assert_eq!(connection.read_to_end().await.unwrap(), "", "{words:?}");
         }
-        // None of that has created the replica.
+        // None of those requests created the replica.
         scene.create(&block, JAVA).await;
     });
 }
@@ -438,7 +438,7 @@ fn transfer(block: &LocatedBlockProto, to: &DatanodeInfoProto) -> Operation {
     Operation::TransferBlock(Box::new(request))
 }
 
-/// The front end has the DataNode's rights, but lends them to nobody.
+/// The front end runs with the DataNode's privileges, but never extends them to clients.
 #[test]
 fn no_operation_succeeds_without_the_right_token() {
     use BlockConstructionStage::{PipelineCloseRecovery, PipelineSetupAppend, PipelineSetupCreate};
@@ -518,7 +518,7 @@ fn readers_learn_how_much_of_an_open_block_there_is() {
         );
         let mut pipeline = scene.create(&block, JAVA).await;
         pipeline.packet(0..700).await;
-        // Readers cannot present their token, and state the name of the block as their user.
+        // Readers cannot present a token here, and send the block name as their user name.
         let mut reader = scene.connect_as(datanode_address(0), "blk_1_1001").await;
         let mut visible_length = async |block: &LocatedBlockProto, recorded| {
             let mut block = block.b.clone();
@@ -533,7 +533,7 @@ fn readers_learn_how_much_of_an_open_block_there_is() {
         };
         assert_eq!(visible_length(&block, 0).await.unwrap().length, 700);
         assert!(thrown(visible_length(&unwritten, 0).await).ends_with(".ReplicaNotFoundException"));
-        // That exception would make Java treat a block that has bytes as empty.
+        // Throwing that exception here would make the Java client treat a nonempty block as empty.
         assert_eq!(thrown(visible_length(&unwritten, 1).await), exception::IO);
     });
 }
@@ -607,7 +607,7 @@ fn silent_and_slow_clients_hold_nobody_up() {
         let mut stalled = Vec::new();
         for number in 0..40 {
             stalled.push(scene.to(&block.locs[0]).await);
-            // A reader that takes nothing, and a writer that stops within a packet.
+            // Add a reader that never reads, and a writer that stops in the middle of a packet.
             let reader = scene.to(&block.locs[0]).await;
             reader
                 .send_operation(&Operation::ReadBlock(Box::new(read.clone())))

@@ -1,4 +1,4 @@
-//! What the real nodes answer to certificates that are no good.
+//! How real nodes respond to invalid certificates.
 
 use crate::cluster::add;
 use hadal_env::{Expect, Net, NetErrorKind, Runtime};
@@ -16,10 +16,10 @@ use std::time::{Duration, SystemTime};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// The CA's list of revoked certificates, with this one.
+/// Revokes a certificate and returns the CA's revocation list.
 fn revocations(ca: &ClusterCa, revoked: &IssuedCertificate) -> String {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("revoked-in-the-simulator");
-    // From an earlier run.
+    // Remove any leftovers from an earlier run.
     drop(std::fs::remove_dir_all(&dir));
     std::fs::create_dir_all(&dir).expect("a directory");
     let file = dir.join("revoked.pem");
@@ -29,7 +29,8 @@ fn revocations(ca: &ClusterCa, revoked: &IssuedCertificate) -> String {
     std::fs::read_to_string(list).expect("a list")
 }
 
-/// Each node refuses them before anything else is said, whatever their role, and logs why. Then it goes on to serve others.
+/// Every node rejects an invalid certificate during the handshake, regardless of role, and logs the
+/// reason. It then continues to serve other peers.
 #[test]
 fn no_node_accepts_a_wrong_certificate() {
     let now = SystemTime::now();
@@ -79,7 +80,7 @@ fn no_node_accepts_a_wrong_certificate() {
     }
     world.run_for(Duration::from_secs(10));
 
-    // The caller trusts the nodes, so that it shows them its certificate.
+    // The caller must trust the nodes, or it would never present its own certificate.
     let ca = ours.certificate_pem();
     let both = format!("{ca}{}", theirs.certificate_pem());
     let (over, early) = (issue(&ours, now - 2 * HOUR), issue(&ours, now + HOUR));

@@ -1,4 +1,5 @@
-//! The real daemons and the real client over QUIC, in one small cluster on a bad network.
+//! Runs the real daemons and the real client over QUIC, in a small cluster on an unreliable
+//! network.
 
 use crate::paths::{bad, identity};
 use hadal_client::{ClientOptions, CreateOptions, DistributedFileSystem};
@@ -18,7 +19,7 @@ use std::rc::Rc;
 
 const DATANODES: usize = 4;
 
-/// Adds a daemon that listens on QUIC with this certificate.
+/// Adds a daemon that listens for QUIC connections with the given identity.
 pub(crate) fn add<F: Future<Output = ()> + 'static>(
     world: &World,
     net: &Datagrams,
@@ -34,8 +35,8 @@ pub(crate) fn add<F: Future<Output = ()> + 'static>(
     })
 }
 
-/// A file is written while a DataNode and then the NameNode are killed and started again. What was flushed and closed
-/// is read back byte for byte.
+/// Writes a file while first a DataNode and then the NameNode are killed and restarted. The flushed
+/// and closed data must read back byte for byte.
 #[test]
 fn a_cluster_keeps_its_promises_over_quic() {
     let world = World::new(23);

@@ -1,4 +1,4 @@
-//! `wire/quic` over quinn, on the world's clock and simulated datagrams.
+//! Tests `wire/quic` on quinn, using the world's clock and simulated datagrams.
 
 mod certificates;
 mod cluster;
@@ -7,8 +7,9 @@ mod paths;
 use sim::runner::sweep;
 use sim::scenario::find;
 
-/// 50 seeds of a virtual minute take about 39 CPU seconds; `HADAL_S12_SEEDS` sets another number. The long form is
-/// `cargo run --release -p sim -- --scenario quic --seeds 0..2000 --minutes 2 --record`.
+/// Runs 50 seeds of one virtual minute each, which takes about 39 CPU seconds. Set
+/// `HADAL_S12_SEEDS` to change the number of seeds. For a longer run, use `cargo run --release -p
+/// sim -- --scenario quic --seeds 0..2000 --minutes 2 --record`.
 #[test]
 fn calls_and_streams_keep_their_promises_over_a_bad_network() {
     let seeds = std::env::var("HADAL_S12_SEEDS").map_or(50, |n| n.parse().expect("a number"));

@@ -1,4 +1,5 @@
-//! Network paths that change under a connection, processes that are replaced, and peers with the wrong identity.
+//! Network paths that change during a connection, restarted peers, and peers with the wrong
+//! identity.
 
 use bytes::Bytes;
 use hadal_env::{Clock, Conn, Env, Expect, Net, NetErrorKind, Runtime};
@@ -32,7 +33,8 @@ fn client_addr() -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 2], 40_000))
 }
 
-/// The default time-outs. The tests show that problems are noticed sooner than by these.
+/// Returns the default options. The tests show that failures are detected well before these
+/// timeouts expire.
 fn options() -> TransportOptions {
     TransportOptions::default()
 }
@@ -141,7 +143,7 @@ impl Scene {
     }
 }
 
-/// A slow, lossy path on which some datagrams overtake others.
+/// Returns faults for a slow, lossy path that reorders datagrams.
 pub(crate) fn bad() -> DatagramFaults {
     DatagramFaults {
         loss_ppm: 50_000,
@@ -152,8 +154,9 @@ pub(crate) fn bad() -> DatagramFaults {
     }
 }
 
-/// A killed server that is started again resets the connections of its predecessor. A peer that sends something learns
-/// of it after one round trip, an idle one with its next keep-alive. Nobody waits for a time-out.
+/// A restarted server resets the connections of its previous process. A peer that sends data
+/// notices after one round trip, and an idle peer notices at its next keep-alive. Neither has to
+/// wait for a timeout.
 #[test]
 fn a_stateless_reset_is_noticed_at_once() {
     for (asks, limit_ms) in [
@@ -193,8 +196,8 @@ fn a_stateless_reset_is_noticed_at_once() {
     }
 }
 
-/// Sends `total` bytes on an append stream and does `meanwhile` once a quarter of them is read. Returns how long it
-/// took, in virtual milliseconds.
+/// Sends `total` bytes on an append stream, and calls `meanwhile` once a quarter of them have been
+/// read. Returns the elapsed virtual time in milliseconds.
 fn stream_through(
     scene: &Scene,
     conn: &QuicConn,
@@ -239,8 +242,8 @@ fn stream_through(
     (scene.world.now() - began).as_millis() as u64
 }
 
-/// The connection discovers that a path carries jumbo frames. When it stops carrying them, lost data is sent again in
-/// smaller datagrams, and the stream goes on.
+/// The connection discovers that the path supports jumbo frames. When the MTU later shrinks, lost
+/// data is retransmitted in smaller datagrams and the stream continues.
 #[test]
 fn a_stream_survives_a_path_that_gets_narrow() {
     let scene = Scene::new(11);
@@ -262,7 +265,7 @@ fn a_stream_survives_a_path_that_gets_narrow() {
     assert!(took_ms < 10_000, "{took_ms} ms");
 }
 
-/// The windows of a LAN would allow 100 MB/s at this distance.
+/// At this latency, windows sized for a LAN would limit throughput to 100 MB/s.
 #[test]
 fn a_stream_fills_a_long_path() {
     let scene = Scene::new(17);
@@ -290,11 +293,12 @@ fn reordering_is_not_taken_for_loss() {
         scene.net.counters().overtook,
         conn.stats().path.lost_packets,
     );
-    // The simulated link has no rate, so a burst can be so large that quinn drops its stragglers.
+    // The simulated link has no rate limit, so a burst can be large enough for quinn to drop its
+    // stragglers.
     assert!(lost < overtook / 5, "{lost} of {overtook}");
 }
 
-/// A client whose address changes keeps its connection, its stream and its calls.
+/// A client keeps its connection, stream and calls when its address changes.
 #[test]
 fn a_stream_survives_a_change_of_address() {
     let scene = Scene::new(13);
@@ -313,8 +317,9 @@ fn a_stream_survives_a_change_of_address() {
     assert!(!conn.is_closed());
 }
 
-/// Under loss, duplication and reordering, a peer with a certificate of another cluster is refused, and so is a dial
-/// that reaches another node than expected. Every attempt that is answered names the reason. Proper peers get in.
+/// Despite loss, duplication and reordering, a dial fails if the peer has another cluster's
+/// certificate or if it reaches the wrong node. Every attempt that gets a response reports the
+/// reason. Legitimate peers are accepted.
 #[test]
 fn identities_are_checked_whatever_the_network_does() {
     let scene = Scene::new(17);
@@ -357,8 +362,9 @@ fn identities_are_checked_whatever_the_network_does() {
     }
 }
 
-/// The same seed gives the same run twice in one process. Keys, connection ids and one length in the first flights come
-/// from the operating system, so the test compares what the run did, not its datagrams.
+/// Running the same seed twice in one process gives the same result. Keys, connection IDs and one
+/// length in the first flights come from the operating system, so the test compares the runs'
+/// outcomes instead of their datagrams.
 #[test]
 fn a_seed_repeats_what_a_run_does() {
     let run = |seed: u64| {
@@ -384,6 +390,6 @@ fn a_seed_repeats_what_a_run_does() {
         assert_eq!(first.0, second.0);
         same += u32::from(first == second);
     }
-    // The one random length in the handshake can occasionally move the end of a datagram.
+    // The handshake's one random length can occasionally shift a datagram boundary.
     assert!(same >= 4, "{same} of 6 seeds repeat every datagram");
 }

@@ -1,4 +1,4 @@
-//! Streams that begin together share one dial.
+//! Streams that start at the same time share a single dial.
 
 use super::*;
 use futures_util::future::{join, join_all};
@@ -55,7 +55,7 @@ fn a_refusal_is_shared_only_by_callers_that_expect_the_same_name() {
         let ((first, second), right) = join(refused, pool.connect(address, &expect)).await;
         assert_eq!(first, second, "one dial for both");
         assert!(right.is_ok());
-        // The connection that is kept now is of no use to them either.
+        // These callers cannot use the connection that is now pooled, either.
         refused_at().await;
     });
 }

@@ -1,4 +1,5 @@
-//! Which role may begin to speak which protocol with which node, and which calls it may make then.
+//! Access control: which roles may use which protocols on each node, and which calls they may then
+//! make.
 
 use super::*;
 use bytes::Bytes;
@@ -17,11 +18,12 @@ use sim::{SimConn, logged};
 const KINDS: [StreamKind; 3] = [StreamKind::Call, StreamKind::Append, StreamKind::Read];
 const CALLS: &[StreamKind] = &[StreamKind::Call];
 
-/// Everybody but JournalNodes, which ask only each other.
+/// Every role except JournalNodes, which only call each other.
 const CALLERS: &[Role] = &[Role::Namenode, Role::Datanode, Role::Client, Role::Admin];
 const OPERATORS: &[Role] = &[Role::Namenode, Role::Admin];
 
-/// The open doors: at which node, for which protocol and kinds of streams, to whom. All others are closed.
+/// The permitted combinations of node, protocol, stream kinds and caller roles. Everything else is
+/// denied.
 const OPEN: [(Role, ProtocolId, &[StreamKind], &[Role]); 10] = [
     (Role::Namenode, ProtocolId::Client, CALLS, CALLERS),
     (
@@ -32,7 +34,7 @@ const OPEN: [(Role, ProtocolId, &[StreamKind], &[Role]); 10] = [
     ),
     (Role::Namenode, ProtocolId::Admin, CALLS, OPERATORS),
     (Role::Namenode, ProtocolId::Ha, CALLS, OPERATORS),
-    // Operators fetch images. An upload of theirs is refused once its header has come.
+    // Operators may download images. An operator's upload is rejected once its header arrives.
     (Role::Namenode, ProtocolId::Image, &KINDS, OPERATORS),
     (
         Role::Journalnode,
@@ -46,12 +48,13 @@ const OPEN: [(Role, ProtocolId, &[StreamKind], &[Role]); 10] = [
     (Role::Datanode, ProtocolId::Admin, CALLS, OPERATORS),
 ];
 
-/// Whether a node refuses to listen. One that listens finds that the rest makes no sense.
+/// Returns whether a node denies a stream with this prelude. If the node admits the stream, it
+/// fails later on the malformed body.
 async fn refuses(env: SimEnv, address: SocketAddr, node: Expect, prelude: Prelude) -> bool {
     let conn = env.net().connect(address, &node).await.expect("connected");
     let (mut send, mut recv) = conn.open().await.expect("opened");
     let mut bytes = encode(&prelude, conn.version()).to_vec();
-    // The length of a header or a call, and its only byte.
+    // Append a one-byte header or call, preceded by its length.
     bytes.extend([1, 0, 0, 0, 0xff]);
     send.write_chunk(Bytes::from(bytes)).await.expect("sent");
     send.finish();
@@ -67,7 +70,7 @@ async fn refuses(env: SimEnv, address: SocketAddr, node: Expect, prelude: Prelud
     )
 }
 
-/// The nodes of a cluster.
+/// Returns the role, name and address of each node in the cluster.
 fn nodes() -> [(Role, String, SocketAddr); 3] {
     let journalnode = (journalnode_name(0), journalnode_address(0));
     [
@@ -77,7 +80,7 @@ fn nodes() -> [(Role, String, SocketAddr); 3] {
     ]
 }
 
-/// A machine for each role, with a certificate of that role.
+/// Adds one machine per role, each with a certificate for that role.
 fn strangers(world: &World) -> [(Role, NodeId); 5] {
     let mut number = 0;
     Role::ALL.map(|role| {
@@ -91,7 +94,7 @@ fn strangers(world: &World) -> [(Role, NodeId); 5] {
     })
 }
 
-/// Every role knocks at every door of every node.
+/// Every role tries every protocol and stream kind on every node.
 #[test]
 fn doors_open_to_the_right_roles_only() {
     let cluster = Cluster::start(95, 1);
@@ -116,16 +119,16 @@ fn doors_open_to_the_right_roles_only() {
     }
 }
 
-/// How a call ends.
+/// The future result of a call.
 type Ended = Pin<Box<dyn Future<Output = Result<(), Fault>>>>;
 
-/// What a caller knows of the cluster.
+/// What a caller knows about the cluster.
 struct Known {
     info: NamespaceInfo,
     datanode: DatanodeUuid,
 }
 
-/// Makes a call over this connection.
+/// A function that makes a call on the given connection.
 type Call = fn(SimConn, &Known) -> Ended;
 
 fn call<P: Protocol>(conn: SimConn, request: P::Request) -> Ended
@@ -142,7 +145,7 @@ where
     })
 }
 
-/// Deletes a file, for another user or for none.
+/// Deletes a file, optionally on behalf of another user.
 fn delete(conn: SimConn, user: Option<&str>) -> Ended {
     let proxied = user.map(|name| ProxiedUser {
         name: name.into(),
@@ -182,10 +185,11 @@ fn of_the_journal(conn: SimConn, known: &Known, asked: qjournal::Call) -> Ended 
 
 const USERS: &[Role] = &[Role::Client, Role::Admin];
 const NO_NAMENODES: &[Role] = &[Role::Datanode, Role::Client, Role::Admin];
-/// The writer of the next epoch.
+/// An epoch higher than the current writer's.
 const USURPER: Epoch = Epoch(1_000);
 
-/// Calls that go too far: what they do, at which node, and who is refused although they may speak the protocol.
+/// Calls that exceed the caller's privileges. Each entry holds a description, the target node, and
+/// the roles that are denied even though they may use the protocol.
 const TOO_FAR: [(&str, Role, &[Role], Call); 9] = [
     (
         "speak for the superuser",
@@ -290,7 +294,7 @@ const TOO_FAR: [(&str, Role, &[Role], Call); 9] = [
     ),
 ];
 
-/// Asks the NameNode and the JournalNode as an operator does.
+/// Sends an admin request to the NameNode or the JournalNode.
 fn ask(cluster: &Cluster, role: Role, request: Request) -> Response {
     let [namenode, journalnode, _] = nodes();
     let (_, name, address) = match role {
@@ -304,7 +308,8 @@ fn ask(cluster: &Cluster, role: Role, request: Request) -> Response {
     })
 }
 
-/// Who may speak a protocol may not make all of its calls. What is refused is logged and changes nothing.
+/// Access to a protocol does not grant access to all of its calls. Denied calls are logged and have
+/// no effect.
 #[test]
 fn calls_that_go_too_far_are_refused() {
     let cluster = Cluster::start(96, 1);
@@ -354,7 +359,8 @@ fn calls_that_go_too_far_are_refused() {
     assert_eq!(read, b"x");
 }
 
-/// A header may be stuck behind the data of later streams, which must be read first.
+/// One stream's header may be blocked by data on later streams, so the DataNode must read those
+/// first.
 #[test]
 fn a_datanode_looks_at_later_streams_while_one_lacks_its_header() {
     let cluster = Cluster::start(95, 1);

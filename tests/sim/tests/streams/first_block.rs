@@ -1,4 +1,5 @@
-//! Files whose first block comes with the answer to `create` ([`CreateOptions::first_block`]).
+//! Files whose first block is allocated by the `create` call itself
+//! ([`CreateOptions::first_block`]).
 
 use super::*;
 use futures_util::future::{Either, select};
@@ -12,7 +13,7 @@ async fn create(scene: &Scene, path: &str) -> DfsOutputStream<SimEnv> {
     scene.dfs.create(path, &options).await.expect("made")
 }
 
-/// A file that is closed without a byte has no block, and the cluster keeps none for it.
+/// A file that is closed while still empty has no blocks, and its preallocated block is released.
 #[test]
 fn a_file_closed_without_a_byte_has_no_block() {
     let cluster = Cluster::start(80, 3);
@@ -31,7 +32,8 @@ fn a_file_closed_without_a_byte_has_no_block() {
     });
 }
 
-/// No DataNode has the block yet. That proves it empty only while all of them can be asked.
+/// No DataNode has the block yet. A reader can conclude that the block is empty only if it can
+/// reach all of them.
 #[test]
 fn a_block_that_was_never_written_reads_as_empty() {
     let cluster = Cluster::start(88, 3);
@@ -42,13 +44,13 @@ fn a_block_that_was_never_written_reads_as_empty() {
         for _ in 0..2 {
             let opened = scene.dfs.open("/f").await;
             assert!(matches!(opened, Err(ClientError::LengthUnknown { .. })));
-            // The NameNode declares the DataNode dead, and no longer names it.
+            // The NameNode declares the DataNode dead and stops listing it as a location.
             scene.env.world().sleep(Duration::from_secs(10)).await;
         }
     });
 }
 
-/// A flush before the first byte gives the block back.
+/// Flushing before the first byte is written releases the block.
 #[test]
 fn a_file_that_was_flushed_empty_can_be_read() {
     let cluster = Cluster::start(86, 3);
@@ -63,7 +65,8 @@ fn a_file_that_was_flushed_empty_can_be_read() {
     });
 }
 
-/// A close that gives the block back is dropped at every possible moment. Bytes flushed afterwards are in the file.
+/// Cancels a close that is releasing the block, at every possible point. Bytes flushed afterward
+/// must end up in the file.
 #[test]
 fn bytes_flushed_after_a_dropped_close_can_be_read() {
     let cluster = Cluster::start(87, 3);
@@ -99,8 +102,8 @@ fn bytes_flushed_after_a_dropped_close_can_be_read() {
     });
 }
 
-/// The block is written without another call to the NameNode, which is dead by then. Its next process knows the block
-/// from the journal, and closes the file.
+/// The client writes the block without calling the NameNode again, even though the NameNode is down
+/// by then. After a restart, the NameNode recovers the block from the journal and closes the file.
 #[test]
 fn the_first_block_is_written_while_no_namenode_is_there() {
     let cluster = Cluster::start(81, 3);
@@ -111,7 +114,8 @@ fn the_first_block_is_written_while_no_namenode_is_there() {
         scene.kill(namenode).await;
         file.write_all(&all[..10_000]).await.expect("written");
         scene.env.world().restart(namenode);
-        // The first flush of a block asks whether the writer still holds the lease.
+        // The first flush of a block checks with the NameNode that the writer still holds the
+        // lease.
         file.hflush().await.expect("flushed");
         file.write_all(&all[10_000..]).await.expect("written");
         file.close().await.expect("closed");
@@ -121,7 +125,8 @@ fn the_first_block_is_written_while_no_namenode_is_there() {
     });
 }
 
-/// A DataNode that died between the create and the first byte is left out, just as after an `addBlock`.
+/// A DataNode that dies between the create and the first write is excluded from the pipeline, just
+/// as it would be after `addBlock`.
 #[test]
 fn a_datanode_of_the_first_block_dies_before_the_first_byte() {
     for position in 0..3 {

@@ -1,8 +1,8 @@
-//! An open file stays the file that was opened, whatever others do to its path.
+//! An open stream keeps referring to the same file, whatever other clients do to its path.
 
 use super::*;
 
-/// Readers ask the NameNode again after every block.
+/// Makes readers query the NameNode again after every block.
 fn few_locations(options: &mut ClientOptions) {
     options.locations_span = 1;
 }
@@ -43,7 +43,7 @@ fn a_reader_of_a_deleted_file_is_told_so() {
     });
 }
 
-/// All DataNodes that the reader knew are gone, and others have the block.
+/// Every DataNode that the reader knew about is down, but other DataNodes have the block.
 #[test]
 fn a_reader_follows_replicas_that_moved() {
     let cluster = Cluster::start(72, 4);
@@ -71,8 +71,8 @@ fn a_reader_follows_replicas_that_moved() {
     });
 }
 
-/// The NameNode does not know the length of an open block. When the reader fetches fresh locations, it must not forget
-/// the length it knows.
+/// The NameNode does not know the length of an open block, so a reader must keep the length it
+/// already knows when it refreshes block locations.
 #[test]
 fn a_reader_of_an_open_file_survives_fresh_locations() {
     let cluster = Cluster::start(73, 3);
@@ -112,7 +112,8 @@ fn short_seeks_forward_give_the_right_bytes() {
     });
 }
 
-/// With no DataNode in reach a reader still gets what has already arrived, even after a short seek forward.
+/// Even if no DataNode is reachable, a reader can consume data that has already arrived, including
+/// after a short forward seek.
 #[test]
 fn a_short_seek_forward_goes_on_with_the_stream_that_is_open() {
     let cluster = Cluster::start(77, 3);
@@ -134,8 +135,8 @@ fn a_short_seek_forward_goes_on_with_the_stream_that_is_open() {
     });
 }
 
-/// A writer is stopped for longer than its lease lasts, and another client appends. The first one's clean-up must not
-/// touch the file.
+/// A writer loses its lease, and another client appends to the file. The first writer's cleanup
+/// must not touch the file.
 #[test]
 fn a_writer_that_lost_its_lease_removes_nothing() {
     let cluster = Cluster::start(75, 3);
@@ -161,7 +162,8 @@ fn a_writer_that_lost_its_lease_removes_nothing() {
     });
 }
 
-/// Both after a dropped writer and after one whose pipeline failed, while the program writes other files.
+/// A client can reopen a file after its own writer was dropped or its pipeline failed, even while
+/// it is writing other files.
 #[test]
 fn a_client_takes_back_the_file_of_its_own_lost_writer() {
     let cluster = Cluster::start(76, 3);
@@ -222,8 +224,8 @@ fn a_second_writer_beside_a_living_one_is_refused() {
     });
 }
 
-/// The lease limit of the server is shorter than the default renewal interval of a client, which therefore has to ask
-/// for the limit.
+/// The server's lease limit is shorter than the client's default renewal interval, so the client
+/// has to fetch the limit from the server.
 #[test]
 fn a_living_writer_keeps_its_lease() {
     let cluster = Cluster::start(78, 3);
@@ -245,7 +247,7 @@ fn a_living_writer_keeps_its_lease() {
     });
 }
 
-/// Renewing the lease of one file does not keep that of another.
+/// Renewing the lease on one file does not keep the lease on another file alive.
 #[test]
 fn the_lease_of_a_dropped_writer_expires_while_its_client_writes_on() {
     let cluster = Cluster::start(79, 3);

@@ -1,4 +1,4 @@
-//! Appends whose writer keeps the generation stamp, as the Go client and hdfs-native do.
+//! Appends in which the writer keeps the generation stamp, as the Go client and hdfs-native do.
 
 use super::{BLOCK, CHUNK, Cluster, Scene, content};
 use hadal_client::{DfsOutputStream, KeepStamp};
@@ -7,11 +7,12 @@ use sim::{Crash, NodeId, SimEnv};
 
 /// Longer than a NameNode takes to declare a DataNode dead.
 const DEATH_MS: u64 = 8_000;
-/// Long enough for a node to start and report, or for a replica to be deleted or copied.
+/// Long enough for a node to start and send its report, or for a replica to be deleted or
+/// transferred.
 const SETTLE_MS: u64 = 15_000;
 
 impl Scene {
-    /// Opens `/f` as the Go client does, and writes to it.
+    /// Opens `/f` for append the way the Go client does, and writes to it.
     async fn write_keeping_stamp(&self, bytes: &[u8]) -> DfsOutputStream<SimEnv> {
         let file = self.dfs.append_keeping_stamp("/f", KeepStamp::OrClose);
         let mut file = file.await.expect("opened");
@@ -41,7 +42,8 @@ impl Scene {
     /// Waits until the last block of `/f` has three replicas again.
     async fn await_replacement(&self) {
         self.wait(SETTLE_MS).await;
-        // A DataNode reports a deletion with its next new replica, or only after minutes.
+        // Write another file, because a DataNode reports a deletion either along with its next new
+        // replica or minutes later.
         self.make("/other", b"x").await;
         self.wait(SETTLE_MS).await;
         assert_eq!(self.last_block("/f").await.1.len(), 3);
@@ -51,7 +53,7 @@ impl Scene {
         self.env.world().node(&namenode_name(0)).expect("a node")
     }
 
-    /// The NameNode forgets all that is not journaled.
+    /// Restarts the NameNode, so that it loses all state that is not in the journal.
     async fn reboot_namenode(&self) {
         self.kill(self.only_namenode()).await;
         self.bring_back(&[self.only_namenode()]).await;
@@ -62,7 +64,7 @@ impl Scene {
         read.await.is_ok()
     }
 
-    /// Whether lease recovery closes `/f` within a minute.
+    /// Returns whether lease recovery closes `/f` within a minute.
     async fn recovers(&self) -> bool {
         for _ in 0..60 {
             if self
@@ -119,8 +121,8 @@ fn a_replica_that_missed_several_appends_is_never_served_and_is_replaced() {
     });
 }
 
-/// The writer dies after a flush. The stale replica is FINALIZED and has the length that the
-/// NameNode has on record, so it would win block recovery if it took part.
+/// The writer dies after a flush. The stale replica is FINALIZED and matches the length that the
+/// NameNode has on record, so it would win block recovery if it were allowed to take part.
 #[test]
 fn a_replica_that_missed_an_open_append_decides_no_length() {
     for (syncs, reboots) in [(false, false), (false, true), (true, false), (true, true)] {
@@ -139,7 +141,7 @@ fn a_replica_that_missed_an_open_append_decides_no_length() {
             if reboots {
                 scene.reboot_namenode().await;
             }
-            // Each reader asks the replicas in another order.
+            // Read repeatedly, because each reader tries the replicas in a different order.
             for _ in 0..10 {
                 assert!(scene.read("/f").await == all);
             }
@@ -163,8 +165,9 @@ fn a_replica_that_missed_an_open_append_decides_no_length() {
     }
 }
 
-/// The Go client closes the file after a failed setup. The nodes before the dead one have reopened
-/// their replicas by then, and must not be left with replicas that do not match the closed block.
+/// The Go client closes the file after a failed pipeline setup. By then, the nodes upstream of the
+/// dead one have reopened their replicas. They must not end up with replicas that do not match the
+/// closed block.
 #[test]
 fn a_close_after_a_failed_setup_loses_no_replica() {
     for dead in 0..3 {
@@ -184,7 +187,8 @@ fn a_close_after_a_failed_setup_loses_no_replica() {
     }
 }
 
-/// hdfs-native takes a stamp of its own after a failure, and names the kept one as the old one.
+/// After a failure, hdfs-native requests a new generation stamp and passes the one it kept as the
+/// old stamp.
 #[test]
 fn a_writer_that_kept_the_stamp_recovers_its_pipeline() {
     for (position, during_setup) in [(0, true), (2, true), (0, false), (2, false)] {

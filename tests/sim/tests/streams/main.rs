@@ -1,5 +1,5 @@
-//! Files that are written, flushed, appended to, truncated and read while nodes fail: the real client and the real
-//! daemons over virtual time.
+//! Writes, flushes, appends to, truncates and reads files while nodes fail, using the real client
+//! and the real daemons in virtual time.
 
 mod dials;
 mod doors;
@@ -54,7 +54,7 @@ impl Cluster {
         })
     }
 
-    /// `add` adds the DataNode with that index.
+    /// Starts a cluster, calling `add` to create the DataNode for each index.
     fn start_with(seed: u64, datanodes: usize, add: impl Fn(&World, usize) -> NodeId) -> Self {
         let namenode = |env: SimEnv| -> Task { Box::pin(only_namenode(env, BLOCK)) };
         Self::start_with_namenode(seed, datanodes, namenode, add)
@@ -82,7 +82,7 @@ impl Cluster {
             client,
         };
         let wanted = cluster.datanodes.len();
-        // Tests need all DataNodes to be there.
+        // Wait for all DataNodes, because the tests rely on every one being available.
         cluster.run(move |scene| async move {
             await_datanodes(&scene.env, &scene.dfs, wanted).await;
         });
@@ -93,7 +93,7 @@ impl Cluster {
         self.run_with(|_| {}, task)
     }
 
-    /// Runs a task with a client that has these options.
+    /// Runs a task with a client whose options are adjusted by `change`.
     fn run_with<T: 'static, F: Future<Output = T> + 'static>(
         &self,
         change: impl FnOnce(&mut ClientOptions),
@@ -112,7 +112,8 @@ impl Cluster {
         let mut options = ClientOptions::new([(namenode_name(0), namenode_address(0))]);
         options.packet_bytes = 8 << 10;
         options.write_window_bytes = 32 << 10;
-        // Longer than a connection needs to notice that its peer is dead. Otherwise a live node would be blamed.
+        // This must be longer than a connection takes to detect a dead peer, or a live node would
+        // be blamed.
         options.stream_timeout_ms = 20_000;
         change(&mut options);
         let (dfs, background) = Dfs::new(self.world.env_of(self.client), options);
@@ -122,7 +123,7 @@ impl Cluster {
     }
 }
 
-/// What a test uses inside the world.
+/// The fixture that a test uses inside the world.
 struct Scene {
     dfs: Dfs,
     env: SimEnv,
@@ -134,7 +135,7 @@ impl Scene {
         self.env.sleep_until(self.env.now().after_ms(ms)).await;
     }
 
-    /// Creates a file with this replication, or the default one.
+    /// Creates a file with the given replication factor, or the default if `None`.
     async fn create(&self, path: &str, replication: Option<u16>) -> DfsOutputStream<SimEnv> {
         let options = CreateOptions {
             replication,
@@ -143,7 +144,7 @@ impl Scene {
         self.dfs.create(path, &options).await.expect("made")
     }
 
-    /// Generation stamp and pipeline of the last block.
+    /// Returns the generation stamp and pipeline of the file's last block.
     async fn last_block(&self, path: &str) -> (GenerationStamp, Vec<String>) {
         let located = self.dfs.locations(path, 0, u64::MAX).await.expect("found");
         let last = located.blocks.last().expect("it has a block");
@@ -172,7 +173,7 @@ impl Scene {
         file.close().await
     }
 
-    /// The node at this position in the pipeline of the file's last block.
+    /// Returns the node at `position` in the pipeline of the file's last block.
     async fn pipeline_node(&self, path: &str, position: usize) -> NodeId {
         let (_, nodes) = self.last_block(path).await;
         let node = self.env.world().node(&nodes[position]);
@@ -194,7 +195,8 @@ fn content(length: u64, seed: u64) -> Vec<u8> {
         .collect()
 }
 
-/// A reader that opens the file after a flush sees all flushed bytes, wherever in a chunk or block they end.
+/// A reader that opens the file after a flush sees all flushed bytes, no matter where in a chunk or
+/// block they end.
 #[test]
 fn flushed_bytes_are_seen_by_new_readers() {
     for sync in [false, true] {
@@ -222,7 +224,7 @@ fn flushed_bytes_are_seen_by_new_readers() {
     }
 }
 
-/// An hsync can record the length at the NameNode (`UPDATE_LENGTH`) or end the block (`END_BLOCK`).
+/// An hsync can record the length on the NameNode (`UPDATE_LENGTH`) or end the block (`END_BLOCK`).
 #[test]
 fn hsync_records_the_length_or_ends_the_block() {
     let cluster = Cluster::start(2, 3);
@@ -260,7 +262,8 @@ fn hsync_records_the_length_or_ends_the_block() {
     });
 }
 
-/// The DataNode that a reader would ask for the visible length is dead, so it asks another one.
+/// The first DataNode that a reader would query for the visible length is dead, so the reader tries
+/// another.
 #[test]
 fn another_node_is_asked_for_the_visible_length() {
     let cluster = Cluster::start(3, 3);
@@ -275,7 +278,7 @@ fn another_node_is_asked_for_the_visible_length() {
     });
 }
 
-/// Appends that start and end at all alignments with the last chunk and the last block.
+/// Appends start and end at every alignment relative to the last chunk and the last block.
 #[test]
 fn appends_go_on_at_every_alignment() {
     let cluster = Cluster::start(4, 3);
@@ -306,7 +309,8 @@ fn appends_go_on_at_every_alignment() {
     });
 }
 
-/// Appended bytes are flushed and read while the file is open. An append may ask for a new block.
+/// Appended bytes can be flushed and read while the file is open. An append can also request a new
+/// block.
 #[test]
 fn an_append_is_flushed_for_readers_and_may_begin_a_new_block() {
     let cluster = Cluster::start(5, 3);
@@ -321,7 +325,7 @@ fn an_append_is_flushed_for_readers_and_may_begin_a_new_block() {
         file.hflush().await.expect("flushed");
         all.extend(b"more");
         assert!(scene.read("/f").await == all);
-        // Nobody else can append meanwhile.
+        // No other writer can append in the meantime.
         let refused = scene.dfs.append("/f", &options).await.err();
         assert!(refused.is_some(), "it is open already");
         file.close().await.expect("closed");
@@ -336,8 +340,8 @@ fn an_append_is_flushed_for_readers_and_may_begin_a_new_block() {
     });
 }
 
-/// With the replacement policy ALWAYS another node takes the place of a dead one, after it got the bytes written so
-/// far.
+/// With the ALWAYS replacement policy, a new node receives the bytes written so far and then takes
+/// the dead node's place.
 #[test]
 fn a_dead_node_is_replaced_by_one_with_all_bytes() {
     for (seed, position) in [(6, 0), (7, 1), (8, 2)] {
@@ -363,7 +367,7 @@ fn a_dead_node_is_replaced_by_one_with_all_bytes() {
             file.close().await.expect("closed");
             let now = names().await;
             assert_eq!(now.len(), 3, "full replication");
-            // The replica of the node that joined holds the whole file.
+            // Check that the replacement node's replica holds the entire file.
             let (old, joined): (Vec<_>, Vec<_>) =
                 now.iter().partition(|name| pipeline.contains(name));
             assert_eq!(joined.len(), 1);
@@ -376,7 +380,8 @@ fn a_dead_node_is_replaced_by_one_with_all_bytes() {
     }
 }
 
-/// With too few nodes for the replacement policy an append fails and says why. With best effort it succeeds.
+/// If there are too few nodes to satisfy the replacement policy, an append fails with an
+/// explanation. In best-effort mode it succeeds.
 #[test]
 fn without_another_node_an_append_fails_unless_best_effort() {
     let cluster = Cluster::start(9, 3);
@@ -404,7 +409,8 @@ fn without_another_node_an_append_fails_unless_best_effort() {
     });
 }
 
-/// One node dies before the end, one while closing. The file is complete, and the NameNode restores the replication.
+/// One node dies just before the close, and another during it. The file is still complete, and the
+/// NameNode restores its replication.
 #[test]
 fn a_file_is_whole_when_nodes_die_around_its_close() {
     let cluster = Cluster::start(10, 4);
@@ -428,7 +434,7 @@ fn a_file_is_whole_when_nodes_die_around_its_close() {
     });
 }
 
-/// Appends and truncates of random lengths, compared with a copy in memory.
+/// Performs appends and truncates of random lengths, and compares the file with an in-memory copy.
 #[test]
 fn random_appends_and_truncates_match_a_copy_in_memory() {
     let cluster = Cluster::start(11, 3);
@@ -456,7 +462,8 @@ fn random_appends_and_truncates_match_a_copy_in_memory() {
     });
 }
 
-/// A file whose writer is gone is closed at its flushed length when another client asks for it.
+/// When another client recovers the lease of an abandoned file, the file is closed at its flushed
+/// length.
 #[test]
 fn the_lease_of_a_writer_that_left_is_recovered() {
     let cluster = Cluster::start(12, 3);
@@ -477,8 +484,9 @@ fn the_lease_of_a_writer_that_left_is_recovered() {
     });
 }
 
-/// The client renews its one lease for all its files before the soft limit. After three idle minutes nobody can take
-/// them over, and it can write on.
+/// The client renews the single lease that covers all its files before the soft limit expires.
+/// After three idle minutes, other clients still cannot take the files over, and the client can
+/// continue writing.
 #[test]
 fn an_idle_writer_keeps_its_lease() {
     let cluster = Cluster::start(14, 1);
@@ -501,7 +509,6 @@ fn an_idle_writer_keeps_its_lease() {
     });
 }
 
-/// Each misuse of truncate has its own error.
 #[test]
 fn each_misuse_of_truncate_has_its_own_error() {
     let cluster = Cluster::start(13, 3);

@@ -1,11 +1,12 @@
-//! Pipelines whose nodes stall or die at any moment, and writers that pause or leave in the middle.
+//! Pipelines whose nodes stall or die at arbitrary times, and writers that pause or disappear
+//! partway through.
 
 use super::*;
 use futures_util::future::{Either, select};
 use std::pin::pin;
 
-/// A program that pauses for longer than every time-out can continue with the same pipeline, even in the middle of a
-/// chunk.
+/// A writer that pauses for longer than every timeout can continue with the same pipeline, even in
+/// the middle of a chunk.
 #[test]
 fn a_pause_keeps_the_pipeline() {
     let cluster = Cluster::start(20, 3);
@@ -27,7 +28,7 @@ fn a_pause_keeps_the_pipeline() {
     });
 }
 
-/// When one node of a pipeline stops, that node is removed and the others stay.
+/// When one node in a pipeline stalls, only that node is removed.
 #[test]
 fn the_node_that_stalls_is_left_out_not_its_neighbour() {
     for position in 0..3 {
@@ -54,7 +55,7 @@ fn the_node_that_stalls_is_left_out_not_its_neighbour() {
     }
 }
 
-/// Acknowledgements that are late, but within the time-outs, do no harm.
+/// Acknowledgments that arrive late but within the timeouts do not trigger a recovery.
 #[test]
 fn late_acknowledgements_are_waited_for() {
     let cluster = Cluster::start(24, 3);
@@ -83,7 +84,7 @@ fn late_acknowledgements_are_waited_for() {
     });
 }
 
-/// Around the last packet of every block a node of the pipeline dies. It comes back later.
+/// A pipeline node dies around the last packet of every block, and is restarted later.
 #[test]
 fn a_write_goes_on_when_a_node_dies_at_the_end_of_every_block() {
     let cluster = Cluster::start(25, 5);
@@ -110,7 +111,8 @@ fn a_write_goes_on_when_a_node_dies_at_the_end_of_every_block() {
     });
 }
 
-/// A node dies at any moment of a close. The file is still closed and complete, and the NameNode knows its length.
+/// No matter when during a close a node dies, the file is closed and complete, and the NameNode
+/// knows its length.
 #[test]
 fn a_close_succeeds_whenever_a_node_dies() {
     let cluster = Cluster::start(26, 4);
@@ -136,8 +138,8 @@ fn a_close_succeeds_whenever_a_node_dies() {
     });
 }
 
-/// A caller drops writes, flushes and the close at any moment, and goes on later. Every byte that was accepted is in
-/// the file exactly once, and a completed flush still holds.
+/// A caller cancels writes, flushes and the close at arbitrary points, and later continues. Every
+/// accepted byte ends up in the file exactly once, and completed flushes remain valid.
 #[test]
 fn dropped_writes_and_flushes_neither_lose_nor_repeat_bytes() {
     let cluster = Cluster::start(27, 3);
@@ -183,8 +185,8 @@ fn dropped_writes_and_flushes_neither_lose_nor_repeat_bytes() {
     });
 }
 
-/// A reader sees half a block while it is open. The writer leaves, and after the soft limit of the lease another client
-/// takes over the file and appends the other half.
+/// A reader sees the first half of an open block. The writer disappears, and once the lease's soft
+/// limit has passed, another client takes over the file and appends the second half.
 #[test]
 fn another_client_appends_after_the_soft_limit() {
     let cluster = Cluster::start(28, 3);

@@ -1,11 +1,12 @@
-//! Lease recovery with the default heartbeat and dead intervals, which other tests shorten.
+//! Lease recovery with the default heartbeat and dead node intervals, which the other tests
+//! shorten.
 
 use super::*;
 use hadal_blockpool::ActorConfig;
 use hadal_blocks::BlockConfig;
 use sim::daemons::{datanode_config, namenode_config, only_namenode_with};
 
-/// Long enough for DataNodes to notice a restart, and far below the dead interval.
+/// Long enough for DataNodes to notice a restart, but far shorter than the dead node interval.
 const SETTLE_MS: u64 = 30_000;
 
 async fn namenode(env: SimEnv) {
@@ -30,7 +31,7 @@ fn start(seed: u64, datanodes: usize) -> Cluster {
     Cluster::start_with_namenode(seed, datanodes, |env| Box::pin(namenode(env)), add)
 }
 
-/// Restarts the NameNode and these DataNodes, and waits until safe mode has ended.
+/// Restarts the NameNode and the given DataNodes, and waits for the NameNode to leave safe mode.
 async fn restart(scene: &Scene, datanodes: &[NodeId]) {
     let world = scene.env.world();
     let namenode = world.node(&namenode_name(0)).expect("it exists");
@@ -55,7 +56,8 @@ fn one_call_closes_a_file_whose_block_was_never_written() {
     });
 }
 
-/// The file wants three replicas, but its pipeline had one node. There is nobody to wait for.
+/// The file's replication factor is three, but its pipeline had only one node, so recovery has no
+/// other nodes to wait for.
 #[test]
 fn a_short_pipeline_is_recovered_soon_after_the_whole_cluster_restarts() {
     start(91, 1).run(|scene| async move {

@@ -1,4 +1,4 @@
-//! Readers that get wrong bytes.
+//! Reads that encounter corrupt replicas.
 
 use super::*;
 use hadal_client::LocatedBlock;
@@ -7,7 +7,7 @@ use hadal_proto::admin::{ReplicaStatus, Request, Response};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The most blocks that the client asks for in one call.
+/// The maximum number of blocks that the client requests in one call.
 const LOCATED_BLOCKS_MAX: usize = 250;
 
 impl Scene {
@@ -19,7 +19,7 @@ impl Scene {
         block.clone()
     }
 
-    /// Flips a bit in a DataNode's replica of this block.
+    /// Flips a bit in a DataNode's replica of `block`.
     async fn rot(&self, name: &str, block: &LocatedBlock) {
         let index: usize = name[2..].parse().expect("dnN");
         let expect = Expect::node(Role::Datanode, name.to_owned());
@@ -45,7 +45,7 @@ impl Scene {
     }
 }
 
-/// The DataNodes that readers of a block are sent to.
+/// Returns the DataNodes that readers of `block` are directed to.
 fn names(block: &LocatedBlock) -> BTreeSet<String> {
     block
         .locations
@@ -54,8 +54,9 @@ fn names(block: &LocatedBlock) -> BTreeSet<String> {
         .collect()
 }
 
-/// To a reader with bad memory every replica looks wrong, so it reports none of them. Here all of them are wrong, which
-/// looks the same to the reader.
+/// To a reader with faulty memory, every replica looks corrupt, so a reader that finds no good
+/// replica reports none. Here all replicas really are corrupt, but the reader cannot tell the
+/// difference.
 #[test]
 fn a_reader_that_finds_every_replica_wrong_reports_none() {
     let cluster = Cluster::start(60, 3);
@@ -75,8 +76,8 @@ fn a_reader_that_finds_every_replica_wrong_reports_none() {
     });
 }
 
-/// Once another replica gives the right bytes, the wrong ones before it are reported. Their DataNodes find that it is so, and
-/// nobody is sent there any more.
+/// Once a reader finds a good replica, it reports the corrupt ones that it tried first. Their
+/// DataNodes confirm the corruption, and readers are no longer directed to them.
 #[test]
 fn wrong_replicas_are_reported_once_another_is_right() {
     let cluster = Cluster::start(61, 3);
@@ -104,7 +105,8 @@ fn wrong_replicas_are_reported_once_another_is_right() {
     });
 }
 
-/// With a single replica there is nothing to compare with. Its DataNode checks it after the next heartbeat.
+/// With a single replica there is nothing to compare against, so the reader reports it immediately.
+/// The DataNode verifies the replica after its next heartbeat.
 #[test]
 fn the_only_replica_is_reported_at_once() {
     let cluster = Cluster::start(62, 1);

@@ -1,5 +1,5 @@
-//! DataNodes that leave running pipelines on purpose: announced restarts, evicted writers, slow nodes. Some come back
-//! with another number of shards.
+//! DataNodes that deliberately leave active pipelines: announced restarts, writer evictions and
+//! slow nodes. Some of them come back with a different number of shards.
 
 use super::*;
 use futures_util::FutureExt;
@@ -19,7 +19,8 @@ impl Scene {
         assert_eq!(answer.expect("an answer"), Response::Done);
     }
 
-    /// `dfsadmin -shutdownDatanode NAME upgrade`. The process starts again after `back_ms`, if given.
+    /// Runs the equivalent of `dfsadmin -shutdownDatanode NAME upgrade`. If `back_ms` is given, the
+    /// process restarts after that delay.
     async fn upgrade(&self, name: &str, back_ms: Option<u64>) {
         let world = self.env.world();
         let node = world.node(name).expect("a DataNode");
@@ -34,8 +35,8 @@ impl Scene {
     }
 }
 
-/// The only DataNode of a pipeline restarts in time. The write continues there, from where it was, under a new stamp.
-/// Readers see the flushed bytes all along.
+/// The only DataNode in a pipeline restarts within the timeout. The write resumes on that node
+/// where it left off, under a new generation stamp. Readers can see the flushed bytes throughout.
 #[test]
 fn the_only_datanode_restarts_and_the_write_goes_on_there() {
     let cluster = Cluster::start(40, 1);
@@ -45,7 +46,8 @@ fn the_only_datanode_restarts_and_the_write_goes_on_there() {
         file.write_all(&all[..9_001]).await.expect("written");
         file.hflush().await.expect("flushed");
         let (before, nodes) = scene.last_block("/f").await;
-        // Twice: a replica that was kept open over one restart must survive the next one as well.
+        // Restart twice, because a replica that stayed open across one restart must also survive
+        // the next.
         for (round, end) in [15_000, 20_011].into_iter().enumerate() {
             scene.upgrade("dn1", Some(3_000 * round as u64)).await;
             let at = file.position() as usize;
@@ -62,8 +64,8 @@ fn the_only_datanode_restarts_and_the_write_goes_on_there() {
     });
 }
 
-/// One of two DataNodes does not come back. The one on the writer's host is waited for first. Either way the write goes
-/// on with the other.
+/// One of two DataNodes never comes back. The writer waits for it first if it is on the writer's
+/// host. Either way, the write continues on the other node.
 #[test]
 fn the_other_goes_on_when_one_of_two_does_not_come_back() {
     for local in [false, true] {
@@ -92,7 +94,8 @@ fn the_other_goes_on_when_one_of_two_does_not_come_back() {
     }
 }
 
-/// The only DataNode does not come back: the write fails when the waiting time is over, and not before.
+/// The only DataNode never comes back. The write fails once the restart timeout expires, but not
+/// earlier.
 #[test]
 fn the_write_fails_when_the_only_datanode_does_not_come_back() {
     let cluster = Cluster::start(43, 1);
@@ -110,8 +113,8 @@ fn the_write_fails_when_the_only_datanode_does_not_come_back() {
     });
 }
 
-/// After a restart that took too long, an open replica is not continued. It waits for recovery, as after any other
-/// restart.
+/// If a restart takes too long, the open replica cannot be resumed. It waits for recovery, as it
+/// would after an unannounced restart.
 #[test]
 fn a_restart_that_takes_too_long_leaves_nothing_open() {
     let cluster = Cluster::start(44, 1);
@@ -129,13 +132,14 @@ fn a_restart_that_takes_too_long_leaves_nothing_open() {
     });
 }
 
-/// Every DataNode of the pipeline is restarted in turn, several times around, while a client writes. There is no error,
-/// the stamp rises each time, the pipeline keeps its length, and all replicas of the closed file are complete.
+/// Every DataNode in the pipeline is restarted in turn, several times over, while a client writes.
+/// The client sees no error, the generation stamp increases each time, the pipeline keeps its
+/// length, and all replicas of the closed file are complete.
 #[test]
 fn a_rolling_restart_disturbs_no_steady_writer() {
     let cluster = Cluster::start(45, 5);
     let host = |options: &mut ClientOptions| {
-        // One of them is on the writer's host, so the writer waits for it.
+        // Put the writer on dn1's host, so that the writer waits for that node.
         options.host = Some(datanode_address(0).ip());
     };
     cluster.run_with(host, |scene| async move {
@@ -171,7 +175,8 @@ fn a_rolling_restart_disturbs_no_steady_writer() {
     });
 }
 
-/// A DataNode that evicts its writers is in no pipeline afterwards. Nothing is lost, and it still serves readers.
+/// A DataNode that evicts its writers is removed from all pipelines. No data is lost, and the node
+/// keeps serving readers.
 #[test]
 fn evicted_writers_go_on_without_the_datanode() {
     let cluster = Cluster::start(46, 4);
@@ -199,8 +204,8 @@ fn evicted_writers_go_on_without_the_datanode() {
     });
 }
 
-/// A DataNode with a slow disk flags itself in its acknowledgements, at the end of the pipeline, too. It is replaced
-/// once it has done so often enough.
+/// A DataNode with a slow disk flags itself in its acknowledgments, even when it is last in the
+/// pipeline. After enough such flags, it is replaced.
 #[test]
 fn a_slow_datanode_at_the_end_is_replaced() {
     let cluster = Cluster::start(47, 4);
@@ -210,7 +215,8 @@ fn a_slow_datanode_at_the_end_is_replaced() {
         file.write_all(&all[..500]).await.expect("written");
         file.hsync().await.expect("flushed");
         let (before, _) = scene.last_block("/f").await;
-        // The NameNode returns locations in another order than the pipeline's.
+        // Get the nodes from the stream, because the NameNode does not return locations in pipeline
+        // order.
         let nodes = file.pipeline_nodes();
         let slow = nodes[2].clone();
         let world = scene.env.world();
@@ -240,15 +246,16 @@ fn a_slow_datanode_at_the_end_is_replaced() {
     });
 }
 
-/// A DataNode was killed and is back. Connections that the writer and other DataNodes kept lead to the dead process. No
-/// node is blamed for that: the pipeline is set up with all of them, wherever in it the node is.
+/// A DataNode is killed and restarted, leaving the writer and the other DataNodes with stale
+/// connections to the dead process. No node is blamed for this. The pipeline is set up with all
+/// nodes, regardless of the restarted node's position.
 #[test]
 fn a_restarted_datanode_is_not_blamed_for_stale_connections() {
     let cluster = Cluster::start(48, 3);
     cluster.run(|scene| async move {
         let world = scene.env.world();
         for round in 0..15_usize {
-            // Opens connections between all of them.
+            // Write a few files to open connections between all nodes.
             for number in 0..3 {
                 scene.make(&format!("/warm{round}-{number}"), b"warm").await;
             }
@@ -269,8 +276,8 @@ fn a_restarted_datanode_is_not_blamed_for_stale_connections() {
     });
 }
 
-/// After a restart without an image, safe mode waits for the blocks of the whole journal. The blocks in the edits read
-/// so far are not enough: at first there are none.
+/// After a restart with no image, safe mode waits for the blocks in the entire journal. Waiting
+/// only for the blocks in the edits read so far is not enough, because initially there are none.
 #[test]
 fn after_a_restart_safe_mode_waits_for_the_blocks_of_every_committed_edit() {
     const FILES: u64 = 20;
@@ -319,10 +326,12 @@ fn after_a_restart_safe_mode_waits_for_the_blocks_of_every_committed_edit() {
     assert_eq!(stats(&cluster).missing, 0);
 }
 
-/// Shards before and after a restart. At the old port, the first change answers `WrongShard` and the second is silent.
+/// Shard counts before and after a restart. After the first change, the old port responds with
+/// `WrongShard`. After the second, it does not respond at all.
 const SHARD_CHANGES: [(u16, u16); 2] = [(1, 3), (3, 1)];
 
-/// A cluster whose DataNodes begin with `before` shards, and change between that and `after` at each restart.
+/// Starts a cluster whose DataNodes begin with `before` shards, and alternate between `before` and
+/// `after` on each restart.
 fn resharding(seed: u64, datanodes: usize, (before, after): (u16, u16)) -> Cluster {
     Cluster::start_with(seed, datanodes, |world, index| {
         let turns = Cell::new((before, after));
@@ -354,13 +363,15 @@ async fn sharded_datanode(env: SimEnv, index: usize, shards: u16) {
     env.stop(1, &format!("{ended:?}"));
 }
 
-/// Makes dn1 the first node of new pipelines, and one that is waited for.
+/// Puts the writer on dn1's host, so that dn1 comes first in new pipelines and the writer waits for
+/// it to restart.
 fn beside_dn1(options: &mut ClientOptions) {
     options.host = Some(datanode_address(0).ip());
 }
 
 impl Scene {
-    /// Creates `/f` with a first block that has another owner among three shards than among one.
+    /// Creates `/f` with a first block that moves to a different shard when the shard count changes
+    /// between one and three.
     async fn create_moving(&self, replication: u16) -> DfsOutputStream<SimEnv> {
         let options = CreateOptions {
             replication: Some(replication),
@@ -378,14 +389,15 @@ impl Scene {
         }
     }
 
-    /// Kills a DataNode, starts it again, and gives it the time to register.
+    /// Kills and restarts a DataNode, then gives it time to register.
     async fn kill_and_restart(&self, index: usize) {
         self.kill(self.datanodes[index]).await;
         self.env.world().restart(self.datanodes[index]);
         self.wait(3_000).await;
     }
 
-    /// Writes the rest of `all` to `/f`, through a pipeline that must have so many nodes, and reads it back.
+    /// Writes the rest of `all` to `/f`, asserts that the pipeline has `nodes` nodes, and reads the
+    /// file back.
     async fn finish_on(&self, nodes: usize, mut file: DfsOutputStream<SimEnv>, all: &[u8]) {
         let at = file.position() as usize;
         file.write_all(&all[at..]).await.expect("written");
@@ -415,7 +427,8 @@ fn the_only_datanode_comes_back_with_other_shards_and_the_write_goes_on() {
 fn the_last_datanode_of_a_pipeline_comes_back_with_other_shards_and_stays() {
     for change in SHARD_CHANGES {
         let cluster = resharding(51, 4, change);
-        // The writer is beside dn1 and so waits for it. It gets to the end of the pipeline as a replacement.
+        // The writer is on dn1's host and therefore waits for it. Have dn1 join as a replacement,
+        // so that it ends up last in the pipeline.
         let dn1 = cluster.datanodes[0];
         cluster.world.crash(dn1, Crash::Process);
         cluster.world.run_for(Duration::from_secs(10));
@@ -462,7 +475,7 @@ fn an_append_keeps_a_datanode_that_came_back_with_other_shards() {
                 scene.finish_on(2, file, &all[..9_001]).await;
                 let options = AppendOptions::default();
                 let mut append = pin!(scene.dfs.append("/f", &options));
-                // The writer stands still from the moment the NameNode has named the DataNodes.
+                // Stop polling the append as soon as the NameNode has returned the DataNodes.
                 while scene.dfs.is_file_closed("/f").await.expect("told") {
                     assert!(append.as_mut().now_or_never().is_none());
                     scene.wait(100).await;
@@ -484,7 +497,7 @@ fn readers_and_checksums_find_a_datanode_that_came_back_with_other_shards() {
         let before = scene.dfs.file_checksum("/f").await.expect("computed");
         let mut reader = scene.dfs.open("/f").await.expect("it opens");
         let mut checksum = pin!(scene.dfs.file_checksum("/f"));
-        // It asks for the locations, and stands still.
+        // Poll once, so that the checksum call fetches the block locations and then stalls.
         assert!(checksum.as_mut().now_or_never().is_none());
         scene.wait(100).await;
         scene.kill_and_restart(0).await;

@@ -1,13 +1,13 @@
-//! Which bytes survive a power failure of all DataNodes.
+//! Tests which bytes survive when all DataNodes lose power.
 
 use super::*;
 
-/// As in HDFS, the ends of blocks are not durable by themselves.
+/// Matches HDFS, where finishing a block does not by itself make it durable.
 fn not_on_close(options: &mut ClientOptions) {
     options.sync_on_close = false;
 }
 
-/// All DataNodes lose power, and with it every byte that is not on a device. Then they come back.
+/// Cuts power to all DataNodes, which loses every unsynced byte, and then restarts them.
 async fn blackout(scene: &Scene) {
     let world = scene.env.world();
     for node in scene.datanodes.iter() {
@@ -20,7 +20,7 @@ async fn blackout(scene: &Scene) {
     scene.wait(15_000).await;
 }
 
-/// The content of a file after a blackout. The NameNode has closed it without its writer.
+/// Simulates a blackout, closes the file through lease recovery, and returns its contents.
 async fn after_a_blackout(scene: &Scene, path: &str) -> Vec<u8> {
     blackout(scene).await;
     let closed = scene.dfs.recover_lease_and_wait(path, 60_000).await;
@@ -58,7 +58,8 @@ fn an_hsync_at_the_end_of_a_block_is_on_the_device() {
     }
 }
 
-/// An hsync in a later block covers the bytes written since the previous one, including the end of the earlier block.
+/// An hsync in a later block covers everything written since the previous hsync, including the end
+/// of the earlier block.
 #[test]
 fn the_end_of_a_block_between_two_hsyncs_is_on_the_device() {
     let cluster = Cluster::start(73, 3);

@@ -1,12 +1,12 @@
-//! Block tokens expire while programs pause.
+//! Block tokens that expire while a client is idle.
 
 use super::*;
 
-/// After this time every token that exists now has expired: twice `token_life_ms` of the simulated NameNodes.
+/// Long enough for every current token to expire: twice the simulated NameNodes' `token_life_ms`.
 const ALL_EXPIRED_MS: u64 = 121_000;
 
-/// The rest of a file is read, and a file is written whose first block came when it was created. No DataNode is taken for
-/// failed because it refuses an old token.
+/// After their tokens expire, a reader finishes reading a file, and a writer writes to a block that
+/// was allocated at create time. No DataNode is treated as failed for rejecting an expired token.
 #[test]
 fn expired_tokens_are_renewed_unnoticed() {
     let cluster = Cluster::start(90, 3);

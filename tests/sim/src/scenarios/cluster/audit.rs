@@ -1,16 +1,16 @@
-//! Checks what is on the JournalNodes' disks, again and again while faults strike.
+//! Repeatedly checks the contents of the JournalNodes' disks while faults are being injected.
 //!
-//! * **One writer per epoch** (P3): epoch and txid identify a record. There are never two different records with the
-//!   same ones.
-//! * **Promises bind** (P3): after promising an epoch, a JournalNode accepts no new record of a lower one. A segment of
-//!   an epoch exists only if a majority has promised that epoch.
-//! * **Acknowledged edits stay** (P2): each is durable on a majority when it is acknowledged, and on at least one node
-//!   ever after.
-//! * **Finalised is final** (P2): two JournalNodes never finalise different records at one txid, and finalised segments
-//!   with the same first txid have the same end.
+//! * **One writer per epoch** (P3): an epoch and a txid uniquely identify a record. No two
+//!   different records share both.
+//! * **Promises are binding** (P3): after promising an epoch, a JournalNode accepts no new records
+//!   from a lower epoch. A segment exists only if a majority has promised its epoch.
+//! * **Acknowledged edits survive** (P2): an edit is durable on a majority when it is acknowledged,
+//!   and on at least one node from then on.
+//! * **Finalized segments agree** (P2): two JournalNodes never finalize different records for the
+//!   same txid, and finalized segments that start at the same txid also end at the same txid.
 //!
-//! A JournalNode that was made to forget (wiped, rolled back or rotten) is not bound by its old promises. Edits far
-//! enough behind an image that a NameNode has may be purged.
+//! A JournalNode whose disk was wiped, rolled back or corrupted is not bound by its earlier
+//! promises. Edits that are sufficiently older than a NameNode's image may be purged.
 
 use super::images;
 use super::nodes::NAMENODE_DIR;
@@ -30,17 +30,18 @@ use std::time::Duration;
 use store_record::SLOT_LEN;
 use store_record::checksum::{crc32c, crc32c_append};
 
-/// The longest time between two full checks.
+/// The maximum interval between full checks.
 const LOOK_EVERY_MS: u64 = 3_000;
-/// Bytes before the first record of a segment.
+/// The size of the header that precedes a segment's first record.
 const SEGMENT_HEAD: usize = 4096;
 const RECORD_HEAD: usize = 24;
-/// The file with a JournalNode's promises, a record in two slots (format: `engine/store/record`).
+/// The file that holds a JournalNode's promises, as a two-slot record. See `engine/store/record`
+/// for the format.
 const PROMISES: &str = "/journal/promises";
-/// Bytes before the payload in each of its slots.
+/// The size of the header that precedes the payload in each slot.
 const SLOT_HEAD: usize = 40;
 
-/// One record of the journal: its epoch, and a hash of all its bytes.
+/// A journal record, represented by its epoch and a hash of its bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Edit {
     epoch: u64,
@@ -50,16 +51,16 @@ struct Edit {
 /// The readable part of a segment file.
 #[derive(Clone, Default)]
 struct Segment {
-    /// The file up to the first record that is not readable.
+    /// The file contents up to the first unreadable record.
     bytes: Vec<u8>,
-    /// Its records, by txid.
+    /// The segment's records, keyed by txid.
     edits: BTreeMap<u64, Edit>,
-    /// The number of records of each epoch.
+    /// The number of records in each epoch.
     by_epoch: BTreeMap<u64, usize>,
 }
 
 impl Segment {
-    /// Reads the current content of the file. Returns the records that were not there before.
+    /// Updates the segment from the file's current contents, and returns the new records.
     fn read(&mut self, bytes: &[u8]) -> Vec<(u64, Edit)> {
         let mut before = BTreeMap::new();
         if !bytes.starts_with(&self.bytes) || self.bytes.is_empty() {
@@ -89,20 +90,20 @@ impl Segment {
     }
 }
 
-/// Changes when the synced bytes of a file change.
+/// A version marker that changes whenever a file's synced bytes change.
 type Mark = (u64, u64);
 
 /// The state of one JournalNode's disk.
 #[derive(Default)]
 struct Journal {
     segments: BTreeMap<PathBuf, (Mark, Segment)>,
-    /// The promises, and the mark of the file from which they were read.
+    /// The node's promises, along with the mark of the file when they were read.
     record: (Mark, AcceptorRecord),
-    /// The highest epoch that was ever durably promised on this disk.
+    /// The highest epoch ever durably promised on this disk.
     promised: u64,
-    /// It was made to forget, so its old promises do not count.
+    /// Whether a fault made this node lose data, which releases it from its earlier promises.
     forgetful: bool,
-    /// Segment files that can still change, and finalised ones that were not read yet.
+    /// Segment files that can still change, plus finalized segments that have not been read yet.
     open: Vec<PathBuf>,
     /// [`SimDisk::names_version`] at the last check.
     names: u64,
@@ -111,7 +112,8 @@ struct Journal {
 }
 
 impl Journal {
-    /// All records with that txid. There can be several: an abandoned segment may differ from the one that replaced it.
+    /// Returns all records with the given txid. There can be more than one, because an abandoned
+    /// segment may differ from its replacement.
     fn edits(&self, txid: u64) -> impl Iterator<Item = Edit> + '_ {
         let segments = self.segments.values();
         segments.filter_map(move |(_, segment)| segment.edits.get(&txid).copied())
@@ -122,21 +124,23 @@ impl Journal {
     }
 }
 
-/// Checks the journals of a cluster; see the module's description.
+/// Checks a cluster's journals. See the module documentation for the rules.
 pub(in crate::scenarios) struct Audit {
     handle: Handle,
     /// The highest txid of an acknowledged mutation.
     frontier: Rc<Cell<u64>>,
     nodes: Vec<NodeId>,
     journals: Vec<Journal>,
-    /// The hash of every record ever seen, by epoch and txid.
+    /// The hash of every record seen so far, keyed by epoch and txid.
     known: BTreeMap<(u64, u64), u64>,
     acknowledged: BTreeMap<u64, Edit>,
     finalised: BTreeMap<u64, (usize, Edit)>,
-    /// The last txids of finalised segments, with the JournalNode that had them first, by first txid.
+    /// Maps the first txid of each finalized segment to the JournalNode where it was first seen,
+    /// and to its last txid.
     ends: BTreeMap<u64, (usize, u64)>,
     writers: BTreeSet<u64>,
-    /// The NameNodes whose images allow purges, and how many edits stay behind an image.
+    /// The NameNodes whose images allow edits to be purged, and the number of edits to retain
+    /// before an image.
     purgers: (Vec<NodeId>, u64),
     /// Edits below this txid may be purged.
     purgeable: u64,
@@ -150,8 +154,8 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
 
-/// The first record in these bytes of a segment file: its txid, the record and its length. `None` when it is not
-/// readable.
+/// Parses the segment record at the start of `bytes`. Returns its txid, the record and its length,
+/// or `None` if it is unreadable.
 fn record(bytes: &[u8]) -> Option<(u64, Edit, usize)> {
     let head = bytes.get(..RECORD_HEAD)?;
     let record = bytes.get(..RECORD_HEAD + u32_at(head, 0) as usize)?;
@@ -168,7 +172,7 @@ fn record(bytes: &[u8]) -> Option<(u64, Edit, usize)> {
     Some((txid, edit, record.len()))
 }
 
-/// The promises in the newer of the two slots whose checksum is right.
+/// Decodes the promises from the newest slot that has a valid checksum.
 fn promises(bytes: &[u8]) -> Option<AcceptorRecord> {
     let slot = |index: usize| {
         let slot = bytes.get(index * SLOT_LEN..(index + 1) * SLOT_LEN)?;
@@ -180,7 +184,7 @@ fn promises(bytes: &[u8]) -> Option<AcceptorRecord> {
     hadal_proto::decode_kept(payload.into(), FormatRange::KNOWN).ok()
 }
 
-/// Whether this is a segment file of a JournalNode.
+/// Returns whether `path` is a JournalNode segment file.
 fn is_segment(path: &Path) -> bool {
     let name = path
         .file_name()
@@ -190,12 +194,12 @@ fn is_segment(path: &Path) -> bool {
     of_edits && name.starts_with("edits_") && !name.contains('.')
 }
 
-/// Whether a segment file is finalised.
+/// Returns whether the segment file at `path` is finalized.
 fn is_finalised(path: &Path) -> bool {
     !path.to_string_lossy().contains("inprogress")
 }
 
-/// Whether this is a finalised segment of a JournalNode.
+/// Returns whether `path` is a finalized JournalNode segment.
 pub(super) fn is_finalised_segment(path: &Path) -> bool {
     is_segment(path) && is_finalised(path)
 }
@@ -221,12 +225,14 @@ impl Audit {
         }
     }
 
-    /// Allows purges of edits that are in an image of one of these NameNodes, except for the last `extra`.
+    /// Allows edits to be purged once one of `namenodes` has them in an image, except for the last
+    /// `extra` edits.
     pub(super) fn allow_purges(&mut self, namenodes: &[NodeId], extra: u64) {
         self.purgers = (namenodes.to_vec(), extra);
     }
 
-    /// Whether the edit behind this one is on no JournalNode any more, though later ones are. As of the last check.
+    /// Returns whether, at the last check, the edit after `txid` was missing from every JournalNode
+    /// while later edits were present.
     pub(super) fn is_gone_behind(&self, txid: u64) -> bool {
         let mut segments = self.journals.iter().flat_map(|j| j.segments.values());
         let later = segments.any(|(_, segment)| segment.last().is_some_and(|last| last > txid));
@@ -262,7 +268,8 @@ impl Audit {
         self.handle.violate(promise, detail);
     }
 
-    /// Must be called before a JournalNode is made to forget.
+    /// Releases a JournalNode from its promises. Must be called before injecting a fault that makes
+    /// the node lose data.
     pub(in crate::scenarios) fn forget(&mut self, index: usize) {
         let journal = &mut self.journals[index];
         journal.forgetful = true;
@@ -270,7 +277,7 @@ impl Audit {
         journal.names = u64::MAX;
     }
 
-    /// Reads the promises of this JournalNode again if they changed.
+    /// Rereads a JournalNode's promises if they have changed.
     fn refresh(&mut self, index: usize) {
         let disk = self.disk(index);
         let record = &mut self.journals[index].record;
@@ -285,12 +292,12 @@ impl Audit {
         }
     }
 
-    /// The promises of this JournalNode, as of the last check.
+    /// Returns a JournalNode's promises as of the last check.
     fn record(&self, index: usize) -> &AcceptorRecord {
         &self.journals[index].record.1
     }
 
-    /// Checks a JournalNode's answer that it has promised this epoch: the promise must be durable.
+    /// Checks that a promise reported by a JournalNode is durable on its disk.
     pub(in crate::scenarios) fn check_answer(&mut self, index: usize, promised: u64) {
         self.handle.count("promises asked for", 1);
         self.refresh(index);
@@ -304,7 +311,8 @@ impl Audit {
         }
     }
 
-    /// Checks the promises and the epochs of started segments. Cheap enough to be called often.
+    /// Checks that a majority promised the epoch in which a segment was started. This is cheap
+    /// enough to call often.
     pub(in crate::scenarios) fn check_promises(&mut self) {
         let mut promised = Vec::new();
         for index in 0..self.nodes.len() {
@@ -343,8 +351,9 @@ impl Audit {
             self.read(*index, &mut fresh);
         }
         for ((epoch, txid), holders) in &fresh {
-            // A bound JournalNode may have copied the record from a peer, which is legitimate. So it is a violation
-            // only if all holders were bound.
+            // A JournalNode that promised a higher epoch may legitimately have copied the record
+            // from a peer. It is a violation only if every node with the record had made such a
+            // promise.
             let journals = holders.iter().map(|index| &self.journals[*index]);
             let mut bound = journals.map(|journal| !journal.forgetful && journal.promised > *epoch);
             if bound.all(|bound| bound) {
@@ -500,8 +509,9 @@ impl Audit {
                     .filter(|journal| journal.holds(txid, *edit))
                     .count()
             };
-            // Where a JournalNode forgot, an uncommitted tail of an older writer may have as many holders as the
-            // acknowledged edit. The newer epoch is the acknowledged one.
+            // If a JournalNode has lost data, an older writer's uncommitted tail may be on as many
+            // nodes as the acknowledged edit. In a tie, the edit from the newer epoch is the
+            // acknowledged one.
             let Some(edit) = held
                 .iter()
                 .copied()
@@ -525,7 +535,7 @@ impl Audit {
         }
     }
 
-    /// Checks that the newest acknowledged edits still exist somewhere.
+    /// Checks that the most recently acknowledged edits still exist on at least one node.
     fn check_acknowledged(&self) {
         for (txid, edit) in self.acknowledged.iter().rev().take(64) {
             let held = self
@@ -539,9 +549,11 @@ impl Audit {
         }
     }
 
-    /// Checks the JournalNodes whose disks changed since the last step. Returns whether any did. This frequent check is
-    /// valid because a JournalNode writes in the order in which it accepts: a record accepted before a promise is
-    /// durable before the promise is.
+    /// Checks the JournalNodes whose disks have changed since the last step, and returns whether
+    /// there were any.
+    ///
+    /// Checking this often is sound because a JournalNode writes in the order in which it accepts
+    /// requests. A record accepted before a promise becomes durable before that promise does.
     pub(in crate::scenarios) fn step(&mut self) -> bool {
         let mut changed = Vec::new();
         for index in 0..self.nodes.len() {
@@ -557,36 +569,36 @@ impl Audit {
         true
     }
 
-    /// The highest epoch that a JournalNode has promised.
+    /// Returns the highest epoch that a JournalNode has promised.
     pub(in crate::scenarios) fn promised(&self, index: usize) -> u64 {
         self.record(index).promised.0
     }
 
-    /// The epoch of the segment that a JournalNode started last.
+    /// Returns the epoch of the segment that a JournalNode started most recently.
     pub(in crate::scenarios) fn writer(&self, index: usize) -> u64 {
         self.record(index).writer.0
     }
 
-    /// How many records of that epoch a JournalNode has, as of the last step.
+    /// Returns the number of records from `epoch` that a JournalNode had at the last step.
     pub(in crate::scenarios) fn written(&self, index: usize, epoch: u64) -> usize {
         let segments = self.journals[index].segments.values();
         let counts = segments.filter_map(|(_, segment)| segment.by_epoch.get(&epoch));
         counts.sum()
     }
 
-    /// How many finalised segments a JournalNode has, as of the last step.
+    /// Returns the number of finalized segments that a JournalNode had at the last step.
     pub(in crate::scenarios) fn finalised(&self, index: usize) -> usize {
         let paths = self.journals[index].segments.keys();
         paths.filter(|path| is_finalised(path)).count()
     }
 
-    /// How many epochs started a segment.
+    /// Returns the number of epochs in which a segment was started.
     pub(in crate::scenarios) fn epochs(&self) -> u64 {
         self.writers.iter().filter(|epoch| **epoch > 0).count() as u64
     }
 }
 
-/// Checks everything now and then until `end`.
+/// Runs a full check periodically until `end`.
 pub(super) async fn watch(handle: Handle, audit: Rc<RefCell<Audit>>, mut rng: Rng, end: Duration) {
     while handle.now() < end {
         handle

@@ -1,4 +1,5 @@
-//! Faults that strike several nodes at the same time. Independent faults would rarely coincide like that.
+//! Correlated faults that hit several nodes at once. Independent faults would rarely coincide this
+//! way.
 
 use super::nodes::Cluster;
 use crate::disk::DiskFault;
@@ -12,9 +13,9 @@ fn victims(rng: &mut Rng, cluster: &Groups) -> Vec<NodeId> {
     let mut journalnodes = cluster.journalnodes.clone();
     rng.shuffle(&mut journalnodes);
     match rng.below(4) {
-        // The whole quorum, while the NameNodes go on.
+        // All JournalNodes, while the NameNodes keep running.
         0 => journalnodes,
-        // A majority of JournalNodes, and a NameNode.
+        // A majority of the JournalNodes, plus one NameNode.
         1 => {
             journalnodes.truncate(2);
             journalnodes.extend(cluster.some_namenode(rng));
@@ -24,7 +25,7 @@ fn victims(rng: &mut Rng, cluster: &Groups) -> Vec<NodeId> {
             journalnodes.extend(cluster.some_namenode(rng));
             journalnodes
         }
-        // Everything.
+        // The entire cluster.
         _ => {
             journalnodes.extend(&cluster.namenodes);
             journalnodes.extend(&cluster.datanodes);
@@ -42,7 +43,7 @@ struct Groups {
 }
 
 impl Groups {
-    /// Any NameNode, active or not.
+    /// Picks a random NameNode, which may or may not be active.
     fn some_namenode(&self, rng: &mut Rng) -> Option<NodeId> {
         match self.namenodes.as_slice() {
             [alone] => Some(*alone),
@@ -51,8 +52,9 @@ impl Groups {
     }
 }
 
-/// Until `end`, power fails on several nodes at once, in half of all runs. In another, overlapping half, a NameNode
-/// sometimes loses its JournalNodes and is killed soon after.
+/// Injects correlated faults until `end`. In half of all runs, several nodes lose power at once.
+/// Independently, in half of all runs, a NameNode is occasionally cut off from the JournalNodes and
+/// then killed.
 pub(super) fn start(world: &Handle, cluster: &Cluster, mut rng: Rng, end: Duration) {
     let groups = Groups {
         journalnodes: cluster.journalnodes.clone(),
@@ -84,7 +86,8 @@ async fn strike_together(handle: Handle, groups: Groups, mut rng: Rng, end: Dura
         }
         handle.count("blackouts", 1);
         let victims = victims(&mut rng, &groups);
-        // At the same instant, or each node at one of its next disk operations.
+        // Either crash all nodes at the same instant, or crash each one during one of its next few
+        // disk operations.
         let at_once = rng.chance(1, 2);
         for node in &victims {
             if at_once {
@@ -104,9 +107,11 @@ async fn strike_together(handle: Handle, groups: Groups, mut rng: Rng, end: Dura
     }
 }
 
-/// A NameNode that is cut off from the JournalNodes has applied edits that are committed nowhere, and may have acted on
-/// them, towards DataNodes above all. When it is killed these edits are gone. One of two may also survive, and return
-/// to a cluster that the other one leads.
+/// Repeatedly cuts a NameNode off from the JournalNodes and then kills it.
+///
+/// While cut off, the NameNode applies edits that are not committed anywhere and may act on them,
+/// in particular by sending commands to DataNodes. Killing it loses those edits. With two
+/// NameNodes, the victim may instead survive and rejoin a cluster that its peer now leads.
 async fn cut_off_and_kill(handle: Handle, groups: Groups, mut rng: Rng, end: Duration) {
     loop {
         handle

@@ -1,4 +1,4 @@
-//! Checks what must hold once faults have stopped.
+//! Checks the invariants that must hold once faults have stopped.
 
 use super::durability::FinalFault;
 use super::journals::audit_journals;
@@ -21,22 +21,24 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The cluster must be whole within this time.
+/// The cluster must become healthy within this time.
 pub(super) const HEAL_LIMIT: Duration = Duration::from_secs(120);
-/// Time limit for reading everything back. It depends on the amount of data and is no promise.
+/// The timeout for reading everything back. It depends on the amount of data and is not a
+/// guarantee.
 const READ_LIMIT: Duration = Duration::from_secs(600);
-/// The size of a file that is written to see whether files can be written.
+/// The size of the probe file that tests whether the cluster accepts writes.
 const PROBE_BYTES: u64 = 100_000;
-/// On a disk that rots, one bit flips in each range of this many bytes.
+/// To simulate bit rot, one bit is flipped in every range of this many bytes.
 const ROT_EVERY: u64 = 4096;
-/// A standby may be this far behind.
+/// How far a standby may lag behind the active NameNode.
 const TAIL_WAIT_MS: u64 = 2_000;
-/// Attempts to find one active NameNode and the others caught up, one second apart.
+/// How many times to check, one second apart, that one NameNode is active and the others have
+/// caught up.
 const SETTLE_ATTEMPTS: u32 = 60;
-/// Attempts to recover a lease, one second apart.
+/// How many times to try to recover a lease, one second apart.
 const LEASE_ATTEMPTS: u32 = 120;
 
-/// Creates the clients' directories and the files that they race for.
+/// Creates the clients' directories and the entries that they race for.
 pub(super) async fn set_up(
     dfs: Dfs,
     users: Vec<String>,
@@ -49,13 +51,13 @@ pub(super) async fn set_up(
     wanted.extend(users.iter().map(|user| format!("/{user}")));
     while dfs.mkdirs(VAULT, 0o700, true).await.is_err() {}
     for path in wanted {
-        // The umask is applied by the caller, so the mode arrives as given.
+        // Applying the umask is up to the caller, so this mode is used as is.
         while dfs.mkdirs(&path, 0o777, true).await.is_err() {}
     }
     ready.set(true);
 }
 
-/// Repairs everything and checks all promises.
+/// Clears all faults and checks every invariant.
 pub(super) fn after_healing(world: &Handle, ctx: &Ctx, cluster: &Cluster, power_cycle: bool) {
     let daemons = cluster.daemons();
     ctx.stop.set(true);
@@ -70,7 +72,7 @@ pub(super) fn after_healing(world: &Handle, ctx: &Ctx, cluster: &Cluster, power_
     let Some(active) = wait_whole(world, ctx, cluster, &dfs, &up) else {
         return;
     };
-    // Only an active NameNode can be asked for files, so a failover shows what the standby knows.
+    // Only the active NameNode serves files, so fail over to check the standby's state.
     if up.len() > 1 && world.rng(Stream::Faults, 3).chance(1, 2) {
         world.count("last failovers", 1);
         world.crash(cluster.namenodes[active], Crash::Process);
@@ -108,8 +110,8 @@ pub(super) fn after_healing(world: &Handle, ctx: &Ctx, cluster: &Cluster, power_
     }
 }
 
-/// Repairs the cluster, and waits until it is whole with these NameNodes. Clients must have ended, or rest. Returns the active
-/// NameNode, or `None` after a violation.
+/// Clears all faults and waits until the cluster is healthy with the NameNodes in `up`. Clients
+/// must have finished or be paused. Returns the active NameNode, or `None` after a violation.
 pub(super) fn wait_whole(
     world: &Handle,
     ctx: &Ctx,
@@ -140,7 +142,7 @@ pub(super) fn wait_whole(
         if world.run_until(Duration::from_secs(1), done) || world.violation().is_some() {
             break;
         }
-        // A crash that was scheduled before the faults stopped can still come.
+        // A crash scheduled before the faults stopped can still fire.
         make_whole(world, &daemons);
     }
     if world.violation().is_some() {
@@ -170,7 +172,8 @@ async fn stats_of(dfs: &Dfs, index: usize) -> Result<NamenodeStats, ClientError>
     }
 }
 
-/// The active NameNode and its statistics, once the others are standbys that have applied everything it committed.
+/// Returns the active NameNode and its statistics, provided that all other NameNodes are standbys
+/// that have applied every committed edit.
 async fn stats(dfs: &Dfs, up: &[usize]) -> Result<(usize, NamenodeStats), String> {
     let mut active = None;
     let mut applied = Vec::new();
@@ -195,8 +198,8 @@ async fn stats(dfs: &Dfs, up: &[usize]) -> Result<(usize, NamenodeStats), String
     }
 }
 
-/// Completes once a directory and a file can be made, safe mode is off, no block lacks a replica, and one NameNode is
-/// active.
+/// Completes once a directory and a file can be created, safe mode is off, every block is fully
+/// replicated, and exactly one NameNode is active.
 async fn becomes_whole(
     ctx: Ctx,
     dfs: Dfs,
@@ -209,7 +212,8 @@ async fn becomes_whole(
     let mut attempt = 0;
     loop {
         attempt += 1;
-        // This is read before the statistics: a client's last file may be closed before it has all its replicas.
+        // Check this before fetching the statistics, because a client may close its last file
+        // before the file is fully replicated.
         let clients_ended = ctx.ended.get() == ctx.trees.borrow().len();
         let made = dfs.mkdirs(&format!("/healed{attempt}"), 0o755, true).await;
         if up.len() > 1 {
@@ -239,11 +243,11 @@ async fn becomes_whole(
     }
 }
 
-/// Writes, closes and reads a file.
+/// Writes a file, closes it and reads it back.
 async fn probe(dfs: &Dfs, path: &str) -> Result<(), ClientError> {
     let bytes = content(u64::MAX, 0, PROBE_BYTES);
     let options = CreateOptions {
-        // An earlier check may have made it.
+        // An earlier check may have created the file.
         overwrite: true,
         ..CreateOptions::default()
     };
@@ -255,7 +259,8 @@ async fn probe(dfs: &Dfs, path: &str) -> Result<(), ClientError> {
     Ok(())
 }
 
-/// Once every block has all its replicas, one DataNode may be lost for good or rot. No data may depend on it (P4, P5).
+/// May permanently take down one DataNode or corrupt its disk. Every block is fully replicated by
+/// now, so this must not lose any data (P4, P5).
 fn final_fault(world: &Handle, cluster: &Cluster) -> FinalFault {
     let mut rng = world.rng(Stream::Faults, 2);
     let mut fault = FinalFault::default();
@@ -283,7 +288,8 @@ fn final_fault(world: &Handle, cluster: &Cluster) -> FinalFault {
     fault
 }
 
-/// The statistics of the active, once the standby has applied the last edits.
+/// Waits until the standby has applied the latest edits, then returns the active NameNode's
+/// statistics.
 async fn stats_when_settled(
     dfs: &Dfs,
     up: &[usize],
@@ -300,7 +306,7 @@ async fn stats_when_settled(
     last
 }
 
-/// Compares the namespaces of the NameNodes at equal txids. They must be the same.
+/// Checks that the NameNodes have identical namespaces at the same txid.
 async fn compare_digests(world: &Handle, dfs: &Dfs, up: &[usize], env: &SimEnv) {
     let mut seen: BTreeMap<u64, (usize, [u8; 16])> = BTreeMap::new();
     let mut compared = up.len() < 2;
@@ -444,11 +450,12 @@ async fn read_back(
 ) {
     let mut reason = String::new();
     let visible = file.witness.owes_visible(world, fault);
-    // Only a file that stays unreadable is lost.
+    // Retry, because a file counts as lost only if it stays unreadable.
     for _ in 0..if file.closed || visible { 5 } else { 1 } {
         match read_whole(world, dfs, path, file).await {
             Ok(read) if file.closed || read >= file.owed(world, fault) => return,
-            // An open file whose lease was not recovered may be read as far as its writer got, or not at all.
+            // Until its lease is recovered, an open file may be unreadable. If the read succeeds,
+            // it must include all guaranteed bytes.
             Ok(read) => {
                 let detail = format!(
                     "open file {path} reads {read} bytes, {} were flushed, {} synced: {:?}",
@@ -486,7 +493,8 @@ async fn read_whole(
     Ok(bytes.len() as u64)
 }
 
-/// Recovers the leases of open files. The files must then be closed and contain everything that is owed (P4, P7).
+/// Recovers the leases of open files, then checks that each file is closed and contains all
+/// guaranteed bytes (P4, P7).
 async fn recover_leases(
     world: &Handle,
     dfs: &Dfs,
@@ -518,8 +526,9 @@ async fn recover_leases(
         wait_ms(env, 1000).await;
     }
     for (path, file) in open {
-        // Bytes of the last block that nobody owes any more may exist only on the node that the final fault struck.
-        // Recovery never drops a block that some node may hold, so it waits for that node (`RecoveryError::Unknown`).
+        // If the bytes in the last block are no longer guaranteed, they may exist only on the node
+        // hit by the final fault. Recovery never drops a block that some node may still hold, so it
+        // waits for that node (`RecoveryError::Unknown`).
         world.count("leases not recovered", 1);
         let owed = file.owed_in_the_end(world, fault);
         let last_block = file.written.saturating_sub(1) / BLOCK_BYTES * BLOCK_BYTES;

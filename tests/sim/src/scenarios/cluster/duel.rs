@@ -1,5 +1,5 @@
-//! Faults aimed at the rule of one writer per epoch: claims that overlap, JournalNodes that miss them or restart in the
-//! middle of one, and one JournalNode that forgets.
+//! Faults that target the single-writer rule: overlapping claims on the journal, JournalNodes that
+//! miss a claim or restart during one, and one JournalNode that loses data.
 
 use super::audit::{Audit, is_finalised_segment};
 use super::nodes::{Cluster, journalnode_address, journalnode_name};
@@ -17,18 +17,19 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Around the duration of the lease: a NameNode that is silent for longer is no longer active.
+/// How long a NameNode stays silent. This is close to the lease duration, after which a silent
+/// NameNode is no longer active.
 const SILENCE_MS: (u64, u64) = (500, 2_500);
-/// Most claims take no longer than this.
+/// Most claims finish within this time.
 const CLAIM_MS: u64 = 400;
-/// The interval between checks of the promises while a claim is expected.
+/// How often to check the promises while a claim is expected.
 const GLANCE_MS: u64 = 3;
-/// Time limit for asking a JournalNode what it promised.
+/// The timeout for querying a JournalNode's promise.
 const CALL_LIMIT: Duration = Duration::from_secs(2);
-/// How long after an image of a JournalNode's disk was taken it is put back.
+/// The delay between taking a snapshot of a JournalNode's disk and restoring it.
 const IMAGE_WAIT_MS: (u64, u64) = (2_000, 30_000);
 
-/// Lets two NameNodes fight for the journal until `end`, in half of all runs.
+/// In half of all runs, makes two NameNodes compete for the journal until `end`.
 pub(super) fn start(
     world: &Handle,
     cluster: &Cluster,
@@ -69,7 +70,8 @@ struct Duel {
     rng: Rng,
 }
 
-/// Asks a JournalNode repeatedly what it promised. What it answers must already be durable.
+/// Polls a JournalNode for its promised epoch, and checks that each reported promise is already
+/// durable.
 async fn ask_promises(
     handle: Handle,
     env: SimEnv,
@@ -107,7 +109,8 @@ impl Duel {
     async fn run(mut self, end: Duration) {
         while self.handle.now() < end {
             self.wait(2_000, 15_000).await;
-            // Several rounds in a row: each one starts with what the previous one left behind.
+            // Run several rounds back to back, so that each starts from the state left by the
+            // previous one.
             for _ in 0..self.rng.range(1, 4) {
                 if self.handle.now() >= end {
                     return;
@@ -124,8 +127,9 @@ impl Duel {
         self.handle.sleep(Duration::from_millis(wait)).await;
     }
 
-    /// Each NameNode reaches other JournalNodes than its peer. One is silenced, so that the other one claims the
-    /// journal, and JournalNodes are ended during the claim.
+    /// Runs one round. The two NameNodes can reach different sets of JournalNodes. One NameNode is
+    /// silenced so that the other claims the journal, and JournalNodes are crashed during the
+    /// claim.
     async fn round(&mut self) {
         let handle = self.handle.clone();
         self.rng.shuffle(&mut self.namenodes);
@@ -133,7 +137,8 @@ impl Duel {
         let (one, other) = (self.namenodes[0], self.namenodes[1]);
         let (near, far) = (self.journalnodes[0], self.journalnodes[2]);
         let mut cuts = Vec::new();
-        // The old writer's last records reach one JournalNode, and the claim reaches the others.
+        // The old writer's last records reach only one JournalNode, while the claim reaches the
+        // others.
         let alone = self.rng.chance(1, 2);
         for journalnode in self.journalnodes[1..].iter().filter(|_| alone) {
             cuts.push((one, *journalnode));
@@ -141,7 +146,7 @@ impl Duel {
         if self.rng.chance(2, 3) {
             cuts.push((other, if self.rng.chance(2, 3) { near } else { far }));
         }
-        // Delays messages of the old writer, so that they arrive when there is a new one.
+        // Delay the old writer's messages so that they arrive after a new writer has taken over.
         let late = self.rng.chance(1, 2).then(|| self.rng.range(5, 4_000));
         for (from, to) in &cuts {
             if self.rng.chance(1, 2) {
@@ -167,7 +172,7 @@ impl Duel {
         self.wait(SILENCE_MS.0, SILENCE_MS.1 / 2).await;
         self.restart_some().await;
         if self.rng.chance(1, 2) {
-            // Ends the claimant during its claim.
+            // Kill the claimant in the middle of its claim.
             self.wait(0, CLAIM_MS).await;
             handle.crash(other, Crash::Process);
             let wait = Duration::from_millis(self.rng.range(1, 1_000));
@@ -191,7 +196,8 @@ impl Duel {
         }
     }
 
-    /// Ends JournalNodes while a claim is expected, and compares what they answer with what is on their disks.
+    /// Crashes JournalNodes while a claim is expected, and compares their responses with the
+    /// contents of their disks.
     async fn restart_some(&mut self) {
         let handle = self.handle.clone();
         let until = handle.now() + Duration::from_millis(CLAIM_MS);
@@ -227,8 +233,9 @@ impl Duel {
     }
 }
 
-/// Once in a run, one JournalNode finds its disk empty, or in an older state, or with flipped bits in finalised
-/// segments. Acknowledged edits must survive one such loss, but not a second one (P2).
+/// Damages one JournalNode's disk, once per run, by wiping it, rolling it back, or flipping bits in
+/// finalized segments. Acknowledged edits must survive one such loss, but need not survive a second
+/// (P2).
 async fn forget(
     handle: Handle,
     journalnodes: Vec<NodeId>,

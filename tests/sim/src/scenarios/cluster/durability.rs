@@ -1,21 +1,24 @@
-//! The durability ledger: which bytes every acknowledged hflush and hsync still owes, given what happened to the nodes
-//! that have them.
+//! Computes which bytes are still guaranteed to survive after an acknowledged hflush or hsync,
+//! given what has happened to the nodes that hold them.
 //!
-//! * **hsync**: the bytes are owed as long as the disk of one node of the pipeline survives.
-//! * **hflush**: they are owed as long as one node of the pipeline has kept running. If all of them restarted, they are
-//!   owed only if none lost its page cache, as block recovery then uses the shortest replica.
-//! * Bytes that a reader **saw** beyond that are owed as long as no node of the pipeline has ended.
+//! * **hsync**: the bytes are guaranteed as long as the disk of at least one pipeline node
+//!   survives.
+//! * **hflush**: the bytes are guaranteed as long as at least one pipeline node has kept running.
+//!   If all of them have restarted, the bytes are guaranteed only if none lost its page cache,
+//!   because block recovery then uses the shortest replica.
+//! * Any further bytes that a reader has **seen** are guaranteed as long as every pipeline node has
+//!   kept running.
 
 use crate::node::NodeId;
 use crate::world::Handle;
 
-/// A DataNode, as it was when bytes were acknowledged.
+/// The state of a DataNode at the time bytes were acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Member {
     node: NodeId,
     incarnation: u32,
     losses: u64,
-    /// How often its disk had been replaced.
+    /// The number of times the node's disk had been replaced.
     replacements: u64,
 }
 
@@ -42,24 +45,26 @@ impl Member {
     }
 }
 
-/// How often a machine may have lost unsynced bytes.
+/// Returns the number of times a machine may have lost unsynced bytes.
 fn losses(world: &Handle, node: NodeId) -> u64 {
     let counters = world.disk_of(node).disk_counters();
     counters.power_failures + counters.errors
 }
 
-/// Which nodes had the bytes when they were acknowledged.
+/// Records which nodes held the bytes when they were acknowledged.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Witness {
-    /// The nodes of the pipeline.
+    /// The nodes in the pipeline.
     members: Vec<Member>,
     /// All DataNodes.
     all: Vec<Member>,
-    /// Nothing was written since, so no pipeline recovery can have changed the pipeline.
+    /// Whether this flush was the last write. If so, pipeline recovery cannot have changed the
+    /// pipeline since.
     pub(super) is_last: bool,
 }
 
-/// The DataNodes that the final fault of a run struck: lost for good, or with rotten replicas.
+/// The DataNode hit by a run's final fault, which either takes it down permanently or corrupts its
+/// replicas.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct FinalFault {
     pub(super) gone: Option<NodeId>,
@@ -77,7 +82,7 @@ impl FinalFault {
 }
 
 impl Witness {
-    /// Must be called before a flush. Remembers the state of all DataNodes.
+    /// Records the state of all DataNodes. Must be called before a flush.
     pub(super) fn before(world: &Handle, datanodes: &[NodeId]) -> Self {
         let all = datanodes.iter().map(|node| Member::of(world, *node));
         Self {
@@ -87,9 +92,10 @@ impl Witness {
         }
     }
 
-    /// The flush was acknowledged by the pipeline with these nodes. Their state is that from before the flush: a node
-    /// that restarted during the flush may have received the bytes before that, so it does not count as having kept
-    /// running.
+    /// Records that the nodes in `pipeline` acknowledged the flush.
+    ///
+    /// This uses their state from before the flush. A node that restarted during the flush may have
+    /// received the bytes before the restart, so it does not count as having kept running.
     pub(super) fn acknowledged(mut self, world: &Handle, pipeline: &[String]) -> Self {
         let nodes: Vec<_> = pipeline.iter().map(|name| world.node(name)).collect();
         let is_one = |member: &&Member| nodes.contains(&Some(member.node));
@@ -97,23 +103,23 @@ impl Witness {
         self
     }
 
-    /// Whether it is known which nodes had the last acknowledged bytes.
+    /// Returns whether the nodes that held the last acknowledged bytes are known.
     fn is_known(&self) -> bool {
         self.is_last && !self.members.is_empty()
     }
 
-    /// Whether synced bytes are owed.
+    /// Returns whether synced bytes are guaranteed to survive.
     pub(super) fn owes_synced(&self, world: &Handle, fault: &FinalFault) -> bool {
         if self.is_known() {
             let has_them = |member: &Member| fault.spared(member) && member.has_its_disk(world);
             self.members.iter().any(has_them)
         } else {
-            // The pipeline may have shrunk to a node that was struck.
+            // The pipeline may have shrunk to a single node that a fault then hit.
             !fault.struck() && self.all.iter().all(|member| member.has_its_disk(world))
         }
     }
 
-    /// Whether flushed bytes are owed after lease recovery.
+    /// Returns whether flushed bytes are guaranteed to survive lease recovery.
     pub(super) fn owes_flushed(&self, world: &Handle, fault: &FinalFault) -> bool {
         if !self.is_known() {
             return !fault.struck() && self.all.iter().all(|member| member.lost_nothing(world));
@@ -135,13 +141,15 @@ impl Witness {
                 .all(|member| member.lost_nothing(world))
     }
 
-    /// Whether flushed bytes are owed to a reader even without lease recovery: a node of the pipeline has kept running.
+    /// Returns whether flushed bytes must be readable even without lease recovery. This holds if at
+    /// least one pipeline node has kept running.
     pub(super) fn owes_visible(&self, world: &Handle, fault: &FinalFault) -> bool {
         let serves = |member: &Member| fault.spared(member) && member.lives_on(world);
         self.is_known() && self.members.iter().any(serves)
     }
 
-    /// Whether bytes that a reader saw are owed: no node of the pipeline has ended.
+    /// Returns whether bytes that a reader has seen are guaranteed to survive. This holds if every
+    /// pipeline node has kept running.
     pub(super) fn owes_seen(&self, world: &Handle, fault: &FinalFault) -> bool {
         let serves = |member: &Member| fault.spared(member) && member.lives_on(world);
         self.is_known() && self.members.iter().all(serves)

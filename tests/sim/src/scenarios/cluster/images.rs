@@ -1,10 +1,11 @@
-//! Checkpoints. In half of all seeds standbys make images often. In some of those the superuser orders additional ones,
-//! and NameNodes are restarted afterwards. A NameNode that starts from an image remembers where replicas were, and the
-//! DataNodes' digests must confirm it.
+//! Exercises checkpoints. In half of all seeds, standbys save images frequently. In some of those
+//! seeds, the superuser also requests images, and NameNodes are restarted afterward. A NameNode
+//! that starts from an image loads the replica locations stored in it, which the DataNodes' digests
+//! must then confirm.
 //!
-//! In half of those seeds the journal is purged soon behind the oldest image that is kept. A NameNode that was away may
-//! then need edits that no longer exist. Its operator makes it copy the image of the other one (`namenode
-//! -bootstrapStandby -force`).
+//! In half of the seeds with frequent images, the journal is purged almost up to the oldest
+//! retained image. A NameNode that has been down may then need edits that no longer exist. In that
+//! case, the operator has it copy its peer's image (`namenode -bootstrapStandby -force`).
 
 use super::audit::Audit;
 use super::nodes::{Cluster, Dfs, NAMENODE_DIR, namenode_address, namenode_name};
@@ -26,42 +27,44 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The interval between orders to save an image.
+/// The interval between requests to save an image.
 const ORDER_EVERY_MS: (u64, u64) = (3_000, 30_000);
-/// Time limit for the answer to such an order.
+/// The timeout for an admin request.
 const ORDER_LIMIT: Duration = Duration::from_secs(20);
-/// The interval between counts of the images.
+/// How often to check for new images.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The interval between attempts to leave safe mode.
 const LEAVE_EVERY: Duration = Duration::from_millis(500);
-/// An order without an answer may still be carried out this much later. No connection is silent for longer.
+/// A request that got no response may still be executed this much later. No connection stays silent
+/// for longer.
 const LATE: Duration = Duration::from_secs(15);
 
-/// The interval between checks for NameNodes that need purged edits, and how many checks in a row must agree.
+/// How often to check for NameNodes that need purged edits.
 const GAP_EVERY: Duration = Duration::from_secs(2);
-/// See [`GAP_EVERY`].
+/// How many consecutive checks, [`GAP_EVERY`] apart, must find a gap before the operator
+/// intervenes.
 const GAP_LOOKS: u32 = 3;
-/// More edits than any run has.
+/// More edits than any run produces.
 const ALL_EDITS: u64 = 1_000_000;
 
-/// How the NameNodes of a run make images.
+/// The checkpoint settings for a run.
 #[derive(Clone)]
 pub(in crate::scenarios) struct Images {
     pub(super) checkpoint: CheckpointConfig,
     pub(super) retained: usize,
     pub(super) bytes_per_second: u64,
-    /// How many edits the journal keeps behind the oldest image.
+    /// How many edits before the oldest image the journal retains.
     pub(super) extra_edits: u64,
-    /// NameNodes that must copy the image of another one when they start.
+    /// The NameNodes that must copy a peer's image at startup.
     behind: Rc<RefCell<BTreeSet<usize>>>,
-    /// The superuser orders additional images.
+    /// Whether the superuser requests additional images.
     ordered: bool,
-    /// NameNodes are restarted after an ordered image.
+    /// Whether NameNodes are restarted after saving a requested image.
     ends: bool,
 }
 
 impl Images {
-    /// Settings under which no image falls due.
+    /// Returns settings that never trigger a checkpoint.
     pub(in crate::scenarios) fn never() -> Self {
         Self {
             checkpoint: CheckpointConfig::default(),
@@ -74,7 +77,8 @@ impl Images {
         }
     }
 
-    /// Images now and then, and a journal without the edits from long before them.
+    /// Returns settings that checkpoint periodically and purge edits that are much older than the
+    /// images.
     pub(super) fn regular() -> Self {
         Self {
             checkpoint: CheckpointConfig {
@@ -88,7 +92,7 @@ impl Images {
         }
     }
 
-    /// Random settings.
+    /// Returns random settings.
     pub(super) fn of(rng: &mut Rng) -> Self {
         if rng.chance(1, 2) {
             return Self::never();
@@ -114,28 +118,28 @@ impl Images {
         }
     }
 
-    /// Whether edits are purged in this run.
+    /// Returns whether edits are purged in this run.
     pub(super) fn purges(&self) -> bool {
         self.extra_edits < ALL_EDITS
     }
 
-    /// Whether this NameNode must copy the image of another one before it serves.
+    /// Returns whether a NameNode must copy a peer's image before it starts serving.
     pub(super) fn is_behind(&self, namenode: usize) -> bool {
         self.behind.borrow().contains(&namenode)
     }
 
-    /// This NameNode has to copy the image of another one.
+    /// Records that a NameNode must copy a peer's image.
     pub(super) fn falls_behind(&self, namenode: usize) {
         self.behind.borrow_mut().insert(namenode);
     }
 
-    /// This NameNode has copied the image of another one.
+    /// Records that a NameNode has copied a peer's image.
     pub(super) fn caught_up(&self, namenode: usize) {
         self.behind.borrow_mut().remove(&namenode);
     }
 }
 
-/// The txid of the newest image from which a NameNode with this directory would start.
+/// Returns the txid of the newest image in `dir`, which is the one a NameNode would start from.
 pub(super) fn newest(disk: &SimDisk, dir: &Path) -> Option<u64> {
     let images = dir.join("images");
     let txid = |path: &Path| {
@@ -147,7 +151,8 @@ pub(super) fn newest(disk: &SimDisk, dir: &Path) -> Option<u64> {
     files.filter_map(|path| txid(&path)).max()
 }
 
-/// Counts images until `end`. If the settings say so, also orders some and restarts NameNodes afterwards.
+/// Counts images until `end`. Depending on the settings, also requests images and restarts
+/// NameNodes afterward.
 pub(super) fn start(
     world: &Handle,
     cluster: &Cluster,
@@ -201,7 +206,7 @@ pub(super) async fn count(handle: Handle, namenodes: Vec<NodeId>, end: Duration)
     }
 }
 
-/// The superuser, who orders images.
+/// The superuser who requests images.
 struct Operator {
     handle: Handle,
     dfs: Dfs,
@@ -223,8 +228,8 @@ impl Operator {
         }
     }
 
-    /// Enters safe mode, saves an image and leaves safe mode. A NameNode that restarts meanwhile has left safe mode by
-    /// that.
+    /// Enters safe mode, saves an image and leaves safe mode. If the NameNode restarts in the
+    /// meantime, the restart takes it out of safe mode.
     async fn save(&mut self, index: usize) {
         let (handle, node) = (self.handle.clone(), self.namenodes[index]);
         let ask = Request::SafeMode {
@@ -237,7 +242,8 @@ impl Operator {
             action: SafeModeAction::Enter,
         };
         let entered = self.order(index, &enter).await;
-        // Taken only now: an order may wait until the NameNode was restarted, and then reach the new process.
+        // Read the incarnation only now, because the request may have waited through a restart and
+        // reached the new process.
         let incarnation = handle.incarnation(node);
         let mut certain = matches!(entered, Some(Ok(_)));
         let saved = match entered {
@@ -278,8 +284,8 @@ impl Operator {
         }
     }
 
-    /// Restarts standbys that need edits which no longer exist, so that they copy a newer image. This goes on after the
-    /// faults have stopped, as the cluster must become whole.
+    /// Restarts standbys that need purged edits, so that they copy a newer image. This continues
+    /// after the faults have stopped, because the cluster must become healthy.
     async fn find_gaps(mut self, images: Images, audit: Rc<RefCell<Audit>>) {
         let mut seen = vec![0; self.namenodes.len()];
         loop {
@@ -320,7 +326,7 @@ impl Operator {
     }
 }
 
-/// Sends an operator's request to a NameNode. `None`: it did not answer in time.
+/// Sends an admin request to a NameNode. Returns `None` on timeout.
 pub(super) async fn order(
     handle: &Handle,
     dfs: &Dfs,
@@ -331,7 +337,7 @@ pub(super) async fn order(
     ask(handle, dfs, namenode_address(index), &expect, request).await
 }
 
-/// Sends an operator's request to a node. `None`: it did not answer in time.
+/// Sends an admin request to any node. Returns `None` on timeout.
 pub(super) async fn ask(
     handle: &Handle,
     dfs: &Dfs,

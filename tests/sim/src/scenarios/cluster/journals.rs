@@ -1,4 +1,4 @@
-//! Compares what the JournalNodes hold in the end.
+//! Compares the contents of the JournalNodes at the end of a run.
 
 use super::Ctx;
 use super::nodes::{JOURNALNODES, journalnode_address, journalnode_name, wait_ms};
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 
-/// Attempts to read a JournalNode, one second apart.
+/// How many times to try to read from a JournalNode, one second apart.
 const AUDIT_ATTEMPTS: u32 = 60;
 
 /// Checks that all JournalNodes have the same committed edits.
@@ -64,8 +64,10 @@ pub(super) async fn audit_journals(ctx: Ctx, env: SimEnv, audited: Rc<Cell<bool>
     audited.set(true);
 }
 
-/// The running digests of a JournalNode's committed log. Answers contain a page of records with one digest, and pages
-/// end at different txids on different nodes. With one record per page all digests can be compared.
+/// Returns the running digests of a JournalNode's committed log.
+///
+/// Each response holds a page of records and one digest, and pages end at different txids on
+/// different nodes. Reading one record per page makes every digest comparable.
 async fn journal_of(env: &SimEnv, index: usize) -> Result<Vec<(u64, [u8; 16])>, String> {
     let expect = Expect::node(Role::Journalnode, journalnode_name(index));
     let conn = env
@@ -104,7 +106,8 @@ async fn journal_of(env: &SimEnv, index: usize) -> Result<Vec<(u64, [u8; 16])>, 
                     max_bytes: 1,
                     durable: true,
                 };
-                // A node that missed the end of a segment does not know yet how much of it is committed.
+                // A node that missed the end of a segment does not yet know how much of it is
+                // committed.
                 let Ok(qjournal::Response::Edits { edits }) = ask(namespace_id, call).await else {
                     break;
                 };

@@ -1,8 +1,9 @@
-//! What a client knows about its own directory, which no other client changes.
+//! A client's model of its own directory, which no other client modifies.
 //!
-//! Names are never reused, and an entry whose last operation has an unknown outcome is not touched again. So the
-//! possible states are known for each entry, and no combinations have to be tried. An entry has exactly one of its
-//! possible names, or at most one if it may be absent.
+//! Names are never reused, and the client never touches an entry again after an operation on it has
+//! an unknown outcome. The possible states of each entry are therefore known independently, and
+//! there is no need to search through combinations. An entry exists under exactly one of its
+//! possible names, or under at most one if it may be absent.
 
 use super::durability::{FinalFault, Witness};
 use crate::rng::scramble;
@@ -11,7 +12,8 @@ use hadal_proto::client::FileStatus;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-/// The content of a file. Each eight bytes follow from the file's number and their position.
+/// Generates file contents. Each eight-byte word is derived from the file's number and the word's
+/// position.
 pub(super) fn content(file: u64, from: u64, length: u64) -> Vec<u8> {
     let skip = (from % 8) as usize;
     let wanted = skip + length as usize;
@@ -34,43 +36,45 @@ struct Run {
     length: u64,
 }
 
-/// A truncate or concat that has not finished, as far as the client knows.
+/// A truncate or concat that the client has not yet seen finish.
 #[derive(Clone, Copy, Debug)]
 struct Resize {
-    /// The length after a truncate, or before a concat. The other one is [`File::written`].
+    /// The length after a truncate, or before a concat. The longer of the two lengths is
+    /// [`File::written`].
     shorter: u64,
-    /// The truncate was acknowledged, and only its block recovery is outstanding.
+    /// Whether the truncate was acknowledged, leaving only its block recovery outstanding.
     is_acknowledged: bool,
 }
 
-/// A file, as its writer knows it.
+/// The writer's model of a file.
 #[derive(Clone, Debug)]
 pub(super) struct File {
-    /// The content that truncates and concats have left.
+    /// The contents left by earlier truncates and concats.
     runs: Vec<Run>,
     resize: Option<Resize>,
-    /// Determines the content after `runs`.
+    /// The seed for the contents that follow `runs`.
     pub(super) number: u64,
-    /// Bytes given to the stream.
+    /// Bytes written to the stream.
     pub(super) written: u64,
     /// Bytes acknowledged by hflush or hsync.
     pub(super) flushed: u64,
     /// Bytes acknowledged by hsync.
     pub(super) synced: u64,
-    /// Bytes that an hsync recorded at the NameNode.
+    /// The length that an hsync recorded on the NameNode.
     pub(super) recorded: u64,
-    /// Bytes that a reader saw after the writer had stopped, if more than the flushed ones.
+    /// Bytes that a reader saw after the writer stopped, if that is more than were flushed.
     pub(super) seen: u64,
-    /// The nodes that had the bytes of the last hflush or hsync.
+    /// The nodes that held the bytes of the last hflush or hsync.
     pub(super) witness: Witness,
-    /// The close was acknowledged.
+    /// Whether the close was acknowledged.
     pub(super) closed: bool,
-    /// Blocks before the last one may be partial, after a concat or an append in a new block.
+    /// Whether blocks other than the last may be partial, as happens after a concat or an append to
+    /// a new block.
     pub(super) has_short_blocks: bool,
 }
 
 impl File {
-    /// A file without any bytes.
+    /// Creates an empty file.
     pub(super) fn new(number: u64) -> Self {
         Self {
             runs: Vec::new(),
@@ -87,7 +91,7 @@ impl File {
         }
     }
 
-    /// The runs that make up the first `length` bytes.
+    /// Returns the runs that make up the first `length` bytes.
     fn runs_up_to(&self, mut length: u64) -> Vec<Run> {
         let rest = Run {
             number: self.number,
@@ -103,14 +107,14 @@ impl File {
         runs
     }
 
-    /// Everything that was written.
+    /// Returns all bytes written to the file.
     pub(super) fn bytes(&self) -> Vec<u8> {
         let runs = self.runs_up_to(self.written).into_iter();
         let parts = runs.map(|run| content(run.number, run.from, run.length));
         parts.collect::<Vec<_>>().concat()
     }
 
-    /// Adds the content of another file at the end.
+    /// Appends the contents of another file.
     pub(super) fn extend_with(&mut self, other: &Self) {
         self.runs = self.runs_up_to(self.written);
         self.runs.extend(other.runs_up_to(other.written));
@@ -118,7 +122,7 @@ impl File {
         self.has_short_blocks = true;
     }
 
-    /// The closed file may be open from now on. Its bytes so far are durable.
+    /// Records that this closed file may now be open again. Its existing bytes are durable.
     pub(super) fn reopen(&mut self) {
         self.closed = false;
         self.witness = Witness::default();
@@ -126,7 +130,8 @@ impl File {
         (self.recorded, self.seen) = (self.written, 0);
     }
 
-    /// From now on the closed file has either its written length or the `shorter` one.
+    /// Records that this closed file may now have either its written length or the `shorter`
+    /// length.
     pub(super) fn begin_resize(&mut self, shorter: u64) {
         self.resize = Some(Resize {
             shorter,
@@ -136,14 +141,15 @@ impl File {
         (self.flushed, self.synced) = (shorter, shorter);
     }
 
-    /// The file will have the shorter length. Until it is closed, readers may still see more.
+    /// Records that the file will end up with the shorter length. Readers may still see more bytes
+    /// until the file is closed.
     pub(super) fn acknowledge_truncate(&mut self) {
         let resize = self.resize.as_mut().expect("a truncate has begun");
         resize.is_acknowledged = true;
     }
 
-    /// The file is closed with `length` bytes. Later bytes follow from the new `number`, so that
-    /// they differ from those that a truncate has removed.
+    /// Records that the file is closed with `length` bytes. Later bytes are derived from the new
+    /// `number`, so that they differ from any that a truncate removed.
     pub(super) fn finish_resize(&mut self, length: u64, number: u64) {
         *self = Self {
             runs: self.runs_up_to(length),
@@ -156,19 +162,20 @@ impl File {
         };
     }
 
-    /// Whether the NameNode may report this length.
+    /// Returns whether the NameNode may report `length` for this file.
     pub(super) fn may_have(&self, length: u64, is_open: bool) -> bool {
         match self.resize {
             Some(resize) => {
                 length == resize.shorter || (length == self.written && !resize.is_acknowledged)
             }
             None if self.closed => length == self.written && !is_open,
-            // Lease recovery may end below the recorded length if disks were lost.
+            // If disks were lost, lease recovery may leave the file shorter than the recorded
+            // length.
             None => length <= self.written && (length >= self.recorded || !is_open),
         }
     }
 
-    /// How many bytes a reader must see, if it sees any.
+    /// Returns the minimum number of bytes that a successful read must return.
     pub(super) fn owed(&self, world: &Handle, fault: &FinalFault) -> u64 {
         if self.witness.owes_flushed(world, fault) {
             self.flushed
@@ -179,7 +186,7 @@ impl File {
         }
     }
 
-    /// How many bytes must be there once the lease is recovered.
+    /// Returns the minimum length of the file after lease recovery.
     pub(super) fn owed_in_the_end(&self, world: &Handle, fault: &FinalFault) -> u64 {
         let owed = self.owed(world, fault);
         if self.witness.owes_seen(world, fault) {
@@ -190,10 +197,10 @@ impl File {
     }
 }
 
-/// What a client knows about an attribute.
+/// The value that a client expects an attribute to have.
 #[derive(Clone, Debug, Default)]
 pub(super) enum Expected<T> {
-    /// The NameNode has chosen the value.
+    /// The NameNode chose the value, so any value is acceptable.
     #[default]
     Any,
     Is(T),
@@ -202,8 +209,8 @@ pub(super) enum Expected<T> {
 }
 
 impl<T: Clone> Expected<T> {
-    /// Records that a change to `new` is about to be sent. Returns `false` if it must not be,
-    /// because an earlier change could still overwrite it.
+    /// Records that a change to `new` is about to be sent. Returns `false` if the change must not
+    /// be sent, because an earlier change could still overwrite it.
     pub(super) fn begin(&mut self, new: T) -> bool {
         *self = match self {
             Self::Any => Self::Either(None, new),
@@ -236,7 +243,8 @@ pub(super) struct Attributes {
 }
 
 impl Attributes {
-    /// The content is about to change, and the NameNode will set the modification time.
+    /// Records that the contents are about to change, which makes the NameNode update the
+    /// modification time.
     pub(super) fn touch(&mut self) {
         self.modified_ms = match self.modified_ms {
             Expected::Either(_, pending) => Expected::Either(None, pending),
@@ -257,15 +265,15 @@ impl Attributes {
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     parent: Option<usize>,
-    /// The directory that it may have been moved to, if the outcome of a move is unknown.
+    /// The destination directory of a move whose outcome is unknown.
     moving_to: Option<usize>,
-    /// The possible names in the parent directory.
+    /// The names that the entry may have in its parent directory.
     pub(super) names: Vec<String>,
-    /// `None`: a directory.
+    /// The file model, or `None` for a directory.
     pub(super) file: Option<File>,
-    /// The outcome of its creation or deletion is unknown.
+    /// Whether the entry's creation or deletion has an unknown outcome.
     pub(super) maybe_absent: bool,
-    /// Its deletion was acknowledged.
+    /// Whether the entry's deletion was acknowledged.
     pub(super) gone: bool,
     pub(super) attributes: Attributes,
 }
@@ -287,10 +295,10 @@ impl Entry {
         self.file.as_ref().is_some_and(|file| file.closed)
     }
 
-    /// Compares the status that a NameNode reports for this entry.
+    /// Checks the status that a NameNode reports for this entry against the model.
     ///
     /// # Errors
-    /// What does not match, in words.
+    /// Returns a description of the mismatch.
     pub(super) fn check(&self, path: &str, status: &FileStatus) -> Result<(), String> {
         let fits = match &self.file {
             None => status.is_dir,
@@ -304,14 +312,14 @@ impl Entry {
     }
 }
 
-/// A client's directory.
+/// The model of a client's directory tree.
 #[derive(Clone, Debug)]
 pub(super) struct Tree {
     entries: Vec<Entry>,
 }
 
 impl Tree {
-    /// The tree at `/name`, which exists.
+    /// Creates a model of the existing directory `/name`.
     pub(super) fn new(name: &str) -> Self {
         Self {
             entries: vec![Entry::new(None, name, None)],
@@ -331,7 +339,7 @@ impl Tree {
         self.entries.len() - 1
     }
 
-    /// The path with the first of the possible names.
+    /// Returns the entry's path, using the first of its possible names.
     pub(super) fn path(&self, id: usize) -> String {
         let entry = &self.entries[id];
         let parent = entry
@@ -341,7 +349,7 @@ impl Tree {
         format!("{parent}/{}", entry.names[0])
     }
 
-    /// Whether the entry exists for certain, under one known path.
+    /// Returns whether the entry definitely exists at a single known path.
     pub(super) fn is_certain(&self, id: usize) -> bool {
         let entry = &self.entries[id];
         !entry.maybe_absent
@@ -351,7 +359,7 @@ impl Tree {
             && entry.parent.is_none_or(|parent| self.is_certain(parent))
     }
 
-    /// Whether the entry is gone for certain, while its parent exists.
+    /// Returns whether the entry is definitely deleted and its parent definitely exists.
     pub(super) fn is_surely_gone(&self, id: usize) -> bool {
         let entry = &self.entries[id];
         entry.gone
@@ -359,7 +367,7 @@ impl Tree {
             && entry.parent.is_none_or(|parent| self.is_certain(parent))
     }
 
-    /// Entries that pass `test`.
+    /// Returns the entries that satisfy `test`.
     pub(super) fn select(&self, test: impl Fn(usize, &Entry) -> bool) -> Vec<usize> {
         let all = self.entries.iter().enumerate();
         all.filter(|(id, entry)| test(*id, entry))
@@ -367,12 +375,12 @@ impl Tree {
             .collect()
     }
 
-    /// The entries of a directory.
+    /// Returns the entries in a directory.
     pub(super) fn children(&self, id: usize) -> Vec<usize> {
         self.select(|_, entry| entry.parent == Some(id) || entry.moving_to == Some(id))
     }
 
-    /// From now on `id` is in its old directory or in `to`.
+    /// Records that `id` may now be in either its old directory or `to`.
     pub(super) fn begin_move(&mut self, id: usize, to: usize) {
         self.entries[id].moving_to = Some(to);
     }
@@ -382,19 +390,20 @@ impl Tree {
         entry.parent = entry.moving_to.take();
     }
 
-    /// Whether a move into this directory may still arrive. The directory must keep its name until
-    /// then, or the move would rename its source to that name.
+    /// Returns whether a move into this directory may still take effect. Until it does, the
+    /// directory must keep its name. Otherwise the move would rename its source to the directory's
+    /// old name.
     pub(super) fn awaits_move(&self, dir: usize) -> bool {
         self.entries.iter().any(|it| it.moving_to == Some(dir))
     }
 
-    /// The other entries of the directory that `id` is in.
+    /// Returns the other entries in the same directory as `id`.
     pub(super) fn siblings(&self, id: usize) -> Vec<usize> {
         let parent = self.entries[id].parent;
         self.select(|other, entry| other != id && entry.parent == parent)
     }
 
-    /// Whether `id` is below `above` or the same.
+    /// Returns whether `id` is `above` or one of its descendants.
     pub(super) fn is_within(&self, id: usize, above: usize) -> bool {
         id == above
             || self.entries[id]
@@ -402,11 +411,11 @@ impl Tree {
                 .is_some_and(|parent| self.is_within(parent, above))
     }
 
-    /// Compares a listing of `dir`, which is at `path`. Returns the entries that it shows, with
-    /// their paths.
+    /// Checks a listing of `dir`, located at `path`, against the model. Returns the listed entries
+    /// and their paths.
     ///
     /// # Errors
-    /// What does not match, in words.
+    /// Returns a description of the mismatch.
     pub(super) fn check_listing(
         &self,
         dir: usize,
@@ -444,10 +453,10 @@ impl Tree {
         }
     }
 
-    /// Compares the whole tree. Returns the entries that exist, with their paths.
+    /// Checks the entire tree against the model. Returns the existing entries and their paths.
     ///
     /// # Errors
-    /// What does not match, in words.
+    /// Returns a description of the mismatch.
     pub(super) fn check(&self, listings: &Listings) -> Result<Vec<(String, usize)>, String> {
         let mut found = Vec::new();
         let mut dirs = vec![(self.path(0), 0)];
@@ -465,7 +474,7 @@ impl Tree {
             let (Some(from), Some(to)) = (entry.parent, entry.moving_to) else {
                 continue;
             };
-            // It may have been deleted along with either directory.
+            // The entry may have been deleted along with either directory.
             let least = usize::from([from, to].iter().all(|dir| *dir == 0 || count(*dir) == 1));
             if !(least..=1).contains(&count(id)) {
                 let (path, count) = (self.path(id), count(id));
@@ -476,7 +485,7 @@ impl Tree {
     }
 }
 
-/// The listings of all directories of a real tree, by path.
+/// The listing of every directory in the actual tree, keyed by path.
 pub(super) type Listings = BTreeMap<String, Vec<FileStatus>>;
 
 #[cfg(test)]

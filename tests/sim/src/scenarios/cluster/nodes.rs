@@ -1,4 +1,4 @@
-//! The daemons of the cluster, their configuration and addresses.
+//! Configures and starts the cluster's daemons.
 
 use super::images::{self, Images};
 use super::tempo::Tempo;
@@ -26,31 +26,32 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The block size: small, so that files have several blocks.
+/// The block size, kept small so that files span several blocks.
 pub(super) const BLOCK_BYTES: u64 = 64 << 10;
 /// The groups that every user belongs to.
 pub(super) const GROUPS: [&str; 3] = ["dev", "ops", "staff"];
-/// Most shards of a DataNode.
+/// The maximum number of shards per DataNode.
 const DATANODE_SHARDS: u16 = 3;
-/// The exit code of a daemon that could not start or continue.
+/// The exit code of a daemon that fails at startup or while running.
 const EXIT_FAILED: i32 = 1;
 
 pub(in crate::scenarios) type Task = Pin<Box<dyn Future<Output = ()>>>;
 
-/// A file system of the simulated world.
+/// A file system client that runs in the simulated world.
 pub(super) type Dfs = DistributedFileSystem<SimEnv>;
 
-/// How the daemons of a run are set up.
+/// The daemon settings for a run.
 #[derive(Clone)]
 pub(in crate::scenarios) struct Settings {
     pub(super) images: Images,
     pub(super) tempo: Tempo,
-    /// The names of DataNodes that leave for good. NameNodes read them as they do the file `dfs.hosts.exclude`.
+    /// The names of the DataNodes to decommission. NameNodes treat this set like the
+    /// `dfs.hosts.exclude` file.
     pub(super) excluded: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Settings {
-    /// No DataNode has to leave yet.
+    /// Creates settings with no excluded DataNodes.
     pub(in crate::scenarios) fn new(images: Images, tempo: Tempo) -> Self {
         Self {
             images,
@@ -63,12 +64,12 @@ impl Settings {
 /// The cluster's nodes.
 pub(super) struct Cluster {
     pub(super) journalnodes: Vec<NodeId>,
-    /// One NameNode that serves alone, or an active one and a standby.
+    /// Either a single NameNode, or an active and a standby.
     pub(super) namenodes: Vec<NodeId>,
     pub(super) datanodes: Vec<NodeId>,
-    /// The superuser's machine, which no fault ends.
+    /// The superuser's machine, which faults never crash.
     pub(super) admin: NodeId,
-    /// Reads the journals with a NameNode's certificate.
+    /// A node that reads the journals using a NameNode certificate.
     pub(super) auditor: NodeId,
 }
 
@@ -78,7 +79,8 @@ pub(in crate::scenarios) const JOURNALNODES: usize = 3;
 pub(in crate::scenarios) fn journalnode_config(index: usize, tempo: Tempo) -> JournalnodeConfig {
     let mut config = daemons::journalnode_config(index, JOURNALNODES);
     config.lease_ttl_ms = tempo.lease_ttl_ms();
-    // The space reserved for each new segment. Small segments are quicker to scan, and have to grow more often.
+    // The space reserved for each new segment. Small segments are faster to scan and must grow more
+    // often.
     config.segment_bytes = 32 << 10;
     config
 }
@@ -136,8 +138,10 @@ pub(in crate::scenarios) async fn journalnode(env: SimEnv, config: JournalnodeCo
     }
 }
 
-/// The first NameNode formats the namespace; the others copy it. With `alone` each of them then serves as if it were
-/// the only one: there is no lease, and only the JournalNodes keep them from writing at the same time.
+/// Runs a NameNode. The first NameNode formats the namespace, and the others copy it.
+///
+/// If `alone` is set, each NameNode then serves as if it had no peers. There is no lease, so only
+/// the JournalNodes prevent concurrent writers.
 pub(in crate::scenarios) async fn namenode(
     env: SimEnv,
     index: usize,
@@ -196,7 +200,7 @@ pub(in crate::scenarios) async fn namenode(
     }
 }
 
-/// A DataNode may have another number of shards at each start.
+/// Runs a DataNode, picking a new random shard count at every startup.
 async fn datanode(env: SimEnv, index: usize, namenodes: usize, tempo: Tempo) {
     env.world().count("datanode starts", 1);
     let mut config = datanode_config(index, namenodes, tempo);
@@ -268,7 +272,7 @@ impl Cluster {
         }
     }
 
-    /// The nodes that faults may end.
+    /// Returns the nodes that faults may crash.
     pub(super) fn daemons(&self) -> Vec<NodeId> {
         let mut all = self.journalnodes.clone();
         all.extend(&self.namenodes);
@@ -276,7 +280,7 @@ impl Cluster {
         all
     }
 
-    /// A client on this machine.
+    /// Creates a client on `node`.
     pub(super) fn dfs(&self, world: &Handle, node: NodeId) -> Dfs {
         let mut options = ClientOptions::new(
             (0..self.namenodes.len()).map(|index| (namenode_name(index), namenode_address(index))),
@@ -284,19 +288,20 @@ impl Cluster {
         options.packet_bytes = 16 << 10;
         options.write_window_bytes = 64 << 10;
         options.stream_timeout_ms = 20_000;
-        // With three or four DataNodes there is often no replacement, so writes must go on without one.
+        // With only three or four DataNodes there is often no replacement, so writes must continue
+        // without one.
         options.replacement.best_effort = true;
         let (dfs, background) = Dfs::new(world.env_of(node), options);
         world.spawn_on(node, "client background", background.run());
         dfs
     }
 
-    /// The superuser's client.
+    /// Creates a client for the superuser.
     pub(super) fn admin_dfs(&self, world: &Handle) -> Dfs {
         self.dfs(world, self.admin)
     }
 
-    /// The state of each daemon, for the message of a violation.
+    /// Formats the status of every daemon for a violation message.
     pub(super) fn statuses(&self, world: &Handle) -> String {
         let status = |node| format!("{} {:?}", world.name(node), world.status(node));
         let all: Vec<String> = self.daemons().into_iter().map(status).collect();
@@ -304,7 +309,7 @@ impl Cluster {
     }
 }
 
-/// Waits by the clock of a client's machine.
+/// Sleeps for `ms` milliseconds, as measured by the client machine's clock.
 pub(super) async fn wait_ms(env: &SimEnv, ms: u64) {
     env.sleep_until(env.now().after_ms(ms)).await;
 }

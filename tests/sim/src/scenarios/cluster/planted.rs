@@ -1,14 +1,14 @@
-//! Which faults of the daemons and clients the whole cluster must find.
+//! The planted faults in the daemons and the client that the `cluster` scenario must detect.
 
-/// Faults that show only with two NameNodes.
+/// Faults that only surface with two NameNodes.
 const TWO: [&str; 1] = ["forget-promise"];
 
-/// Whether a fault shows only with two NameNodes.
+/// Returns whether a fault only surfaces with two NameNodes.
 pub(super) fn needs_two(name: &str) -> bool {
     TWO.contains(&name)
 }
 
-/// The faults that this scenario must find, each within 300 seeds.
+/// The faults that this scenario must detect, each within 300 seeds.
 pub(super) const NAMES: [&str; 29] = [
     "forget-promise",
     "ack-before-persist",
@@ -41,5 +41,6 @@ pub(super) const NAMES: [&str; 29] = [
     "skip-permissions",
 ];
 
-/// Faults that it cannot find, as other rules prevent the damage. The README explains them.
+/// Faults that this scenario cannot detect, because other rules prevent the damage. See the README
+/// for details.
 pub(super) const UNPROVEN: [&str; 1] = ["trust-remembered-locations"];

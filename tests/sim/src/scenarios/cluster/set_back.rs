@@ -1,11 +1,14 @@
-//! The metadata of one node or of all are restored from an older backup, while the DataNodes keep their newer blocks.
+//! Restores the metadata of one node, or of all nodes, from an old backup while the DataNodes keep
+//! their newer blocks.
 //!
-//! * What a single NameNode or JournalNode forgot, the others know. The cluster goes on and loses nothing: a replica may be
-//!   deleted only after it was copied.
-//! * What all JournalNodes forgot, only the DataNodes still know. Whatever happens then, failovers included, no replica
-//!   of an acknowledged file may be deleted without an explicit order of the operator. When the newer metadata are
-//!   brought back, every file must read as it was written (P4). An operator who gives them up can write again (P7), and
-//!   can still bring them back later.
+//! * If a single NameNode or JournalNode has stale metadata, the others still have the newer edits.
+//!   The cluster keeps running and loses nothing. A replica may be deleted only after it has been
+//!   copied.
+//! * If all JournalNodes have stale metadata, only the DataNodes reflect the newer edits. No
+//!   replica of an acknowledged file may then be deleted without an explicit operator command, even
+//!   across failovers. Once the newer metadata is restored, every file must read back as it was
+//!   written (P4). An operator who abandons the newer metadata can write again (P7), and can still
+//!   restore it later.
 
 use super::images::Images;
 use super::model::content;
@@ -31,21 +34,21 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The scenario.
+/// The `set-back` scenario, which tests recovery from stale metadata.
 pub(crate) struct SetBack;
 
-/// The planted bug: a NameNode deletes blocks that are newer than its metadata.
+/// The planted fault, which makes a NameNode delete blocks that are newer than its metadata.
 const PLANTED: [&str; 1] = ["ignore-newer"];
-/// Of all files.
+/// The replication factor of every file.
 const REPLICATION: u16 = 3;
-/// Time limit for anything that must become possible.
+/// The timeout for any operation that must eventually succeed.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// The longest time that the cluster runs with old metadata.
+/// The maximum time that the cluster runs with stale metadata.
 const OLD_TIMES: Duration = Duration::from_secs(120);
-/// Time limit for the whole run.
+/// The timeout for the entire run.
 const LIMIT: Duration = Duration::from_secs(3_600);
 
-/// Whose metadata are restored from the backup.
+/// The nodes whose metadata is restored from the backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Whose {
     OneNamenode,
@@ -67,13 +70,13 @@ impl Whose {
         }
     }
 
-    /// Whether only the DataNodes still know of the newer edits.
+    /// Returns whether the restore leaves the DataNodes as the only record of the newer edits.
     fn forgets_edits(self) -> bool {
         matches!(self, Self::AllJournalnodes | Self::All)
     }
 }
 
-/// The nodes that have metadata.
+/// Returns the nodes that store metadata.
 fn metadata(cluster: &Cluster) -> Vec<NodeId> {
     [&cluster.journalnodes[..], &cluster.namenodes[..]].concat()
 }
@@ -137,7 +140,7 @@ impl Scenario for SetBack {
     }
 }
 
-/// The replicas on the DataNodes' disks: the DataNode's index and the block.
+/// The replicas on the DataNodes' disks, as pairs of DataNode index and block.
 type Replicas = BTreeSet<(usize, Block)>;
 
 struct Story {
@@ -146,7 +149,7 @@ struct Story {
     env: SimEnv,
     cluster: Rc<Cluster>,
     rng: Rng,
-    /// Acknowledged files: number and length.
+    /// The number and length of each acknowledged file.
     files: Vec<(u64, u64)>,
 }
 
@@ -164,7 +167,7 @@ impl Story {
             }
         }
         self.write_acknowledged().await;
-        // Lets the DataNodes carry out commands that they already have.
+        // Give the DataNodes time to execute the commands they have already received.
         wait_ms(&self.env, 3_000).await;
         let acknowledged = self.acknowledged_blocks().await;
         self.stop(&metadata(&self.cluster));
@@ -228,7 +231,7 @@ impl Story {
         Ok(())
     }
 
-    /// Writes a file, with as many attempts as it takes.
+    /// Writes a file, retrying until the write succeeds.
     async fn write_acknowledged(&mut self) {
         let (file, length) = (self.files.len() as u64, self.rng.range(1, 150_000));
         while self.write(file, length).await.is_err() {
@@ -237,7 +240,7 @@ impl Story {
         self.files.push((file, length));
     }
 
-    /// Ends a NameNode, active or not, and restarts it when another one has had time to take over.
+    /// Kills a random NameNode, and restarts it after its peer has had time to take over.
     async fn fail_over(&mut self) {
         let node = self.rng.pick(&self.cluster.namenodes).copied();
         let node = node.expect("there is one");
@@ -247,7 +250,8 @@ impl Story {
         wait_ms(&self.env, self.rng.range(1_000, 5_000)).await;
     }
 
-    /// NameNodes fail over, so that epochs rise; DataNodes restart; clients try to write.
+    /// Runs the cluster on stale metadata. NameNodes fail over so that epochs increase, DataNodes
+    /// restart, and clients try to write.
     async fn live_with_old_metadata(
         &mut self,
         time: Duration,
@@ -273,13 +277,13 @@ impl Story {
             }
             self.fail_over().await;
             self.handle.count("failovers with old metadata", 1);
-            // Each time, before new copies hide a loss.
+            // Check on every iteration, before re-replication can hide a loss.
             self.find_enough(acknowledged, before).await;
         }
         make_whole(&self.handle, &self.cluster.daemons());
     }
 
-    /// All FINALIZED replicas on the DataNodes.
+    /// Returns all FINALIZED replicas on the DataNodes.
     async fn replicas(&self) -> Replicas {
         let mut found = Replicas::new();
         for index in 0..self.cluster.datanodes.len() {
@@ -304,7 +308,7 @@ impl Story {
         found
     }
 
-    /// The blocks of all acknowledged files.
+    /// Returns the blocks of all acknowledged files.
     async fn acknowledged_blocks(&self) -> Vec<Block> {
         let mut blocks = Vec::new();
         for (file, length) in &self.files {
@@ -319,10 +323,13 @@ impl Story {
         blocks
     }
 
-    /// Checks that no block has fewer replicas than before, excess ones apart. They may be elsewhere: a cluster that goes on
-    /// copies the replicas of a DataNode that is away, and deletes any one when it is back.
+    /// Checks that no block has fewer replicas than before, ignoring excess replicas.
+    ///
+    /// Replicas may have moved. A working cluster re-replicates the blocks of a DataNode that is
+    /// down, and deletes an arbitrary excess replica when the node returns.
     async fn find_enough(&self, blocks: &[Block], before: &Replicas) {
-        // DataNodes are asked one after the other, so one pass can miss a replica that moves.
+        // The DataNodes are queried one at a time, so a single pass can miss a replica that is
+        // moving.
         let mut now = self.replicas().await;
         now.extend(self.replicas().await);
         for block in blocks {
@@ -336,7 +343,7 @@ impl Story {
         }
     }
 
-    /// Checks that none of the earlier replicas is missing.
+    /// Checks that every replica in `before` still exists.
     async fn find_all(&self, before: &Replicas) {
         let now = self.replicas().await;
         self.handle.count(
@@ -386,7 +393,7 @@ impl Story {
         }
     }
 
-    /// Orders `dfsadmin -safemode forceExit` until a file can be written.
+    /// Runs `dfsadmin -safemode forceExit` repeatedly until a file can be written.
     async fn give_newer_up(&self) {
         self.handle.count("newer metadata given up", 1);
         let end = self.handle.now() + PATIENCE;
@@ -395,7 +402,8 @@ impl Story {
                 let expect = Expect::node(Role::Namenode, namenode_name(index));
                 let action = SafeModeAction::ForceExit;
                 let order = Request::SafeMode { action };
-                // A standby refuses the order, as it has nothing to decide.
+                // Ignore errors: a standby rejects this command, because only the active NameNode
+                // can make the decision.
                 let _ = self
                     .dfs
                     .admin(namenode_address(index), &expect, &order)

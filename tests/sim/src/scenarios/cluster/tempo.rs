@@ -1,4 +1,4 @@
-//! The intervals at which the daemons of a run do things: leases, heartbeats, scans.
+//! The lease, heartbeat and scan intervals that the daemons use in a run.
 
 use crate::rng::Rng;
 use crate::scenario::Run;
@@ -6,29 +6,32 @@ use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_blocks::BlockConfig;
 use hadal_namenode::HaSettings;
 
-/// Renewals within the duration of a lease; the default.
+/// The number of renewals per lease duration. Matches the default.
 const RENEWALS: u32 = 5;
-/// How many missed heartbeats make a DataNode stale, and how many dead.
+/// The number of missed heartbeats after which a DataNode is considered stale or dead,
+/// respectively.
 const STALE_BEATS: u64 = 4;
 const DEAD_BEATS: u64 = 10;
 
-/// The intervals differ between seeds, so that a rule which holds for only one of them is found. Longer ones also make
-/// an idle cluster cheaper to simulate.
+/// The intervals for a run. They vary by seed, to expose logic that only works for one particular
+/// setting. Longer intervals also make an idle cluster cheaper to simulate.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::scenarios) struct Tempo {
     lease_ttl_ms: u32,
     heartbeat_ms: u64,
-    /// Between two scans of all blocks, in ms.
+    /// The interval between full block scans, in milliseconds.
     scan_ms: u64,
-    /// Between two comparisons of the data directories with the replica map, in ms.
+    /// The interval between comparisons of the data directories with the replica map, in
+    /// milliseconds.
     compare_ms: u64,
-    /// For how long the keys of block tokens sign, in ms.
+    /// How long a block token key is used for signing, in milliseconds.
     token_life_ms: u64,
-    /// When files are closed whose writers are gone, in ms.
+    /// How long a file stays open after its writer disappears, in milliseconds.
     lease_hard_limit_ms: u64,
 }
 
-/// The shortest intervals: the default lease, and heartbeats so frequent that much happens in a short run.
+/// The shortest intervals: the default lease duration, and frequent heartbeats so that a lot
+/// happens in a short run.
 pub(in crate::scenarios) const QUICK: Tempo = Tempo {
     lease_ttl_ms: hadal_failover::LEASE_TTL_MS,
     heartbeat_ms: 500,
@@ -39,13 +42,13 @@ pub(in crate::scenarios) const QUICK: Tempo = Tempo {
 };
 
 impl Tempo {
-    /// The intervals of a run: random for long runs. Short runs and those with a planted bug use the shortest ones, as
-    /// they have no time to wait.
+    /// Chooses the intervals for a run. Long runs get random intervals. Short runs and runs with a
+    /// planted fault get the shortest ones, because they cannot afford to wait.
     pub(super) fn of(run: &Run<'_>, rng: &mut Rng) -> Self {
         if run.duration <= super::workload::BUSY_TIME || run.planted.is_some() {
             return QUICK;
         }
-        // They scale by powers of two, but the lease lasts three seconds at most.
+        // The intervals scale by powers of two, except that the lease is capped at three seconds.
         let scale = rng.below(3);
         Self {
             lease_ttl_ms: [hadal_failover::LEASE_TTL_MS, 600, 1_200, 3_000][rng.below(4) as usize],
@@ -56,10 +59,12 @@ impl Tempo {
         }
     }
 
-    /// The same, but what takes hours happens several times in a few minutes.
+    /// Shortens the periods that normally last hours, so that they elapse several times in a few
+    /// minutes.
     pub(super) fn of_a_year(self) -> Self {
         Self {
-            // No DataNode may be silent for longer without being dead.
+            // This must be long enough that any DataNode silent for this long has been declared
+            // dead.
             token_life_ms: 3 * DEAD_BEATS * self.heartbeat_ms,
             lease_hard_limit_ms: 120_000,
             ..self
@@ -74,7 +79,8 @@ impl Tempo {
         self.lease_hard_limit_ms
     }
 
-    /// The duration of the active lease, for the NameNodes and the JournalNodes.
+    /// Returns the duration of the active NameNode's lease, which both NameNodes and JournalNodes
+    /// use.
     pub(super) fn lease_ttl_ms(self) -> u32 {
         self.lease_ttl_ms
     }

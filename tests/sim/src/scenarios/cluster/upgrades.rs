@@ -1,5 +1,6 @@
-//! Rolling upgrades. In a quarter of all seeds an operator gives the nodes the next software, one after the other and in any order, while
-//! clients work and faults go on. Then he finalizes the upgrade, and uses what is new.
+//! Rolling upgrades. In a quarter of all seeds, an operator upgrades the nodes to the next version,
+//! one at a time and in random order, while the workload and the faults continue. The operator then
+//! finalizes the upgrade and uses the new version's features.
 
 use super::images::order;
 use super::nodes::{Cluster, Dfs};
@@ -11,15 +12,15 @@ use hadal_proto::upgrade::UpgradeAction;
 use hadal_types::{FormatRange, FormatVersion};
 use std::time::Duration;
 
-/// What the next software speaks.
+/// The format versions that the next release supports.
 const NEXT: FormatRange = FormatRange {
     oldest: FormatVersion::OLDEST,
     newest: FormatVersion::NEXT,
 };
-/// Most milliseconds between two steps.
+/// The maximum delay between steps, in milliseconds.
 const STEP_MS: u64 = 4_000;
 
-/// Begins an upgrade in some runs. It does nothing new after `end`.
+/// Starts an upgrade in some runs. No new step begins after `end`.
 pub(super) fn start(world: &Handle, cluster: &Cluster, mut rng: Rng, end: Duration) {
     if !rng.chance(1, 4) {
         return;
@@ -54,7 +55,7 @@ impl Operator {
         self.rng.shuffle(&mut nodes);
         for node in nodes {
             self.pause().await;
-            // One that is down starts with the new software later.
+            // A node that is down picks up the new version when it next starts.
             let was_up = self.handle.is_up(node);
             if was_up {
                 self.handle.crash(node, Crash::Process);
@@ -84,7 +85,8 @@ impl Operator {
         self.handle.sleep(Duration::from_millis(wait)).await;
     }
 
-    /// Asks one NameNode after the other until one has done it. `false`: the run ends first.
+    /// Sends a request to each NameNode in turn until one executes it. Returns `false` if the run
+    /// ends first.
     async fn order(&mut self, request: Request) -> bool {
         for index in (0..self.namenodes).cycle() {
             if self.handle.now() >= self.end {

@@ -1,4 +1,5 @@
-//! What a client does: random operations in its own directory, and races in one that all clients share.
+//! The client workload: random operations in each client's own directory, and races in a directory
+//! that all clients share.
 
 mod abandoned;
 mod append;
@@ -19,35 +20,36 @@ use std::cell::{Ref, RefMut};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Largest file.
+/// The maximum file size.
 const FILE_BYTES_MAX: u64 = 200 << 10;
-/// How often a client that rests looks whether it may go on.
+/// How often a paused client checks whether it may resume.
 const REST_MS: u64 = 100;
 /// The directory that all clients share.
 pub(super) const SHARED: &str = "/shared";
-/// For this long all clients try to create the same name in the shared directory. There is also a new token for them to
-/// rename.
+/// The length of a race round. In each round, all clients try to create the same name in the shared
+/// directory, or to rename that round's token.
 pub(super) const RACE_EVERY: Duration = Duration::from_secs(5);
 
 /// A directory that only the superuser may enter.
 pub(super) const VAULT: &str = "/vault";
-/// In runs up to this long, clients are always busy.
+/// In runs of up to this length, clients are busy the whole time.
 pub(super) const BUSY_TIME: Duration = Duration::from_secs(120);
-/// In longer runs they are busy for about this long in all. The pauses let leases and timers run out, and let faults
-/// strike an idle cluster. About 900 operations per run remain.
+/// The approximate total time that clients are busy in longer runs. The idle periods let leases and
+/// timers expire, and let faults hit an idle cluster. This still leaves about 900 operations per
+/// run.
 const LONG_BUSY_TIME: Duration = Duration::from_secs(60);
 
-/// When a client works: busy and quiet periods.
+/// Alternates a client between busy and idle periods.
 pub(super) struct Pace {
     rng: Rng,
-    /// Quiet time in percent of the busy time.
+    /// Idle time as a percentage of busy time.
     quiet_percent: u64,
     busy: bool,
     until: Duration,
 }
 
 impl Pace {
-    /// The pace for a run of this length.
+    /// Creates the pace for a run of the given duration.
     pub(super) fn new(duration: Duration, rng: Rng) -> Self {
         let busy = if duration <= BUSY_TIME {
             duration
@@ -63,7 +65,7 @@ impl Pace {
         }
     }
 
-    /// How long to wait before the next operation, in milliseconds.
+    /// Returns the delay before the next operation, in milliseconds.
     fn wait_ms(&mut self, now: Duration) -> u64 {
         if now >= self.until {
             self.busy = !self.busy || self.quiet_percent == 0;
@@ -85,12 +87,12 @@ impl Pace {
 
 type Stream = hadal_client::DfsOutputStream<SimEnv>;
 
-/// Why the result of an operation is not the expected one.
+/// The reason an operation did not succeed.
 #[derive(Debug)]
 enum Failed {
-    /// It may have taken effect, or may still do so.
+    /// The operation may have taken effect, or may still do so.
     Unknown,
-    /// It was refused because of the state of the namespace.
+    /// The operation was rejected because of the state of the namespace.
     Refused(FaultClass, String),
 }
 
@@ -110,7 +112,7 @@ impl From<ClientError> for Failed {
     }
 }
 
-/// A client, and what it knows about its files.
+/// A client and its model of its own files.
 pub(super) struct Client {
     ctx: Ctx,
     dfs: Dfs,
@@ -157,13 +159,13 @@ impl Client {
         format!("{prefix}{}", self.next)
     }
 
-    /// A number for [`content`] that no other file has.
+    /// Returns a [`content`] number that no other file uses.
     fn fresh_number(&mut self) -> u64 {
         self.next += 1;
         (self.index as u64) << 32 | self.next
     }
 
-    /// Does nothing until clients may go on.
+    /// Waits until clients may resume.
     async fn rest(&self) {
         let ended = &self.ctx.ended;
         ended.set(ended.get() + 1);
@@ -173,7 +175,7 @@ impl Client {
         ended.set(ended.get() - 1);
     }
 
-    /// Works until it is told to stop.
+    /// Issues operations until told to stop.
     pub(super) async fn run(mut self) {
         while !self.ctx.stop.get() {
             if self.ctx.rests.get() {
@@ -214,8 +216,8 @@ impl Client {
         self.ctx.handle.violate(promise, detail);
     }
 
-    /// Runs one operation on the namespace. Records it, and checks that its txid is not older than what was
-    /// acknowledged before it began.
+    /// Runs and records a namespace operation. Checks that the txid it observes is at least as high
+    /// as any txid acknowledged before it began.
     async fn operation<T>(
         &self,
         what: String,
@@ -248,7 +250,7 @@ impl Client {
                 );
                 self.violate(Promise::P1, &words);
             }
-            // What a read has shown must not be undone either.
+            // Like an acknowledged write, state that a read has observed must never be rolled back.
             self.ctx.frontier.set(self.ctx.frontier.get().max(seen));
         }
         let result = result.map_err(Failed::from);
@@ -258,7 +260,7 @@ impl Client {
         result
     }
 
-    /// Runs an operation that the NameNode has no reason to refuse. Returns `None` if its outcome
+    /// Runs an operation that the NameNode has no reason to reject. Returns `None` if the outcome
     /// is unknown.
     async fn expect_success<T>(
         &self,
@@ -275,7 +277,7 @@ impl Client {
         result.ok()
     }
 
-    /// Runs an operation that the user has no permission for.
+    /// Runs an operation that the user is not permitted to perform.
     async fn expect_denial<T>(
         &self,
         what: String,
@@ -290,14 +292,14 @@ impl Client {
         }
     }
 
-    /// Checks for errors that no fault can excuse.
+    /// Checks for errors that must never occur, regardless of faults.
     fn check_error(&self, error: &ClientError) {
         match error.class() {
             Some(FaultClass::Internal) => {
                 self.violate(Promise::P10, &format!("an internal error: {error}"));
             }
-            // Nobody else opens this client's files, and the client never pauses for as long as the hard limit of
-            // leases, so it must not lose one.
+            // The client must never lose a lease: no other client opens its files, and it never
+            // pauses for as long as the lease hard limit.
             Some(FaultClass::LeaseExpired) => {
                 self.violate(
                     Promise::P2,
@@ -317,7 +319,7 @@ impl Client {
         self.rng.pick(&certain).copied().unwrap_or(0)
     }
 
-    /// Any entry that exists for certain.
+    /// Picks a random entry that definitely exists.
     fn some_entry(&mut self) -> Option<usize> {
         let all = self.tree().select(|id, _| id != 0);
         let certain: Vec<usize> = all
@@ -327,7 +329,7 @@ impl Client {
         self.rng.pick(&certain).copied()
     }
 
-    /// Any file that exists and is closed for certain.
+    /// Picks a random file that definitely exists and is definitely closed.
     fn some_closed_file(&mut self) -> Option<usize> {
         let mut files = self.tree().select(|_, entry| entry.is_closed_file());
         files.retain(|id| self.tree().is_certain(*id));
@@ -349,7 +351,8 @@ impl Client {
         }
     }
 
-    /// Adds a file that is about to be created to the model. Returns its id, path and replication.
+    /// Adds a file to the model just before it is created. Returns its ID, path and replication
+    /// factor.
     fn new_file(&mut self) -> (usize, String, u16) {
         let (parent, name) = (self.some_dir(), self.fresh("f"));
         let number = (self.index as u64) << 32 | self.next;
@@ -393,8 +396,8 @@ impl Client {
         }
     }
 
-    /// Writes until the file has `length` bytes, with flushes in between. Then closes it, or
-    /// sometimes leaves it open. Returns the file if it was closed.
+    /// Writes until the file is `length` bytes long, flushing along the way. Usually closes the
+    /// file, but sometimes leaves it open. Returns the file if it was closed.
     async fn write_up_to(
         &mut self,
         id: usize,
@@ -448,7 +451,8 @@ impl Client {
         }
     }
 
-    /// Calls hflush or hsync, and records what is owed. Returns whether it was acknowledged.
+    /// Calls hflush or hsync and records which bytes are now guaranteed. Returns whether the call
+    /// was acknowledged.
     async fn flush(&mut self, id: usize, path: &str, stream: &mut Stream) -> bool {
         let witness = Witness::before(&self.ctx.handle, &self.ctx.datanodes.borrow());
         let sync = SyncOptions {
@@ -470,7 +474,8 @@ impl Client {
         true
     }
 
-    /// Records what is owed after `pipeline` has acknowledged a flush. `witness` is from before the flush.
+    /// Records which bytes are guaranteed now that `pipeline` has acknowledged a flush. `witness`
+    /// must have been captured before the flush.
     fn note_flush(&self, id: usize, synced: bool, witness: Witness, pipeline: &[String]) {
         self.ctx.handle.count("flushes acknowledged", 1);
         self.ctx
@@ -500,7 +505,7 @@ impl Client {
         true
     }
 
-    /// Tries to enter a directory without the permission.
+    /// Tries to enter a directory without permission.
     async fn enter_forbidden_directory(&mut self) {
         let path = format!("{VAULT}/{}", self.fresh("t"));
         let work = self.dfs.mkdirs(&path, 0o755, false);
@@ -527,7 +532,8 @@ impl Client {
         }
     }
 
-    /// Hadoop's original rename, which moves into a directory and answers `false` instead of failing.
+    /// Exercises Hadoop's original rename, which moves an entry into a directory and returns
+    /// `false` instead of failing.
     async fn move_into_directory(&mut self) {
         let Some(id) = self.some_entry() else { return };
         let dir = self.some_dir();
@@ -557,7 +563,7 @@ impl Client {
         let size = (0..below)
             .filter(|other| self.tree().is_within(*other, id))
             .count();
-        // Only small subtrees, or soon nothing would be left.
+        // Delete only small subtrees, or there would soon be nothing left.
         if size > 3 {
             return;
         }
@@ -565,7 +571,7 @@ impl Client {
         self.remove(id, format!("delete {path}"), work).await;
     }
 
-    /// Runs `work`, which removes an entry and returns whether it was there.
+    /// Runs `work`, which must remove an entry and return whether it existed.
     async fn remove(
         &self,
         id: usize,
@@ -633,7 +639,7 @@ impl Client {
         }
     }
 
-    /// Reads a closed file and compares its bytes.
+    /// Reads a closed file and verifies its contents.
     async fn read_file(&self, id: usize) {
         let (path, file) = (self.tree().path(id), self.tree().entry(id).file.clone());
         let Some(file) = file else { return };
@@ -656,7 +662,7 @@ impl Client {
         }
     }
 
-    /// All clients try to create or rename the same name. Only one may succeed.
+    /// Races the other clients to create or rename the same name. Only one client may succeed.
     async fn race(&mut self) {
         let round = self.ctx.handle.now().as_millis() / RACE_EVERY.as_millis();
         let path = format!("{SHARED}/race{round}");
@@ -699,10 +705,10 @@ impl Client {
     }
 }
 
-/// Compares what was read of a file with what was written.
+/// Compares the bytes read from a file with the bytes written to it.
 ///
 /// # Errors
-/// What is wrong, in words.
+/// Returns a description of the mismatch.
 pub(super) fn check_bytes(path: &str, file: &File, bytes: &[u8]) -> Result<(), String> {
     let wanted = file.bytes();
     if file.closed && bytes.len() != wanted.len() {

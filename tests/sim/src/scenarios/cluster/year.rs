@@ -1,12 +1,15 @@
-//! A year of a cluster's life. Nodes are restarted, repaired and replaced one by one, and nobody restarts the whole.
+//! Simulates a year of operation. Nodes are restarted, repaired and replaced one at a time, but the
+//! cluster as a whole is never restarted.
 //!
-//! The year consists of [`EPISODES`], in which clients work and something happens: see [`Episode`]. Between two of them the
-//! clients rest, and the cluster must become whole (P7). So it can afford the next loss.
+//! The year consists of [`EPISODES`] episodes, each with one event (see [`Episode`]) that happens
+//! while the clients are running. Between episodes the clients pause, and the cluster must become
+//! healthy (P7) so that it can survive the next failure.
 //!
-//! **Time is compressed.** In the half month between two episodes nothing would happen, so it passes at once, and on the wall
-//! clocks alone: leases and heartbeats go by other clocks. Certificates end by the wall clocks, and are renewed in time. What
-//! takes hours by the other clocks takes seconds here ([`Tempo::of_a_year`]): keys of block tokens rotate, and the leases of
-//! files end whose writers are gone.
+//! **Time is compressed.** Nothing would happen in the half month between episodes, so the wall
+//! clocks simply jump ahead. Certificates expire by the wall clocks and are renewed in time. Leases
+//! and heartbeats use other clocks, which do not jump. Periods that normally last hours on those
+//! clocks last seconds here ([`Tempo::of_a_year`]), so block token keys rotate and the leases on
+//! abandoned files expire.
 
 use super::audit::Audit;
 use super::check::{HEAL_LIMIT, after_healing, wait_whole};
@@ -34,35 +37,37 @@ use std::rc::Rc;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// The scenario.
+/// The `year` scenario.
 pub(crate) struct Year;
 
-/// The planted bug: DataNodes do not hear of new keys, so that after a while no token is good.
+/// The planted fault, which keeps DataNodes from learning new keys, so that eventually no token is
+/// valid.
 const PLANTED: [&str; 1] = ["forget-new-keys"];
 
-/// What happens while clients work.
+/// An event that happens while the clients are running.
 #[derive(Clone, Copy, Debug)]
 enum Episode {
-    /// The disk of a node with this role dies. An empty one replaces it.
+    /// The disk of a node with this role dies and is replaced by an empty one.
     DeadDisk(Role),
-    /// A new DataNode joins, and another one leaves for good.
+    /// A new DataNode joins, and another is decommissioned.
     OtherDatanode,
-    /// The certificate of a node is revoked. After a while the node gets a new one.
+    /// A node's certificate is revoked, and the node later gets a new one.
     Revocation,
-    /// One clock, or all of them, are wrong for a while.
+    /// One or all of the wall clocks are temporarily wrong.
     WrongClocks,
-    /// Random faults strike for a while.
+    /// Random faults are injected for a while.
     Faults,
     /// An operator prepares a rolling upgrade.
     Prepare,
-    /// He replaces the software of the nodes that do not have it yet: of half of them, or of all.
+    /// The operator installs the new or the old version on half or all of the nodes that are not
+    /// yet running it.
     Software { is_new: bool, everywhere: bool },
-    /// He ends the upgrade for good.
+    /// The operator finalizes the upgrade.
     Finalize,
 }
 
-/// The first time the operator goes back to the old software. The second time he stays with the new one. Release builds have
-/// no next version: there the nodes are only restarted.
+/// Two rolling upgrades. The operator downgrades again during the first, and keeps the new version
+/// after the second. Release builds have no next version, so they only restart the nodes.
 const UPGRADES: [Episode; 10] = [
     Episode::Prepare,
     Episode::Software {
@@ -94,7 +99,7 @@ const UPGRADES: [Episode; 10] = [
     Episode::Finalize,
 ];
 
-/// What else happens, in any order and at any stage of an upgrade.
+/// The remaining episodes, which can occur in any order and at any stage of an upgrade.
 const OTHERS: [Episode; 14] = [
     Episode::DeadDisk(Role::Datanode),
     Episode::DeadDisk(Role::Datanode),
@@ -113,15 +118,15 @@ const OTHERS: [Episode; 14] = [
 ];
 
 const EPISODES: u32 = (UPGRADES.len() + OTHERS.len()) as u32;
-/// Days from one episode to the next.
+/// The number of days between episodes.
 const QUIET_DAYS: u32 = 365 / EPISODES;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
-/// How long a certificate is valid, in days, and how long before its end it is renewed.
+/// The lifetime of a certificate, and how long before expiration it is renewed, both in days.
 const VALID_DAYS: u32 = 180;
 const RENEWAL_DAYS: u32 = 10;
 
-/// Random faults. None of them loses what the kernel has.
+/// The faults to inject at random. None of them loses data in the page cache.
 const FAULTS: [Fault; 11] = [
     Fault::Kill,
     Fault::Pause,
@@ -135,26 +140,28 @@ const FAULTS: [Fault; 11] = [
     Fault::SlowDisk,
     Fault::ClockRate,
 ];
-/// For how long they strike.
+/// How long faults are injected.
 const FAULTS_FOR: Duration = Duration::from_secs(15);
-/// A node may be restarted that long after the fault that ended it.
+/// The maximum delay before a node that a fault killed is restarted.
 const FAULTS_END: Duration = Duration::from_secs(20);
 
 const NAMENODES: usize = 2;
-/// How long block recovery takes at most in a cluster without faults.
+/// The longest that block recovery takes in a fault-free cluster.
 const RECOVERY_TIME: Duration = Duration::from_secs(3);
-/// About how long it takes until the clients rest and the cluster is whole.
+/// Roughly how long it takes for the clients to pause and the cluster to become healthy.
 const SETTLING: Duration = Duration::from_secs(10);
-/// The longest time between two steps of an operator, in ms.
+/// The maximum delay between operator actions, in milliseconds.
 const STEP_MS: u64 = 3_000;
-/// The longest time for which a node has a dead disk, no valid certificate or a wrong clock, in ms.
+/// The maximum time that a node has a dead disk, an invalid certificate or a wrong clock, in
+/// milliseconds.
 const TROUBLE_MS: u64 = 10_000;
-/// Time limit for what an operator waits for. A DataNode cannot leave before the files are closed whose last block only it has.
+/// The timeout for anything the operator waits for. A DataNode that holds the only replica of a
+/// file's last block cannot be decommissioned until that file is closed.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// The interval at which he looks.
+/// How often the operator checks for progress.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// The episodes of a year in their order.
+/// Returns the year's episodes in the order in which they happen.
 fn plan(rng: &mut Rng) -> Vec<Episode> {
     let mut others = OTHERS;
     rng.shuffle(&mut others);
@@ -212,7 +219,7 @@ impl Scenario for Year {
         };
         let counted = images::count(world.handle(), cluster.namenodes.clone(), Duration::MAX);
         world.spawn("count images", counted);
-        // This operator knows the orders of the next version.
+        // The operator's client supports the next version's commands.
         world.set_formats(cluster.admin, FormatRange::KNOWN);
         let mut audit = Audit::new(
             world.handle(),
@@ -260,21 +267,22 @@ struct Life {
     settings: Settings,
     audit: Audit,
     rng: Rng,
-    /// How long clients work in an episode, at least.
+    /// The minimum time that clients run in each episode.
     span: Duration,
     /// Days since the year began.
     day: u32,
-    /// The day on which each node's certificate ends.
+    /// The day on which each node's certificate expires.
     certificates: BTreeMap<NodeId, u32>,
-    /// The daemons with the next software.
+    /// The daemons that run the next version.
     has_new: BTreeSet<NodeId>,
 }
 
 impl Life {
-    /// Lives until the end of the next episode. `false` after a violation.
+    /// Runs the cluster through the next episode. Returns `false` after a violation.
     fn live_through(&mut self, episode: Episode) -> bool {
         self.pass_days(QUIET_DAYS);
-        // Connections end with the certificates with which they were made. Files that were written meanwhile may have fewer replicas.
+        // A connection is closed when the certificate it was opened with expires. Files written
+        // during that time may be under-replicated.
         self.world.run_for(REFUSED_WITHIN);
         if !self.becomes_whole() {
             return false;
@@ -302,18 +310,19 @@ impl Life {
         self.world.violation().is_none()
     }
 
-    /// Clients work for a random time.
+    /// Lets the clients run for a random time of up to `most_ms`.
     fn let_pass(&mut self, most_ms: u64) {
         let time = Duration::from_millis(self.rng.below(most_ms));
         self.world.run_for(time);
     }
 
-    /// Lets the clients rest until the cluster is whole. `false` after a violation.
+    /// Pauses the clients until the cluster is healthy. Returns `false` after a violation.
     fn becomes_whole(&self) -> bool {
         let up: Vec<usize> = (0..NAMENODES).collect();
         self.ctx.rests.set(true);
         let active = wait_whole(&self.world, &self.ctx, &self.cluster, &self.dfs, &up);
-        // Or the next dead disk of a JournalNode would be one too many.
+        // Every JournalNode must catch up, or the cluster could not survive losing another
+        // JournalNode's disk.
         let whole = active.is_some()
             && (0..JOURNALNODES).all(|index| {
                 let name = journalnode_name(index);
@@ -324,8 +333,11 @@ impl Life {
         whole
     }
 
-    /// An open block is not replicated again, so it would lose a replica with every disk. In the weeks
-    /// between two dead disks its lease would expire, but those weeks pass on the wall clocks alone.
+    /// Closes all open files by recovering their leases.
+    ///
+    /// An open block is never re-replicated, so each dead disk could cost it another replica. In
+    /// reality its lease would expire in the weeks between disk failures, but here those weeks pass
+    /// only on the wall clocks.
     fn close_open_files(&self) {
         self.ctx.rests.set(true);
         let (dfs, world) = (self.dfs.clone(), self.world.clone());
@@ -338,7 +350,7 @@ impl Life {
         });
     }
 
-    /// Whether a JournalNode votes and has all acknowledged edits.
+    /// Returns whether a JournalNode is voting and has all acknowledged edits.
     fn is_in_step(&self, journalnode: usize) -> bool {
         let name = journalnode_name(journalnode);
         let expect = Expect::node(Role::Journalnode, name);
@@ -355,7 +367,7 @@ impl Life {
         !stats.learner && last.unwrap_or(0) >= self.ctx.frontier.get()
     }
 
-    /// Runs the world until the operator has an answer.
+    /// Runs the world until the operator gets a response.
     fn answer_of(
         &self,
         asking: impl Future<Output = Option<Response>> + 'static,
@@ -371,18 +383,19 @@ impl Life {
         answer.take().flatten()
     }
 
-    /// Sends an order to one NameNode. `None`: it did not carry it out.
+    /// Sends a command to one NameNode. Returns `None` if the NameNode did not execute it.
     fn order(&self, namenode: usize, request: &Request) -> Option<Response> {
         let (world, dfs, request) = (self.world.clone(), self.dfs.clone(), request.clone());
         self.answer_of(async move { order(&world, &dfs, namenode, &request).await?.ok() })
     }
 
-    /// Sends an order to the active NameNode, whichever that is.
+    /// Sends a command to whichever NameNode is active.
     fn order_active(&self, request: &Request) -> Option<Response> {
         (0..NAMENODES).find_map(|index| self.order(index, request))
     }
 
-    /// Waits for something that nothing hinders. If it does not happen, that is a violation, and the result `false`.
+    /// Waits for a condition that must eventually hold. On timeout, reports a violation and returns
+    /// `false`.
     fn until(&self, what: &str, limit: Duration, mut happens: impl FnMut() -> bool) -> bool {
         let end = self.world.now() + limit;
         while !happens() {
@@ -400,7 +413,7 @@ impl Life {
         true
     }
 
-    /// Sets a clock right, and gives its node a new certificate.
+    /// Corrects a node's clock and issues the node a new certificate.
     fn certify(&mut self, node: NodeId, days: u32) {
         self.set_clock(node, 0);
         self.world.certify(node, DAY * days);
@@ -412,13 +425,13 @@ impl Life {
         nodes.extend(&self.clients);
         nodes.extend([self.cluster.admin, self.cluster.auditor]);
         for node in nodes {
-            // They do not all end on one day.
+            // Stagger the expiration dates.
             let days = self.rng.range(RENEWAL_DAYS.into(), VALID_DAYS.into());
             self.certify(node, days as u32);
         }
     }
 
-    /// Sets a clock to the current day, or so many milliseconds off.
+    /// Sets a node's clock to the current day, offset by `off_ms`.
     fn set_clock(&self, node: NodeId, off_ms: i64) {
         let today = i64::from(self.day) * DAY.as_millis() as i64;
         self.world.set_wall_offset_ms(node, today + off_ms);
@@ -430,7 +443,7 @@ impl Life {
         }
     }
 
-    /// Skips days in which nothing happens, but that certificates are renewed.
+    /// Skips ahead by `days`, renewing any certificates that come due.
     fn pass_days(&mut self, days: u32) {
         let then = self.day + days;
         let mut ending = self.certificates.clone();
@@ -455,7 +468,7 @@ impl Life {
         self.let_pass(TROUBLE_MS);
         match role {
             Role::Journalnode => self.audit.forget(index),
-            // Its operator sets it up again with `namenode -bootstrapStandby`.
+            // The operator reinitializes the node with `namenode -bootstrapStandby`.
             Role::Namenode => self.settings.images.falls_behind(index),
             _ => {}
         }
@@ -465,7 +478,7 @@ impl Life {
         self.world.count("disks replaced", 1);
     }
 
-    /// Switches a machine off and takes its disk out.
+    /// Powers off a machine and removes its disk.
     fn take_disk(&self, node: NodeId) {
         self.world.crash(node, Crash::Power);
         self.world.disk_of(node).wipe();
@@ -524,7 +537,8 @@ impl Life {
         self.certify(node, VALID_DAYS);
     }
 
-    /// By an hour, as when the time zone is forgotten, or by so much that all certificates seem to have expired.
+    /// Sets clocks off by an hour, as with a wrong time zone, or by enough that every certificate
+    /// appears to have expired.
     fn set_clocks_wrong(&mut self) {
         const HOUR_MS: i64 = 3_600_000;
         let off_ms = [-HOUR_MS, HOUR_MS, 400 * 24 * HOUR_MS][self.rng.below(3) as usize];
@@ -550,7 +564,8 @@ impl Life {
         self.world.run_for(FAULTS_FOR + FAULTS_END);
     }
 
-    /// `None`: the active NameNode cannot do it now.
+    /// Sends a rolling upgrade command. Returns `None` if the active NameNode cannot execute it
+    /// right now.
     fn upgrade(&self, action: UpgradeAction) -> Option<UpgradeStatus> {
         match self.order_active(&Request::RollingUpgrade { action })? {
             Response::RollingUpgrade { status } => Some(status),
@@ -569,7 +584,7 @@ impl Life {
         self.world.count("upgrades begun", 1);
     }
 
-    /// The daemon has this software from its next start on.
+    /// Installs the new or the old version, which the daemon runs from its next startup.
     fn give_software(&mut self, node: NodeId, is_new: bool) {
         let formats = if is_new {
             self.has_new.insert(node);
@@ -597,7 +612,8 @@ impl Life {
         }
     }
 
-    /// The namespace is then stored in the newest version that all nodes know.
+    /// Finalizes the upgrade. The namespace is then stored in the newest format that all nodes
+    /// support.
     fn finalize_upgrade(&self) {
         let mut daemons = self.cluster.daemons().into_iter();
         let wanted = if daemons.all(|node| self.has_new.contains(&node)) {

@@ -1,4 +1,4 @@
-//! Clients that each talk to one NameNode only, whatever the others say.
+//! Clients that each talk to a single NameNode and never fail over.
 
 use super::{Scene, WRITERS};
 use crate::env::SimEnv;
@@ -15,18 +15,18 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::rc::Rc;
 
-/// A call without an answer is given up after this time, together with its connection.
+/// The call timeout. A caller abandons the connection when a call times out.
 const CALL_MS: u64 = 2_000;
-/// The longest pause between attempts to connect.
+/// The maximum delay between connection attempts.
 const REDIAL_MS: u64 = 20;
-/// The longest pause between two mutations of a caller.
+/// The maximum delay between a caller's mutations.
 const WRITE_PAUSE_MS: u64 = 80;
-/// The longest pause between two reads.
+/// The maximum delay between a caller's reads.
 const READ_PAUSE_MS: u64 = 12;
-/// The number of entries in a page of a listing.
+/// The number of entries per listing page.
 const PAGE: u32 = 1000;
 
-/// One caller, which either writes or reads.
+/// A caller that either only writes or only reads.
 pub(super) struct Caller {
     scene: Scene,
     env: SimEnv,
@@ -38,7 +38,8 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    /// Creates caller `number` of a NameNode. The first ones write, the others read.
+    /// Creates caller `number` for a NameNode. The lowest-numbered callers write, and the rest
+    /// read.
     pub(super) fn new(
         scene: &Scene,
         env: SimEnv,
@@ -63,7 +64,7 @@ impl Caller {
         self.env.sleep_until(self.env.now().after_ms(wait)).await;
     }
 
-    /// Makes calls for ever.
+    /// Makes calls forever, reconnecting as needed.
     pub(super) async fn run(mut self) {
         loop {
             self.connected().await;
@@ -71,7 +72,7 @@ impl Caller {
         }
     }
 
-    /// Makes calls on one connection for as long as it answers.
+    /// Makes calls on one connection until the NameNode stops responding.
     async fn connected(&mut self) {
         let env = self.env.clone();
         let expect = Expect::node(Role::Namenode, namenode_name(self.namenode));
@@ -92,7 +93,8 @@ impl Caller {
         select(pin!(working), pin!(driver)).await;
     }
 
-    /// Makes a call. `None` when no answer came, so that the connection must be given up.
+    /// Makes a call. Returns `None` if there was no response, in which case the connection must be
+    /// dropped.
     async fn call(
         &mut self,
         client: &CallClient<ClientProtocol>,
@@ -152,8 +154,8 @@ impl Caller {
         }
     }
 
-    /// Reads, and checks that the answer includes everything that was acknowledged before the read began. A NameNode
-    /// that is configured alone has no lease and cannot promise that.
+    /// Reads repeatedly, and checks that each response reflects everything acknowledged before the
+    /// read began. A NameNode configured without peers has no lease and cannot guarantee this.
     async fn read(&mut self, client: &CallClient<ClientProtocol>) {
         loop {
             self.pause(READ_PAUSE_MS).await;
@@ -182,7 +184,8 @@ impl Caller {
         }
     }
 
-    /// One page of the root directory, after this name, if the NameNode is active.
+    /// Returns the page of the root directory that follows `after`, provided that the NameNode is
+    /// active.
     async fn page(&mut self, after: &str) -> Option<Vec<String>> {
         let env = self.env.clone();
         let expect = Expect::node(Role::Namenode, namenode_name(self.namenode));
@@ -209,7 +212,7 @@ impl Caller {
     }
 }
 
-/// Lists the root directory, at whichever NameNode is active.
+/// Lists the root directory on whichever NameNode is active.
 pub(super) async fn list(scene: Scene, env: SimEnv, listed: Rc<RefCell<Option<BTreeSet<String>>>>) {
     let mut names: BTreeSet<String> = BTreeSet::new();
     let rng = Rng::new(0, crate::rng::Stream::Workload, 1);

@@ -1,8 +1,9 @@
-//! Duels for the journal. Several writers follow each other. Each reaches other JournalNodes than the one before, and
-//! leaves something unfinished behind.
+//! Duels for the journal. Several writers take over in turn. Each can reach a different set of
+//! JournalNodes than its predecessor, and each leaves unfinished work behind.
 //!
-//! Most are scripted schedules, each of which once broke a draft of the journal protocol. A schedule takes its next
-//! step when the JournalNodes' disks show that the moment has come. The others are random.
+//! Most schedules are scripted, and each of those once broke a draft of the journal protocol. A
+//! scripted schedule advances when the JournalNodes' disks reach the state it is waiting for. The
+//! remaining schedules are random.
 
 use super::{CLAIMANTS, Scene, WRITERS};
 use crate::node::{Crash, NodeId};
@@ -11,11 +12,11 @@ use futures_util::future::select;
 use std::pin::pin;
 use std::time::Duration;
 
-/// A claimant must get its promises within this time, or the step is skipped.
+/// A claimant must obtain its promises within this time, or the step is skipped.
 const CLAIM_MS: u64 = 1_500;
-/// Time for records to be written.
+/// How long to wait for records to be written.
 const WRITE_MS: u64 = 600;
-/// More time than a claim takes.
+/// A delay that is longer than a claim takes.
 const SLOW_MS: u64 = 1_200;
 
 /// Runs schedules until `end`.
@@ -49,9 +50,9 @@ pub(super) async fn run(scene: Scene, rng: Rng, end: Duration) {
 struct Claims {
     scene: Scene,
     rng: Rng,
-    /// The NameNodes in the order in which a schedule uses them.
+    /// The NameNodes, in the order in which the current schedule uses them.
     writers: [usize; CLAIMANTS],
-    /// The JournalNodes in the order in which a schedule names them.
+    /// The JournalNodes, in the order in which the current schedule refers to them.
     journalnodes: [usize; 3],
 }
 
@@ -64,7 +65,7 @@ impl Claims {
         self.scene.journalnodes[index]
     }
 
-    /// The highest epoch that any JournalNode has promised.
+    /// Returns the highest epoch that any JournalNode has promised.
     fn promised(&self) -> u64 {
         let audit = self.scene.audit.borrow();
         let promised = (0..3).map(|index| audit.promised(index));
@@ -81,8 +82,8 @@ impl Claims {
         self.scene.handle.heal_between(writer, journalnode);
     }
 
-    /// Makes this writer the only one that runs, lets it reach only these JournalNodes, and waits for its claim.
-    /// Returns the epoch that it was promised.
+    /// Pauses all other writers, lets `writer` reach only the JournalNodes in `reached`, and waits
+    /// for it to claim the journal. Returns the epoch that it was promised.
     async fn take_over(&mut self, writer: usize, reached: &[usize]) -> Option<u64> {
         let handle = self.scene.handle.clone();
         for other in 0..CLAIMANTS {
@@ -100,11 +101,11 @@ impl Claims {
         let before = self.promised();
         let node = self.namenode(writer);
         if handle.is_up(node) || self.rng.chance(2, 3) {
-            // A new process claims the journal at once.
+            // A new process claims the journal immediately.
             handle.crash(node, Crash::Process);
             handle.restart(node);
         } else {
-            // An old process claims it when its first edit is refused.
+            // A resumed process claims the journal once its first edit is rejected.
             handle.resume(node);
             handle.restart(node);
         }
@@ -122,7 +123,7 @@ impl Claims {
         })
     }
 
-    /// Pauses or ends the writer. Its last messages may still be in flight.
+    /// Pauses or kills the writer. Its last messages may still be in flight.
     fn silence(&mut self, writer: usize) {
         let node = self.namenode(writer);
         if self.rng.chance(1, 2) {
@@ -132,8 +133,8 @@ impl Claims {
         }
     }
 
-    /// The writer starts a segment on the JournalNodes `reached`, but only `at` gets its records: at least `records` of
-    /// them.
+    /// Has the writer start a segment on the JournalNodes in `reached`, then write at least
+    /// `records` records that arrive only at JournalNode `at`.
     async fn tail(&mut self, writer: usize, reached: [usize; 2], at: usize, records: usize) {
         let Some(epoch) = self.take_over(writer, &reached).await else {
             return;
@@ -161,7 +162,7 @@ impl Claims {
         self.silence(writer);
     }
 
-    /// The writer commits at least this many edits.
+    /// Has the writer take over and commit at least `edits` edits.
     async fn commit(&mut self, writer: usize, reached: &[usize], edits: u64) {
         if self.take_over(writer, reached).await.is_none() {
             return;
@@ -172,9 +173,10 @@ impl Claims {
             .await;
     }
 
-    /// W1 leaves uncommitted records on Y. W2 recovers the journal on X and Z without them, and ends when one of the
-    /// two has finalised. The other one restarts. W3 recovers that one and Y: what W2 had accepted must win over the
-    /// longer log.
+    /// W1 leaves uncommitted records on Y. W2 recovers the journal on X and Z without those
+    /// records, and is stopped once one of the two nodes has finalized. The other node restarts,
+    /// and W3 recovers from that node and Y. The recovery accepted from W2 must win over Y's longer
+    /// log.
     async fn accepted_beats_longer_tail(&mut self) {
         let [a, b, c] = self.writers;
         let [x, y, z] = self.journalnodes;
@@ -219,8 +221,9 @@ impl Claims {
         self.scene.wait(&mut self.rng, 0, 300).await;
     }
 
-    /// X has a record of W1, and Y another one of W2 at the same txid. W3 recovers Y and Z, and X learns of it late.
-    /// Its log is as long as the recovered one, but different, so comparing lengths is not enough.
+    /// X has a record from W1, and Y has a different record from W2 at the same txid. W3 recovers
+    /// from Y and Z, and X hears about the recovery late. X's log has the same length as the
+    /// recovered log but different contents, so comparing lengths is not enough.
     async fn equal_lengths_other_records(&mut self) {
         let [a, b, c] = self.writers;
         let [x, y, z] = self.journalnodes;
@@ -252,8 +255,8 @@ impl Claims {
         self.scene.wait(&mut self.rng, 0, 300).await;
     }
 
-    /// X has many uncommitted records of W1. W2 commits fewer in their place, on Y and Z. W3 recovers X and Y, and must
-    /// keep those of W2.
+    /// X has many uncommitted records from W1. W2 commits fewer records at the same txids on Y and
+    /// Z. W3 recovers from X and Y, and must keep W2's records.
     async fn committed_beats_longer_tail(&mut self) {
         let [a, b, c] = self.writers;
         let [x, y, z] = self.journalnodes;
@@ -267,8 +270,8 @@ impl Claims {
         self.scene.wait(&mut self.rng, 0, 300).await;
     }
 
-    /// The last records of W1 reach X after it promised the epoch of W2, and before W2 has recovered it. X must refuse
-    /// them.
+    /// W1's last records reach X after X has promised W2's epoch, but before W2 has run recovery on
+    /// X. X must reject them.
     async fn records_after_a_promise(&mut self) {
         let [a, b, _] = self.writers;
         let [x, y, z] = self.journalnodes;
@@ -295,7 +298,8 @@ impl Claims {
         self.scene.wait(&mut self.rng, 0, 300).await;
     }
 
-    /// Random writers reach random JournalNodes, and each is ended in the middle of something.
+    /// Lets random writers reach random JournalNodes, and interrupts each writer partway through
+    /// its work.
     async fn random_writers(&mut self) {
         self.scene.handle.count("schedule random", 1);
         for _ in 0..self.rng.range(2, 6) {

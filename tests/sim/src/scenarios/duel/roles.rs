@@ -1,4 +1,5 @@
-//! Duels for the lease of the active role: candidates that hear nothing, and actives that are paused and continue.
+//! Duels for the active NameNode's lease: candidates that receive no messages, and active NameNodes
+//! that are paused and later resume.
 
 use super::Scene;
 use crate::node::Crash;
@@ -6,10 +7,10 @@ use crate::rng::Rng;
 use std::time::Duration;
 
 const LEASE_MS: u64 = hadal_failover::LEASE_TTL_MS as u64;
-/// How long a candidate hears nothing. This is about the duration of a lease, so that by its last information the lease
-/// is free.
+/// How long a candidate receives no messages. This is about one lease duration, so that the lease
+/// appears to have expired.
 const DEAF_MS: (u64, u64) = (LEASE_MS * 63 / 100, LEASE_MS * 107 / 100);
-/// A NameNode that is silent for longer has lost its lease.
+/// A NameNode that is silent for this long has lost its lease.
 const LAPSE_MS: (u64, u64) = (620, 1_500);
 /// The other NameNode must take over within this time, or the step is skipped.
 const TAKE_OVER_MS: u64 = 3_000;
@@ -33,26 +34,27 @@ struct Roles {
 }
 
 impl Roles {
-    /// The active NameNode and the other one.
+    /// Returns the active NameNode and its peer.
     fn pair(&self) -> (usize, usize) {
         let active = self.scene.acknowledged_by.get();
         (active, 1 - active)
     }
 
-    /// From now on callers write to this NameNode only.
+    /// Directs all subsequent writes to `namenode`.
     fn write_to(&self, namenode: usize) {
         for (index, writers) in self.scene.writers.iter().enumerate() {
             writers.set(if index == namenode { super::WRITERS } else { 0 });
         }
     }
 
-    /// The candidate hears nothing from the JournalNodes for about the duration of a lease. By its last information the
-    /// lease is free, though the active has renewed it.
+    /// Blocks all messages from the JournalNodes to the candidate for about one lease duration. To
+    /// the candidate the lease then appears free, even though the active NameNode has renewed it.
     async fn deaf_candidate(&mut self) {
         let (active, other) = self.pair();
         let scene = self.scene.clone();
         scene.handle.count("schedule deaf candidate", 1);
-        // The active gets only reads, so it cannot learn from a refused write that it was deposed.
+        // Send only reads to the active NameNode, so that a rejected write cannot reveal that it
+        // was deposed.
         self.write_to(other);
         let candidate = scene.namenodes[other];
         for journalnode in scene.journalnodes.iter() {
@@ -70,7 +72,8 @@ impl Roles {
         self.write_to(active);
     }
 
-    /// The active is paused. The other one takes over and is paused as well. Then the first one continues.
+    /// Pauses the active NameNode, lets its peer take over, pauses the peer as well, and then
+    /// resumes the first NameNode.
     async fn paused_actives(&mut self) {
         let (active, other) = self.pair();
         let scene = self.scene.clone();
@@ -106,7 +109,8 @@ impl Roles {
         scene.wait(&mut self.rng, 50, 500).await;
     }
 
-    /// JournalNodes restart, which makes them forget their leases, and the active ends or is cut off.
+    /// Restarts JournalNodes so that they forget the leases they granted, then kills or partitions
+    /// the active NameNode.
     async fn crash(&mut self) {
         let (active, other) = self.pair();
         let scene = self.scene.clone();

@@ -1,4 +1,5 @@
-//! A segmented log that uses the disk directly, with everything that a store must do right.
+//! A segmented log that uses the disk directly and takes all the precautions a real store must
+//! take.
 
 use super::Bugs;
 use super::wire::Record;
@@ -9,15 +10,15 @@ use std::path::{Path, PathBuf};
 /// Records per segment.
 const SEGMENT_RECORDS: usize = 48;
 
-/// How many segments are kept. Older ones are removed.
+/// The number of segments to keep. Older segments are removed.
 const SEGMENTS_KEPT: usize = 6;
 
-/// Why the log cannot continue.
+/// A fatal log error.
 #[derive(Debug)]
 pub(super) enum LogError {
     /// The disk reported an error.
     Disk(DiskError),
-    /// A record that was complete before is damaged.
+    /// A previously complete record is corrupt.
     Rotten(PathBuf),
 }
 
@@ -38,7 +39,7 @@ impl fmt::Display for LogError {
     }
 }
 
-/// A segment: its number and the records in it.
+/// A segment's number and the IDs of its records.
 struct Segment {
     number: u64,
     records: Vec<(u32, u64)>,
@@ -49,16 +50,16 @@ pub(super) struct Log<D: Disk> {
     disk: D,
     dir: PathBuf,
     bugs: Bugs,
-    /// Whether writes are durable when they return (`O_DSYNC`), or need a sync.
+    /// Whether writes are durable on return (`O_DSYNC`). Otherwise they need an explicit sync.
     dsync: bool,
     file: D::File,
     end: u64,
     segments: Vec<Segment>,
-    /// Called with the ids of records before they are removed.
+    /// Called with the IDs of records that are about to be removed.
     on_remove: OnRemove,
 }
 
-/// Called with the ids of records whose segment is about to be removed.
+/// A callback that receives the IDs of the records in a segment that is about to be removed.
 pub(super) type OnRemove = Box<dyn Fn(&[(u32, u64)])>;
 
 fn segment_path(dir: &Path, number: u64) -> PathBuf {
@@ -172,8 +173,8 @@ impl<D: Disk> Log<D> {
             file.sync_data().await?;
             return Ok((file, good as u64));
         }
-        // What was just read may be in the page cache only, where a sync that failed before the restart left it marked
-        // as clean. No later sync can be relied on to write it, so the file is written anew.
+        // The bytes just read may exist only in the page cache, marked clean by a sync that failed
+        // before the restart. A later sync is not guaranteed to write them, so rewrite the file.
         let new = dir.join("tail.new");
         let file = disk.open(&new, OpenOptions::create()).await?;
         file.truncate(0).await?;
@@ -187,7 +188,7 @@ impl<D: Disk> Log<D> {
         Ok((file, good as u64))
     }
 
-    /// Appends records. They are durable when this returns.
+    /// Appends records and returns once they are durable.
     pub(super) async fn append(&mut self, records: &[Record]) -> Result<(), LogError> {
         if self.current().records.len() >= SEGMENT_RECORDS {
             self.roll().await?;
@@ -210,7 +211,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Syncs what was acknowledged too early (a planted bug).
+    /// Syncs records that a planted fault acknowledged too early.
     pub(super) async fn sync_late(&self) -> Result<(), DiskError> {
         self.file.sync_data().await
     }
@@ -229,7 +230,7 @@ impl<D: Disk> Log<D> {
             .disk
             .open(&path, Self::options(self.dsync, OpenOptions::create_new()))
             .await?;
-        // The name must be durable before anything in the segment is acknowledged.
+        // The directory entry must be durable before any record in the segment is acknowledged.
         self.disk.sync_dir(&self.dir).await?;
         self.end = 0;
         self.segments.push(Segment {

@@ -1,4 +1,4 @@
-//! The records and frames of the ledger, and a small bounded queue.
+//! The ledger's records and framing, and a small bounded queue.
 
 use crate::rng::scramble;
 use crate::trace::hash_name;
@@ -10,7 +10,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
-/// A record that a client sends.
+/// A record sent by a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Record {
     pub(super) client: u32,
@@ -18,13 +18,14 @@ pub(super) struct Record {
     pub(super) payload: Vec<u8>,
 }
 
-/// Format on disk and on the wire: length of what follows the hash, hash of that, client, sequence, payload.
+/// The record format, both on disk and on the wire: body length, body hash, and then the body,
+/// which consists of the client, the sequence number and the payload.
 const HEADER: usize = 4 + 8;
 const IDS: usize = 4 + 8;
 const BODY_MAX: usize = 4096;
 
 impl Record {
-    /// The record with these ids. Its bytes follow from them.
+    /// Creates the record with the given IDs, deriving its payload from them.
     pub(super) fn make(client: u32, sequence: u64) -> Self {
         let seed = scramble(u64::from(client) << 40 ^ sequence);
         let payload = (0..seed % 900)
@@ -51,7 +52,8 @@ impl Record {
         out.extend_from_slice(&body);
     }
 
-    /// The first record and its length in bytes; `None` when it is incomplete or damaged.
+    /// Parses the first record and returns it with its length in bytes. Returns `None` if the
+    /// record is incomplete or corrupt.
     pub(super) fn parse(bytes: &[u8], check: bool) -> Option<(Self, usize)> {
         let mut rest = bytes;
         if rest.len() < HEADER + IDS {
@@ -77,7 +79,8 @@ impl Record {
         ))
     }
 
-    /// All valid records from the start, and how many bytes they take.
+    /// Parses records up to the first invalid one. Returns the records and their total length in
+    /// bytes.
     pub(super) fn parse_all(bytes: &[u8], check: bool) -> (Vec<Self>, usize) {
         let (mut records, mut at) = (Vec::new(), 0);
         while let Some((record, length)) = Self::parse(&bytes[at..], check) {
@@ -102,7 +105,7 @@ impl<R: RecvStream> Reader<R> {
         }
     }
 
-    /// The next record; `None` at the end of the stream.
+    /// Returns the next record, or `None` at the end of the stream.
     pub(super) async fn next(&mut self) -> Result<Option<Record>, NetError> {
         loop {
             if let Some((record, length)) = Record::parse(&self.held, true) {
@@ -117,7 +120,7 @@ impl<R: RecvStream> Reader<R> {
     }
 }
 
-/// An acknowledgement is a record without payload.
+/// Encodes an acknowledgment, which is a record with no payload.
 pub(super) fn ack((client, sequence): (u32, u64)) -> Bytes {
     let mut out = Vec::new();
     Record {
@@ -129,7 +132,7 @@ pub(super) fn ack((client, sequence): (u32, u64)) -> Bytes {
     out.into()
 }
 
-/// A queue between tasks of one node.
+/// A queue between tasks on the same node.
 pub(super) struct Queue<T> {
     state: Rc<RefCell<(VecDeque<T>, Vec<Waker>)>>,
 }
@@ -142,7 +145,7 @@ impl<T> Clone for Queue<T> {
     }
 }
 
-/// Clients wait for their acknowledgements, so a queue can never hold more.
+/// Clients wait for their acknowledgments, so a queue never grows beyond this length.
 const QUEUE_MAX: usize = 1024;
 
 impl<T> Queue<T> {
@@ -162,7 +165,7 @@ impl<T> Queue<T> {
         state.1.drain(..).for_each(Waker::wake);
     }
 
-    /// Waits for at least one item and removes at most `max`.
+    /// Waits until the queue is not empty, then removes and returns up to `max` items.
     pub(super) async fn take(&self, max: usize) -> Vec<T> {
         poll_fn(|cx| {
             let mut state = self.state.borrow_mut();

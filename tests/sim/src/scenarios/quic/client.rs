@@ -1,4 +1,5 @@
-//! Clients: sessions of calls and an append stream. Each operation is checked against its time-out.
+//! The clients, which run sessions that combine calls with an append stream. Every operation is
+//! checked against a timeout.
 
 use super::{
     CLIENTS, Ctx, Echo, FRAME, certificates, client_addr, endpoint, is_pattern, options, pattern,
@@ -21,13 +22,14 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
-/// Nothing may take longer. This is several times the sum of the idle time-out, the longest pause of the server, and
-/// the time to repair a path's losses.
+/// The timeout for any operation. It is several times the sum of the idle timeout, the longest
+/// server pause, and the time needed to recover from packet loss.
 pub(super) const LIMIT: Duration = Duration::from_secs(20);
-/// A dial ends with its time-out, give or take this.
+/// The tolerance allowed on a dial's timeout.
 const DIAL_SLACK_MS: u64 = 1;
 
-/// The outcome of the future. `None`, and a violation, when it takes longer than [`LIMIT`].
+/// Awaits `future`. If it takes longer than `limit` (usually [`LIMIT`]), reports a violation and
+/// returns `None`.
 async fn timed<T>(
     ctx: &Ctx,
     env: &QuicEnv,
@@ -56,11 +58,11 @@ async fn dial(ctx: &Ctx, env: &QuicEnv, expect: &Expect) -> Result<QuicConn, Net
     }
 }
 
-/// Runs sessions until `until`, and then one that must succeed.
+/// Runs sessions until `until`, followed by a final session that must succeed.
 pub(super) async fn work(ctx: Ctx, env: SimEnv, index: usize, until: Duration) {
     let client = &certificates().client;
     let env = endpoint(&ctx, &env, client_addr(index), client, false);
-    // Clients use different ranges of ids for their calls and streams.
+    // Each client uses its own ID range for calls and streams.
     let next = Cell::new((index as u64 + 1) << 40);
     let expect = Expect::node(Role::Datanode, "dn1");
     while ctx.handle.now() < until {
@@ -70,7 +72,7 @@ pub(super) async fn work(ctx: Ctx, env: SimEnv, index: usize, until: Duration) {
         env.sleep_until(env.now().after_ms(env.random_u64() % 1_500))
             .await;
     }
-    // The faults are over, but it may take a time-out until their effects are noticed.
+    // The faults have stopped, but their effects may only surface after a timeout.
     let through = async {
         loop {
             if let Ok(conn) = dial(&ctx, &env, &expect).await
@@ -84,7 +86,7 @@ pub(super) async fn work(ctx: Ctx, env: SimEnv, index: usize, until: Duration) {
     timed(&ctx, &env, "a session without faults", LIMIT, through).await;
 }
 
-/// Makes calls and writes a stream at the same time. Returns whether both succeeded.
+/// Makes calls and writes a stream concurrently. Returns whether both succeeded.
 async fn session(ctx: &Ctx, env: &QuicEnv, conn: QuicConn, next: &Cell<u64>) -> bool {
     let (calls, stream) = join(calls(ctx, env, &conn, next), append(ctx, env, &conn, next)).await;
     calls && stream
@@ -186,7 +188,8 @@ async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> 
                 Some(Ok(_)) => {}
                 _ => return false,
             }
-            // What exceeds the window is still on this side, and the reader holds a frame at most.
+            // Anything beyond the window is still on the sender's side, and the reader buffers at
+            // most one frame.
             let ahead = sent.get() - received().0;
             let window = LONG_PATH_FACTOR * u64::from(options().stream_window) + FRAME as u64;
             if ahead > window {
@@ -239,8 +242,8 @@ async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> 
     whole
 }
 
-/// Dials with a certificate of another cluster, and dials the server under a wrong name, until `until`. Neither may
-/// succeed.
+/// Until `until`, repeatedly dials the server with a certificate from another cluster, or while
+/// expecting the wrong peer. Every attempt must fail.
 pub(super) async fn dial_in_vain(ctx: Ctx, env: SimEnv, addr: SocketAddr, until: Duration) {
     debug_assert_eq!(addr, client_addr(CLIENTS));
     let elsewhere = SocketAddr::new(addr.ip(), addr.port() + 1);

@@ -1,4 +1,4 @@
-//! The server: answers calls, reads append streams, and checks what arrives.
+//! The server, which responds to calls, reads append streams and verifies the data it receives.
 
 use super::{Ctx, Echo, certificates, endpoint, is_pattern, pattern, server_addr};
 use crate::env::SimEnv;
@@ -38,7 +38,8 @@ async fn pause(env: &QuicEnv, most_ms: u64) {
     env.sleep_until(env.now().after_ms(ms)).await;
 }
 
-/// A request is `{id u64, length of the answer u32}` and padding. The answer is `{id u64}` and the requested bytes.
+/// Serves calls. A request is `{id: u64, response length: u32}` followed by padding. The response
+/// is `{id: u64}` followed by the requested number of bytes.
 async fn calls(ctx: Ctx, env: QuicEnv, stream: CallStream<QuicConn>) {
     let (mut requests, answers) = stream.split::<Echo>();
     env.spawn("answers", answers);
@@ -57,7 +58,7 @@ async fn calls(ctx: Ctx, env: QuicEnv, stream: CallStream<QuicConn>) {
                 return std::future::pending().await;
             }
             if now.random_u64().is_multiple_of(16) {
-                // Dropping the responder makes the caller try again.
+                // Dropping the responder makes the caller retry.
                 return drop(responder);
             }
             let id = id
@@ -109,7 +110,7 @@ async fn append(ctx: Ctx, env: QuicEnv, stream: AppendReceiver<QuicConn>) {
             received.bytes
         };
         ctx.handle.count("bytes read back", length as u64);
-        // The reader is slow now and then, so that the sender has to wait for credit.
+        // Stall occasionally, so that the sender has to wait for flow control credit.
         if env.random_u64().is_multiple_of(8) {
             pause(&env, 200).await;
         }

@@ -1,4 +1,5 @@
-//! Files whose writers disappear after a flush, sometimes with more bytes in flight that a reader has already seen.
+//! Files whose writer disappears after a flush, sometimes leaving further bytes in flight that a
+//! reader has already seen.
 
 use super::super::durability::FinalFault;
 use super::super::model::content;
@@ -10,16 +11,18 @@ use futures_util::future::select;
 use hadal_proto::client::{Request, Response};
 use std::pin::pin;
 
-/// Time for a flush to reach the first node of the pipeline.
+/// How long to allow for a flush to reach the first node in the pipeline.
 const FLUSH_MS: u64 = 200;
-/// Attempts to recover the lease of a file at once, and the pause between them.
+/// The number of attempts to recover a file's lease immediately, and the delay between attempts.
 const RECOVER_ATTEMPTS: u32 = 40;
 const RECOVER_PAUSE_MS: u64 = 500;
 
 impl Client {
-    /// The writer disappears after a flush. In some cases it has written more, which reaches only the first node of the
-    /// pipeline. A reader looks at the file, and the lease is recovered at once. No byte that the reader saw may be
-    /// lost.
+    /// Abandons a file after a flush.
+    ///
+    /// Sometimes the writer first writes more data, which reaches only the first node in the
+    /// pipeline. A reader then reads the file, and the lease is recovered immediately. Every byte
+    /// that the reader saw must survive.
     pub(super) async fn leave_open(&mut self, id: usize, path: &str, stream: Stream, written: u64) {
         self.ctx.handle.count("files left open", 1);
         let room = BLOCK_BYTES - written % BLOCK_BYTES;
@@ -33,7 +36,7 @@ impl Client {
         };
         let more = self.rng.range(1, room);
         let is_cut = cut.is_some();
-        // The former holder of a lease has a call of its own for this.
+        // The former lease holder has a dedicated call for this.
         let request = if self.rng.chance(1, 2) {
             let inode = stream.written_file().inode;
             Request::ReleaseLease { inode }
@@ -43,14 +46,14 @@ impl Client {
         self.write_and_see(id, path, stream, (written, more, room), is_cut)
             .await;
         if let Some((first, second)) = cut {
-            // This also loses the data in flight between the two nodes.
+            // Resetting the connections also drops the data in flight between the two nodes.
             self.ctx.handle.reset_connections(first, second);
             self.ctx.handle.heal_between(first, second);
             self.recover(id, path, &request).await;
         }
     }
 
-    /// Cuts the first node of the pipeline off from the second.
+    /// Cuts the link between the first two nodes in the pipeline.
     fn cut_pipeline(&self, stream: &Stream) -> Option<(NodeId, NodeId)> {
         let nodes = stream.pipeline_nodes();
         let mut nodes = nodes.iter().filter_map(|name| self.ctx.handle.node(name));
@@ -62,7 +65,7 @@ impl Client {
         cut
     }
 
-    /// Writes bytes whose flush cannot be acknowledged, and lets a reader look at the file.
+    /// Writes bytes whose flush cannot be acknowledged, then reads the file with a new reader.
     async fn write_and_see(
         &mut self,
         id: usize,
@@ -79,12 +82,12 @@ impl Client {
         let result = stream.write_all(&content(number, written, more)).await;
         if self.gave_up(path, "write", result) || more == room || stream.pipeline_nodes() != before
         {
-            // The write went into another pipeline, or into none.
+            // The write went to a different pipeline, or did not reach any.
             self.file(id, |file| file.witness.is_last = false);
             return;
         }
         if flushes {
-            // The flush cannot complete, so it is given up after a while.
+            // The flush cannot complete, so abandon it after a short wait.
             let enough = wait_ms(&self.env, FLUSH_MS);
             select(pin!(stream.hflush()), pin!(enough)).await;
         }
@@ -95,7 +98,8 @@ impl Client {
         }
     }
 
-    /// Closes the file without its writer, if the current faults allow it, and checks what is left.
+    /// Closes the file through lease recovery, if the current faults allow it, and checks the
+    /// surviving contents.
     async fn recover(&self, id: usize, path: &str, request: &Request) {
         for _ in 0..RECOVER_ATTEMPTS {
             if self.ctx.is_quiet() {
@@ -119,7 +123,8 @@ impl Client {
         if let Err(words) = check_bytes(path, &file, &bytes) {
             self.violate(Promise::P5, &words);
         }
-        // A node that has not ended until now had not ended when the lease was recovered either.
+        // Checking now is safe: a node that is still running was also running when the lease was
+        // recovered.
         let owed = file.owed_in_the_end(&self.ctx.handle, &FinalFault::default());
         let left = bytes.len() as u64;
         if left < owed {
@@ -131,7 +136,8 @@ impl Client {
         }
     }
 
-    /// Checks that new readers see the flushed bytes, if they see any (P4). Returns how many they see.
+    /// Checks that a new reader sees all flushed bytes if its read succeeds (P4). Returns the
+    /// number of bytes read.
     pub(super) async fn see_flushed(&self, id: usize, path: &str) -> Option<u64> {
         let file = self.tree().entry(id).file.clone()?;
         let read = async { self.dfs.open(path).await?.read_to_end().await };

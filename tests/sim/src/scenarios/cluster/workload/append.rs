@@ -1,5 +1,5 @@
-//! Appends to closed files, as Hadoop's Java client does it and as the clients that keep the
-//! generation stamp do.
+//! Appends to closed files, either the way Hadoop's Java client does or while keeping the
+//! generation stamp.
 
 use super::super::durability::Witness;
 use super::super::model::content;
@@ -44,7 +44,7 @@ impl Client {
         if keep.is_some() && !stream.pipeline_nodes().is_empty() {
             self.ctx.handle.count("appends that keep the stamp", 1);
         }
-        // The checks of open files expect every block but the last to be full.
+        // The checks for open files expect every block except the last to be full.
         if self.file(id, |file| file.has_short_blocks) {
             return self.write_and_close(id, &path, stream).await;
         }
@@ -56,7 +56,7 @@ impl Client {
         self.write_up_to(id, &path, stream, old + more).await;
     }
 
-    /// Adds up to `most` bytes to the model of a file, and returns them.
+    /// Adds up to `most` bytes to a file's model and returns them.
     fn more_bytes(&mut self, id: usize, most: u64) -> Vec<u8> {
         let more = self.rng.range(1, most);
         self.file(id, |file| {
@@ -78,7 +78,7 @@ impl Client {
         }
     }
 
-    /// Flushes a few bytes and disappears. The NameNode has only the old length on record, which is
+    /// Flushes a few bytes and abandons the file. The NameNode knows only the old length, which is
     /// also the length of any replica that missed the append.
     async fn flush_and_leave(&mut self, id: usize, path: &str, mut stream: Stream) {
         let bytes = self.more_bytes(id, 2_000);

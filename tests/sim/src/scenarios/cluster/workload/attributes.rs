@@ -7,7 +7,7 @@ use crate::report::Promise;
 use hadal_client::ClientError;
 use hadal_proto::client::{AclEntry, AclKind, Request};
 
-/// Times are set to the year 2200 or later, where no simulated clock gets.
+/// Times are set to the year 2200 or later, which no simulated clock ever reaches.
 const FUTURE_MS: u64 = 7_300_000_000_000;
 
 impl Client {
@@ -42,7 +42,7 @@ impl Client {
     }
 
     async fn set_permission(&mut self, id: usize, path: &str) {
-        // The owner keeps all rights, so that no other operation is refused.
+        // The owner keeps all permissions, so that later operations are not denied.
         let mode = 0o700 | self.rng.below(0o100) as u16;
         let entries = [(AclKind::User, 6), (AclKind::Group, 3), (AclKind::Other, 0)];
         let entries = Vec::from(entries.map(|(kind, shift)| AclEntry {
@@ -77,7 +77,7 @@ impl Client {
             .await;
     }
 
-    /// Only the superuser may change the owner.
+    /// Tries to change the owner, which only the superuser may do.
     async fn give_away(&self, path: &str) {
         let work = self.dfs.set_owner(path, Some("mallory"), None);
         self.expect_denial(format!("chown {path}"), work).await;
@@ -85,7 +85,7 @@ impl Client {
 
     async fn set_times(&mut self, id: usize, path: &str) {
         let time = FUTURE_MS + self.rng.below(1 << 32);
-        // The model does not follow the modification times of directories and open files.
+        // The model does not track the modification times of directories or open files.
         let is_closed = self.tree().entry(id).is_closed_file();
         if is_closed && self.rng.chance(1, 2) {
             let work = self.dfs.set_times(path, Some(time), None);
@@ -105,7 +105,8 @@ impl Client {
             return;
         };
         let path = self.tree().path(id);
-        // A run may end with the loss of a DataNode, and may have only three.
+        // Use two or three replicas: a run may end by losing a DataNode, and the cluster may have
+        // only three.
         let replication = self.rng.range(2, 3) as u16;
         let what = format!("setrep {replication} {path}");
         let work = async {

@@ -1,5 +1,6 @@
-//! Mutations that ask for the only state that Hadal has: no ACL, quota or snapshot, and the default
-//! storage and erasure coding policies. They must leave the model as it is.
+//! Mutations that request the default state, which is the only state Hadal supports: no ACLs,
+//! quotas or snapshots, and the default storage and erasure coding policies. They must not change
+//! the model.
 
 use super::Client;
 use hadal_proto::client::{QuotaChange, REPLICATION_POLICY, Request, STORAGE_POLICY};

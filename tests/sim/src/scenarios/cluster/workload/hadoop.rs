@@ -1,4 +1,4 @@
-//! Writes and reads over Hadoop's protocols. The files are part of the same model, so native
+//! Writes and reads files over Hadoop's protocols. These files are in the same model, so native
 //! clients later read, append to and recover them.
 
 use super::super::durability::Witness;
@@ -11,7 +11,7 @@ use crate::report::Promise;
 use hadal_hadoop::exception;
 use hadal_hadoop::hdfs::DatanodeInfoProto;
 
-/// The ends of the names of exceptions that no fault excuses.
+/// Class name suffixes of the exceptions that must never occur, regardless of faults.
 const REFUSALS: [&str; 6] = [
     exception::FILE_NOT_FOUND,
     exception::ACCESS_CONTROL,
@@ -27,7 +27,7 @@ impl Client {
         hadoop::Client::new(&self.env, &user, self.namenodes.clone())
     }
 
-    /// Records the outcome of an operation that the NameNode has no reason to refuse.
+    /// Records the outcome of an operation that the NameNode has no reason to reject.
     fn outcome<T>(&self, what: &str, result: Result<T, Error>) -> Option<T> {
         let error = match result {
             Ok(value) => return Some(value),
@@ -93,7 +93,7 @@ impl Client {
         Some(())
     }
 
-    /// Reads a closed file, or a part of it.
+    /// Reads all or part of a closed file.
     pub(super) async fn read_as_java(&mut self) -> Option<()> {
         let id = self.some_closed_file()?;
         let path = self.tree().path(id);

@@ -1,9 +1,10 @@
-//! truncate and concat, which change the length of a closed file without writing to it.
+//! Truncate and concat, which change the length of a closed file without writing to it.
 
 use super::super::nodes::{BLOCK_BYTES, wait_ms};
 use super::{Client, FILE_BYTES_MAX};
 
-/// How often a client asks whether a truncate has finished, and the pause in between.
+/// The number of times a client checks whether a truncate has finished, and the delay between
+/// checks.
 const CLOSE_ATTEMPTS: u32 = 20;
 const CLOSE_PAUSE_MS: u64 = 250;
 
@@ -35,7 +36,8 @@ impl Client {
         }
     }
 
-    /// Returns whether the file was closed in time. If not, the final check waits for it.
+    /// Waits for the file to be closed, and returns whether that happened in time. If it did not,
+    /// the final check waits for it.
     async fn await_close(&self, path: &str) -> bool {
         for _ in 0..CLOSE_ATTEMPTS {
             wait_ms(&self.env, CLOSE_PAUSE_MS).await;
