@@ -1,4 +1,4 @@
-//! A client that runs one operation after the other on names that other clients use, too.
+//! A client that runs a sequence of operations on paths it shares with other clients.
 
 use crate::content::MARK;
 use crate::habits::Habits;
@@ -14,18 +14,20 @@ use std::cell::{Cell, RefMut};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// The directory with the shared names. Whoever runs clients must create it, writable by all.
+/// The directory that holds the shared paths. The test must create it and make it world-writable
+/// before running any clients.
 pub const DIR: &str = "/contention";
 
-/// The most parts in which a file is written.
+/// Maximum number of parts in which a file is written.
 const PARTS_MAX: u64 = 6;
-/// How long a client waits for a truncation within a block, in ms.
+/// How long a client waits for a mid-block truncation to finish, in ms.
 const CUT_LIMIT_MS: u64 = 10_000;
-/// Attempts to recover the lease of a file at the end, and the pause between them in ms.
+/// How many times to try recovering a file's lease at the end of a run, and the delay between
+/// attempts in ms.
 const RECOVER_ATTEMPTS: u32 = 120;
 const RECOVER_PAUSE_MS: u64 = 1_000;
 
-/// How an operation ended, as far as its error shows.
+/// Classifies an operation's outcome based on its result.
 fn outcome<T>(result: &Result<T, ClientError>) -> Outcome {
     use FaultClass::{
         AccessDenied, AlreadyBeingCreated, AlreadyExists, InvalidArgument, LeaseExpired, NotFound,
@@ -42,22 +44,22 @@ fn outcome<T>(result: &Result<T, ClientError>) -> Outcome {
     }
 }
 
-/// An instance of the client library and its operations. Several [`Client::work`] may run at the same time. `M` is the
-/// machine it runs on.
+/// Runs operations through one instance of the client library. Several [`Client::work`] futures may
+/// run concurrently. `M` is the machine that the client runs on.
 pub struct Client<R: Runtime, M> {
     dfs: DistributedFileSystem<R>,
     machine: M,
     ledger: SharedLedger,
     number: ClientNumber,
     habits: Habits,
-    /// Set when nothing new must be started.
+    /// Once set, no new operations start.
     stop: Rc<Cell<bool>>,
-    /// Numbers the temporary names.
+    /// Counter for generating temporary names.
     next: Cell<u64>,
 }
 
 impl<R: Runtime, M: Clock + Random> Client<R, M> {
-    /// A client that works until `stop` is set.
+    /// Creates a client that runs until `stop` is set.
     pub fn new(
         dfs: DistributedFileSystem<R>,
         machine: M,
@@ -76,7 +78,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         }
     }
 
-    /// Its number in the ledger.
+    /// Returns this client's number in the ledger.
     #[must_use]
     pub fn number(&self) -> ClientNumber {
         self.number
@@ -132,7 +134,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         }
     }
 
-    /// Runs operations until told to stop.
+    /// Runs random operations until `stop` is set.
     pub async fn work(&self) {
         while !self.stop.get() {
             match self.below(100) {
@@ -195,7 +197,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         }
     }
 
-    /// Opens a file for writing with `opening`.
+    /// Opens a file for writing by awaiting `opening`, and records the result in the ledger.
     async fn open(
         &self,
         path: &str,
@@ -243,8 +245,8 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         Some(inode)
     }
 
-    /// Writes some parts, and then ends as programs do: it closes the file, drops the stream, or gives the file up.
-    /// Returns the file if it is complete.
+    /// Writes a few parts and then finishes the way a real program might: by closing the file,
+    /// dropping the stream or discarding the file. Returns the file if it was completed.
     async fn write(
         &self,
         mut stream: DfsOutputStream<R>,
@@ -300,8 +302,8 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         Ok(())
     }
 
-    /// Removes a file that will not be completed, if this client created it. It is removed by inode, so another file
-    /// that has the name by now stays.
+    /// Removes an unfinished file if this client created it. Removal is by inode, so a different
+    /// file that has since taken the name is not affected.
     async fn give_up(&self, file: &WrittenFile, session: SessionNumber, is_maker: bool) {
         if !is_maker {
             return;
@@ -316,7 +318,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         self.note(&format!("{session} {what} {path} (inode {inode})"), &result);
     }
 
-    /// Writes a file under a temporary name and renames it over another one, as `-put -f` does.
+    /// Writes a file under a temporary name and renames it over the target, like `-put -f`.
     async fn replace(&self) {
         let path = self.some_path();
         self.next.set(self.next.get() + 1);
@@ -363,7 +365,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         self.note(&format!("deletes {path}"), &result);
     }
 
-    /// Removes exactly the file that has a name now, whoever wrote it.
+    /// Looks up the file at a path and removes it by inode, regardless of which client wrote it.
     async fn remove_one(&self) {
         let path = self.some_path();
         let Some(inode) = self.inode_of(&path).await else {
@@ -393,7 +395,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
             .await;
         let outcome = match outcome(&result) {
             Outcome::Done if matches!(result, Ok(false)) => Outcome::Unknown,
-            // The file may have been removed while the client waited.
+            // The file may have been removed while the client was waiting.
             Outcome::Refused if result.as_ref().is_err_and(ClientError::is_not_found) => {
                 Outcome::Unknown
             }
@@ -411,7 +413,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         self.note(&format!("takes {path} from its writer"), &result);
     }
 
-    /// Reads a file, sometimes so slowly that the file and its name change meanwhile.
+    /// Reads a file, sometimes slowly enough that it is modified or renamed during the read.
     async fn read(&self) {
         let path = self.some_path();
         let pause_ms = match self.below(3) {
@@ -422,7 +424,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         self.read_path(&path, None, pause_ms).await;
     }
 
-    /// Reads a file. Returns whether it could be read to its end.
+    /// Reads a file and returns whether the read reached the end.
     async fn read_path(&self, path: &str, inode: Option<InodeId>, pause_ms: u64) -> bool {
         let mut reading = self.ledger().reading(path, inode);
         let mut file = match self.dfs.open(path).await {
@@ -441,7 +443,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
                     return true;
                 }
                 Err(error) => {
-                    // If no NameNode answers, that says nothing about the file.
+                    // An unreachable NameNode says nothing about the state of the file.
                     let tells = !matches!(error, ClientError::Unreachable { .. });
                     let is_gone = matches!(error, ClientError::FileGone { .. });
                     let words = error.to_string();
@@ -458,10 +460,11 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         }
     }
 
-    /// Once no client works any more: closes every file, reads it, and checks that none is missing.
+    /// Closes and reads every file, and checks that none are missing. Call this after all clients
+    /// have stopped.
     ///
     /// # Errors
-    /// What could not be checked.
+    /// Returns a description of any check that could not be completed.
     pub async fn settle(&self) -> Result<(), String> {
         let began = self.now();
         let files = self.dfs.list(DIR).await;

@@ -1,12 +1,12 @@
-//! File content that shows who wrote it and where it belongs.
+//! Self-describing file content that identifies its writer and its offset.
 //!
-//! A file consists of marks of eight bytes: the number of the session that wrote it, and its position in the file. All
-//! writes and truncations are whole marks.
+//! A file is a sequence of eight-byte marks. Each mark holds the number of the session that wrote
+//! it and its own position in the file. All writes and truncations are aligned to marks.
 
 /// The length of a mark in bytes.
 pub const MARK: u64 = 8;
 
-/// What session `session` writes at `offset`, which must be a multiple of [`MARK`].
+/// Returns the bytes that `session` writes at `offset`, which must be a multiple of [`MARK`].
 #[must_use]
 pub fn bytes(session: u32, offset: u64, length: u64) -> Vec<u8> {
     let places = offset / MARK..(offset + length) / MARK;
@@ -19,7 +19,7 @@ pub fn bytes(session: u32, offset: u64, length: u64) -> Vec<u8> {
         .collect()
 }
 
-/// The session and the offset in a mark.
+/// Decodes a mark into its session and offset.
 #[must_use]
 pub fn parse(mark: [u8; MARK as usize]) -> (u32, u64) {
     let mark = u64::from_le_bytes(mark);

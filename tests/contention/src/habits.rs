@@ -1,27 +1,28 @@
-//! Which operations the clients of a run use.
+//! Selects the operations that clients use in a run.
 
-/// Which kinds of operations the clients use. Each run has a random subset, as some kinds hide faults of others. For
-/// instance, where nobody removes files by name, every file that vanishes is a fault.
+/// The kinds of operations that clients use. Each run enables a random subset, because some
+/// operations mask bugs in others. For example, if no client removes files by name, any file that
+/// vanishes indicates a bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Habits {
-    /// How many names they share.
+    /// The number of paths that the clients share.
     pub names: u64,
-    /// They delete and replace files by name.
+    /// Whether clients delete and replace files by name.
     pub removes: bool,
-    /// They truncate files.
+    /// Whether clients truncate files.
     pub cuts: bool,
-    /// They take files from writers that may still be active (`recoverLease`).
+    /// Whether clients recover leases from writers that may still be active (`recoverLease`).
     pub recovers: bool,
-    /// The longest pause between two operations, and between two parts of a write or a read, in ms.
+    /// The maximum pause between operations, and between the parts of a write or read, in ms.
     pub pause_ms: u64,
     /// The block size in bytes.
     pub block_bytes: u64,
-    /// After this long without a lease renewal another client may take over a file, in ms.
+    /// How long a lease can go without renewal before another client may take over the file, in ms.
     pub soft_limit_ms: u64,
 }
 
 impl Habits {
-    /// A random subset.
+    /// Derives a subset of operations from the bits of `random`.
     #[must_use]
     pub fn of(random: u64, block_bytes: u64, soft_limit_ms: u64) -> Self {
         let is_set = |bit: u32| random >> bit & 1 == 1;

@@ -1,30 +1,31 @@
-//! Checks who keeps a file and who loses it.
+//! Checks that leases are kept and lost only when they should be.
 
 use crate::ledger::{Broken, ClientNumber, Ledger, Moment, SessionNumber};
 use hadal_client::{ClientError, FaultClass};
 use hadal_types::InodeId;
 
-/// A lease renewal that was in flight when its writer ended may arrive this much later, in ms: it is repeated while no
-/// NameNode answers.
+/// How late a lease renewal can arrive if it was in flight when its writer stopped, in ms. Renewals
+/// are retried while no NameNode is responding.
 const MARGIN_MS: u64 = 20_000;
-/// What a NameNode says when the caller already holds the lease.
+/// The text in the NameNode's error when the caller already holds the lease.
 const OWN_LEASE: &str = "already the current lease holder";
 
-/// A call that was refused.
+/// A rejected call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Refusal<'a> {
     pub(crate) client: ClientNumber,
     pub(crate) path: &'a str,
     pub(crate) began: Moment,
-    /// The wall time when the call began, in ms.
+    /// The wall-clock time when the call started, in ms.
     pub(crate) began_ms: u64,
-    /// The file that had this path both before and after the call.
+    /// The file at this path, if it was the same before and after the call.
     pub(crate) inode: Option<InodeId>,
     pub(crate) error: &'a ClientError,
 }
 
 impl Ledger {
-    /// Checks a refusal to open a file for writing: somebody else must have it open.
+    /// Checks a rejected attempt to open a file for writing. The rejection is only valid if another
+    /// writer has the file open.
     pub(crate) fn check_refusal(&mut self, refusal: &Refusal<'_>) {
         if refusal.error.class() != Some(FaultClass::AlreadyBeingCreated) {
             return;
@@ -63,7 +64,8 @@ impl Ledger {
         }
     }
 
-    /// Checks a writer that lost its lease: it was paused meanwhile, or somebody took the file from it.
+    /// Checks a lost lease. The loss is only valid if the writer was paused or another client
+    /// recovered the lease.
     pub(crate) fn check_lost_lease(
         &mut self,
         number: SessionNumber,

@@ -1,4 +1,4 @@
-//! Records what the clients did and what they were told, and checks what follows from it.
+//! Records the clients' operations and their results, and checks them for consistency.
 
 use crate::content;
 use crate::habits::Habits;
@@ -9,14 +9,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::rc::Rc;
 
-/// How many events are remembered, and how many are printed with a fault.
+/// How many events are kept, and how many are printed with a violation.
 const HISTORY_MAX: usize = 400;
 const TOLD_MAX: usize = 24;
 
-/// A ledger that all clients of a run share. They run on one thread.
+/// A ledger shared by all clients in a run. The clients run on a single thread.
 pub type SharedLedger = Rc<RefCell<Ledger>>;
 
-/// A point in the order of events. If one event ended before another began, it has the smaller moment.
+/// A logical timestamp. If one event ended before another began, the earlier event has the smaller
+/// moment.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Moment(u64);
 
@@ -24,11 +25,12 @@ impl Moment {
     const NEVER: Self = Self(u64::MAX);
 }
 
-/// An instance of the client library.
+/// Identifies an instance of the client library.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ClientNumber(pub(crate) usize);
 
-/// One opening of a file for writing. Its number is in every mark that it writes.
+/// Identifies a write session, which is one opening of a file for writing. Every mark that the
+/// session writes contains this number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct SessionNumber(pub(crate) u32);
 
@@ -38,63 +40,65 @@ impl fmt::Display for SessionNumber {
     }
 }
 
-/// The promise that was broken.
+/// The guarantee that was violated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Broken {
-    /// A reader saw bytes of another file, or bytes that nobody wrote there.
+    /// A reader saw bytes from another file, or bytes that were never written at that offset.
     WrongBytes,
-    /// Acknowledged bytes are missing, though nobody truncated or removed the file.
+    /// Acknowledged bytes are missing even though the file was not truncated or removed.
     LostBytes,
-    /// A file that exists cannot be read.
+    /// An existing file cannot be read.
     Unreadable,
-    /// A live writer lost its file, or the lease of a dead one keeps others out.
+    /// A live writer lost its lease, or a dead writer's lease is blocking other clients.
     Lease,
-    /// An error that a caller cannot act on.
+    /// A call failed with an error that the caller cannot act on.
     Error,
 }
 
-/// How a call ended.
+/// The outcome of a call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// It took effect.
+    /// The call took effect.
     Done,
-    /// It changed nothing.
+    /// The call was rejected and changed nothing.
     Refused,
-    /// It may have taken effect, or may still do so.
+    /// The call may have taken effect, or may still take effect later.
     Unknown,
 }
 
 /// An acknowledged flush or close.
 #[derive(Clone, Copy, Debug)]
 struct Ack {
-    /// It covers the file up to this length.
+    /// The file length that the acknowledgment covers.
     upto: u64,
     began: Moment,
     ended: Moment,
 }
 
-/// One opening of a file for writing.
+/// A write session: one opening of a file for writing.
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
     pub(crate) client: ClientNumber,
-    /// The file. `None` while another program writes it and no reader has seen bytes of it.
+    /// The file being written. If an external program is the writer, this is `None` until a reader
+    /// sees the session's bytes.
     pub(crate) inode: Option<InodeId>,
     /// The length of the file when it was opened.
     pub(crate) start: u64,
-    /// The bytes up to here were given to the client library.
+    /// The offset up to which bytes have been passed to the client library.
     pub(crate) handed: u64,
     acks: Vec<Ack>,
-    /// When the call began that opened the file.
+    /// When the call that opened the file started.
     pub(crate) opened: Moment,
-    /// When the program released the stream; also as wall time in ms.
+    /// When the program released the stream, as a moment and as wall-clock time in ms.
     pub(crate) left: Option<(Moment, u64)>,
 }
 
-/// A call that may have changed any file that it found under a name.
+/// The interval in which a call may have changed whichever file was at its path.
 #[derive(Clone, Copy, Debug)]
 struct Effect {
     began: Moment,
-    /// It has no effect after this. The smallest moment when it had no effect at all.
+    /// The call cannot take effect after this moment. Set to the minimum moment if the call had no
+    /// effect at all.
     until: Moment,
 }
 
@@ -117,31 +121,32 @@ struct Cut {
 
 type OnBroken = Box<dyn Fn(Broken, &str)>;
 
-/// The ledger of a run. The crate's documentation says what it checks.
+/// The ledger for one run. See the crate documentation for what it checks.
 pub struct Ledger {
     pub(crate) habits: Habits,
     moment: u64,
     clients: usize,
     sessions: Vec<Session>,
     of_inode: BTreeMap<InodeId, Vec<SessionNumber>>,
-    /// When each file was last known to exist: the beginning of the call that showed it.
+    /// When each file was last known to exist, which is the start of the call that observed it.
     seen: BTreeMap<InodeId, Moment>,
-    /// Calls that remove the file with a certain name, whichever it is.
+    /// Calls that remove whichever file is at a given path.
     removals: Vec<Effect>,
-    /// Files that were removed by inode, on purpose.
+    /// Files that were deliberately removed by inode.
     removed: BTreeSet<InodeId>,
-    /// Sessions that created a file, gave it up and removed what they had written.
+    /// Sessions that created a file and then discarded it.
     given_up: BTreeSet<SessionNumber>,
     cuts: Vec<Cut>,
-    /// Calls that take a file from its writer.
+    /// Calls that recover a lease from a file's writer.
     recoveries: Vec<Effect>,
-    /// Calls that open a file for writing, with their clients.
+    /// Calls that open a file for writing, along with the clients that made them.
     openings: Vec<(ClientNumber, Effect)>,
     /// When each client was last paused or cut off from the cluster.
     pub(crate) disturbed: BTreeMap<ClientNumber, Moment>,
     /// When a NameNode last started.
     namenode_started: Moment,
-    /// The wall time of that in ms. It then considers all leases renewed.
+    /// The same event as wall-clock time, in ms. A NameNode treats all leases as renewed at
+    /// startup.
     pub(crate) leases_renewed_ms: u64,
     pub(crate) failed_readings: Vec<FailedReading>,
     history: VecDeque<String>,
@@ -150,7 +155,8 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// An empty ledger. `on_broken` is called with each broken promise and a description.
+    /// Creates an empty ledger. `on_broken` is called with the kind and description of each
+    /// violation.
     #[must_use]
     pub fn shared(habits: Habits, on_broken: impl Fn(Broken, &str) + 'static) -> SharedLedger {
         Rc::new(RefCell::new(Self {
@@ -176,13 +182,13 @@ impl Ledger {
         }))
     }
 
-    /// The next moment.
+    /// Advances the logical clock and returns the new moment.
     pub fn now(&mut self) -> Moment {
         self.moment += 1;
         Moment(self.moment)
     }
 
-    /// Counts of what was done and seen, by name.
+    /// Returns named counters for the operations performed and observed.
     #[must_use]
     pub fn counts(&self) -> &BTreeMap<&'static str, u64> {
         &self.counts
@@ -197,7 +203,7 @@ impl Ledger {
         self.count("bytes read", length);
     }
 
-    /// Remembers an event, to be printed with a fault.
+    /// Records an event, so that it can be printed with a violation.
     pub fn note(&mut self, line: String) {
         tracing::info!("{line}");
         if self.history.len() == HISTORY_MAX {
@@ -206,7 +212,7 @@ impl Ledger {
         self.history.push_back(line);
     }
 
-    /// Reports a broken promise, with the remembered events that mention `about` (a path).
+    /// Reports a violation, along with the recorded events that mention the path `about`.
     pub(crate) fn broken(&self, broken: Broken, about: &str, words: &str) {
         let about = self.history.iter().filter(|line| line.contains(about));
         let told: Vec<&str> = about.map(String::as_str).collect();
@@ -220,7 +226,7 @@ impl Ledger {
         ClientNumber(self.clients)
     }
 
-    /// The client was killed, and all its streams with it.
+    /// Records that a client was killed, which ends all of its streams.
     pub fn client_ended(&mut self, client: ClientNumber, wall_ms: u64) {
         let now = self.now();
         let living = self.sessions.iter_mut();
@@ -230,14 +236,15 @@ impl Ledger {
         self.note(format!("client {} is killed", client.0));
     }
 
-    /// The client was paused, cut off from the NameNode or killed, so others may have taken its files.
+    /// Records that a client was paused, partitioned from the NameNode or killed, so other clients
+    /// may have taken over its files.
     pub fn client_stopped(&mut self, client: ClientNumber) {
         let now = self.now();
         self.disturbed.insert(client, now);
         self.note(format!("client {} is stopped", client.0));
     }
 
-    /// A NameNode starts. It considers all leases renewed.
+    /// Records that a NameNode has started, which renews all leases.
     pub fn namenode_started(&mut self, wall_ms: u64) {
         self.namenode_started = self.now();
         self.leases_renewed_ms = wall_ms;
@@ -262,7 +269,7 @@ impl Ledger {
         numbers.filter_map(|number| self.session(*number))
     }
 
-    /// A call that began at `began` opened this file for writing at `start`.
+    /// Records that a call started at `began` opened this file for writing at offset `start`.
     pub fn opened(
         &mut self,
         client: ClientNumber,
@@ -276,7 +283,8 @@ impl Ledger {
         number
     }
 
-    /// Another program starts to write a new file. Its bytes will show which one.
+    /// Records that an external program has started writing a new file. The inode is identified
+    /// later, when a reader sees the session's bytes.
     pub fn opened_elsewhere(&mut self, client: ClientNumber) -> SessionNumber {
         let began = self.now();
         self.begin(client, 0, began)
@@ -296,13 +304,13 @@ impl Ledger {
         SessionNumber(u32::try_from(self.sessions.len()).expect("few"))
     }
 
-    /// This session wrote to that file.
+    /// Records that the session wrote to this inode.
     pub(crate) fn bind(&mut self, number: SessionNumber, inode: InodeId) {
         self.session_mut(number).inode = Some(inode);
         self.of_inode.entry(inode).or_default().push(number);
     }
 
-    /// Returns the next bytes for a stream.
+    /// Returns the next `length` bytes for the session to write.
     pub fn hand(&mut self, number: SessionNumber, length: u64) -> Vec<u8> {
         let session = self.session_mut(number);
         let from = session.handed;
@@ -310,31 +318,34 @@ impl Ledger {
         content::bytes(number.0, from, length)
     }
 
-    /// A flush or close that began at `began` was acknowledged. It covers everything that had been handed over by then.
+    /// Records that a flush or close started at `began` was acknowledged. The acknowledgment covers
+    /// all bytes written up to that point.
     pub fn acknowledged(&mut self, number: SessionNumber, began: Moment) {
         let ended = self.now();
         let session = self.session_mut(number);
         let upto = session.handed;
-        // For the same bytes only the first acknowledgement counts: a later one may have been answered locally.
+        // Only record the first acknowledgment for the same bytes, because the client may complete
+        // later ones locally.
         if session.acks.last().map_or(session.start, |ack| ack.upto) < upto {
             session.acks.push(Ack { upto, began, ended });
         }
         self.count("flushes acknowledged", 1);
     }
 
-    /// The program released the stream: it closed it, dropped it, or got an error.
+    /// Records that the program released the stream by closing it, dropping it or hitting an error.
     pub fn left(&mut self, number: SessionNumber, wall_ms: u64) {
         let now = self.now();
         self.session_mut(number).left = Some((now, wall_ms));
     }
 
-    /// A call that began at `began` showed that the file exists.
+    /// Records that a call started at `began` observed that the file exists.
     pub fn saw(&mut self, inode: InodeId, began: Moment) {
         let seen = self.seen.entry(inode).or_default();
         *seen = began.max(*seen);
     }
 
-    /// A call begins that removes whatever file has a certain name. It may do so until [`Ledger::removal_ended`].
+    /// Records the start of a call that removes whichever file is at a path. The call may take
+    /// effect at any time until [`Ledger::removal_ended`].
     pub fn removal_begins(&mut self) -> usize {
         let began = self.now();
         let until = Moment::NEVER;
@@ -342,23 +353,23 @@ impl Ledger {
         self.removals.len() - 1
     }
 
-    /// The removal has ended like this.
+    /// Records the outcome of a removal.
     pub fn removal_ended(&mut self, removal: usize, outcome: Outcome) {
         let now = self.now();
         self.removals[removal].end(outcome, now);
     }
 
-    /// A client removes exactly this file, whoever wrote it.
+    /// Records that a client is removing this specific inode, regardless of which client wrote it.
     pub fn removes(&mut self, inode: InodeId) {
         self.removed.insert(inode);
     }
 
-    /// The creator of a file did not complete it, and removes what it wrote.
+    /// Records that a file's creator is discarding the file instead of completing it.
     pub fn gives_up(&mut self, number: SessionNumber) {
         self.given_up.insert(number);
     }
 
-    /// A call begins that takes a file from its writer.
+    /// Records the start of a lease recovery call.
     pub fn recovery_begins(&mut self) -> usize {
         let began = self.now();
         let until = Moment::NEVER;
@@ -366,18 +377,19 @@ impl Ledger {
         self.recoveries.len() - 1
     }
 
-    /// The recovery has ended like this.
+    /// Records the outcome of a lease recovery.
     pub fn recovery_ended(&mut self, recovery: usize, outcome: Outcome) {
         let now = self.now();
         self.recoveries[recovery].end(outcome, now);
     }
 
-    /// Whether a file that was opened at `since` may have been taken from its writer.
+    /// Returns whether the lease on a file opened at `since` may have been recovered by another
+    /// client.
     pub(crate) fn was_taken(&self, since: Moment) -> bool {
         self.recoveries.iter().any(|it| it.until > since)
     }
 
-    /// A client begins to open a file for writing.
+    /// Records that a client has started opening a file for writing.
     pub fn opening_begins(&mut self, client: ClientNumber) -> usize {
         let began = self.now();
         let until = Moment::NEVER;
@@ -385,14 +397,14 @@ impl Ledger {
         self.openings.len() - 1
     }
 
-    /// The client has a stream, or an error.
+    /// Records that an open call has returned, successfully or not.
     pub fn opening_ended(&mut self, opening: usize) {
         let now = self.now();
         self.openings[opening].1.until = now;
     }
 
-    /// Whether another call, of this client or of any, was opening a file at the same time as the call that began at
-    /// `since`.
+    /// Returns whether another open call overlapped with the call that started at `since`. If
+    /// `client` is given, only that client's calls are considered.
     pub(crate) fn opened_meanwhile(&self, client: Option<ClientNumber>, since: Moment) -> bool {
         let openings = self.openings.iter();
         let mut openings = openings
@@ -401,7 +413,7 @@ impl Ledger {
         openings.nth(1).is_some()
     }
 
-    /// A call begins that truncates whatever file has a certain name to `length` bytes.
+    /// Records the start of a call that truncates whichever file is at a path to `length` bytes.
     pub fn cut_begins(&mut self, length: u64) -> usize {
         let began = self.now();
         let until = Moment::NEVER;
@@ -410,15 +422,16 @@ impl Ledger {
         self.cuts.len() - 1
     }
 
-    /// The truncation has ended like this.
+    /// Records the outcome of a truncation.
     pub fn cut_ended(&mut self, cut: usize, outcome: Outcome) {
         let now = self.now();
         self.cuts[cut].effect.end(outcome, now);
     }
 
-    /// Whether a truncation can have left no more than the first `kept` bytes of what a session wrote from `start` on.
-    /// Only those count that were not over at `since`, for a reader who came at `read`. While DataNodes are truncating
-    /// a block, more of it can be seen.
+    /// Returns whether a truncation can explain why a reader that started at `read` saw a session's
+    /// data, written from offset `start`, only up to offset `kept`. Truncations that finished
+    /// before `since` are ignored. A reader can see more than the new length while DataNodes are
+    /// still truncating a block.
     fn was_cut(&self, start: u64, kept: u64, since: Moment, read: Moment) -> bool {
         let fits = |cut: &Cut| {
             let is_over = cut.effect.until < read;
@@ -432,7 +445,7 @@ impl Ledger {
         cuts.any(|cut| cut.effect.until > since && fits(cut))
     }
 
-    /// Whether any truncation was running between these moments.
+    /// Returns whether any truncation was in progress between these moments.
     fn was_cut_between(&self, from: Moment, to: Moment) -> bool {
         let mut cuts = self.cuts.iter();
         cuts.any(|cut| cut.effect.until > from && cut.effect.began < to)
@@ -474,7 +487,8 @@ impl Ledger {
         self.count("openings compared", checked);
     }
 
-    /// Whether the creator gave this file up, and no later session had bytes acknowledged in it.
+    /// Returns whether the file's creator discarded it and no later session had any bytes
+    /// acknowledged in it.
     fn is_given_up(&self, inode: InodeId) -> bool {
         let numbers = self.of_inode.get(&inode).into_iter().flatten();
         let (makers, others): (Vec<&SessionNumber>, Vec<_>) =
@@ -483,7 +497,8 @@ impl Ledger {
         !makers.is_empty() && others.all(|session| session.acks.is_empty())
     }
 
-    /// Once no client works any more, checks the files that exist: somebody must have removed all others.
+    /// Checks that every file missing from `there` is explained by a removal. Call this after all
+    /// clients have stopped.
     pub fn check_names(&mut self, there: &BTreeSet<InodeId>) {
         self.check_failed_readings(there);
         let excused = |inode: &InodeId| self.removed.contains(inode) || self.is_given_up(*inode);
@@ -495,8 +510,8 @@ impl Ledger {
         vanished.sort_unstable_by(|one, other| other.cmp(one));
         let mut removals: Vec<Moment> = self.removals.iter().map(|it| it.until).collect();
         removals.sort_unstable_by(|one, other| other.cmp(one));
-        // A removal takes one file at most. So the first n of the files, those seen last first, need n removals that
-        // ended later.
+        // Each removal accounts for at most one file. So the n most recently seen files require n
+        // removals that ended after the nth file was last seen.
         for (place, (seen, inode)) in vanished.iter().enumerate() {
             if removals.get(place).is_none_or(|until| until < seen) {
                 let writers: Vec<_> = self.sessions_of(*inode).collect();
@@ -510,15 +525,15 @@ impl Ledger {
         self.count("files that vanished", vanished.len() as u64);
     }
 
-    /// Checks what readers were told when they could not read a file.
+    /// Checks the errors that readers got when they could not read a file.
     fn check_failed_readings(&mut self, there: &BTreeSet<InodeId>) {
         for failed in &self.failed_readings {
             let FailedReading {
                 path, inode, words, ..
             } = failed;
             let is_there = there.contains(inode);
-            // A truncation explains the error. So does a NameNode that just started, as it does not know yet where
-            // replicas are.
+            // A truncation explains the error. So does a recent NameNode restart, because the
+            // NameNode does not know the replica locations yet.
             if self.was_cut_between(failed.began, failed.until)
                 || self.namenode_started > failed.began
             {

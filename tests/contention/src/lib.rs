@@ -1,21 +1,22 @@
-//! Several clients that work on the same few names: their operations, and checks of what they see.
+//! A workload in which several clients contend for the same few paths, and a checker for what they
+//! observe.
 //!
-//! Every byte shows which session wrote it and where it belongs ([`content`]), so a reader can tell files apart
-//! whatever their names are by now. The [`Ledger`] knows which file (inode) each session wrote to and what was
-//! acknowledged. It checks:
+//! File content identifies the session that wrote it and its offset ([`content`]), so a reader can
+//! tell files apart even after they are renamed. The [`Ledger`] tracks which file (inode) each
+//! session wrote to and what was acknowledged. It checks that:
 //!
-//! * a reader sees the bytes of one file: the one that it opened;
-//! * acknowledged bytes stay until somebody truncates or removes the file;
-//! * a file that exists can be read;
+//! * a reader only sees bytes from the file it opened;
+//! * acknowledged bytes persist until the file is truncated or removed;
+//! * every existing file is readable;
 //! * a writer that cleans up removes only its own bytes;
-//! * a live writer keeps its file, and a dead one does not keep others out.
+//! * a live writer keeps its lease, and a dead writer does not block other clients.
 //!
-//! The ledger does not model which file a name stood for during a call: with several calls in flight nobody can know
-//! that. It is enough to know what each call may have done. A file may vanish only if enough calls that remove
-//! something have ended since it was last seen.
+//! The ledger does not model which file a path referred to during a call, because that is
+//! impossible to know with several calls in flight. Knowing what each call may have done is enough.
+//! A file may only vanish if enough removal calls have completed since it was last seen.
 //!
-//! The [`Client`] is generic over network and clock. `tests/sim` runs it in the simulated world, `tests/harness`
-//! against real processes.
+//! The [`Client`] is generic over the network and the clock. `tests/sim` runs it in the simulator,
+//! and `tests/harness` runs it against real processes.
 #![forbid(unsafe_code)]
 
 mod client;

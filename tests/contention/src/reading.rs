@@ -1,10 +1,10 @@
-//! Checks what one reader sees on its way through a file.
+//! Checks the data that a reader sees as it reads through a file.
 
 use crate::content::{MARK, parse};
 use crate::ledger::{Broken, Ledger, Moment, SessionNumber};
 use hadal_types::InodeId;
 
-/// Consecutive bytes of one session.
+/// A contiguous range of bytes written by one session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Run {
     pub(crate) session: SessionNumber,
@@ -17,16 +17,17 @@ pub(crate) struct Run {
 pub struct Reading {
     pub(crate) path: String,
     pub(crate) began: Moment,
-    /// The file, as its bytes show.
+    /// The file being read, as identified by its content.
     pub(crate) inode: Option<InodeId>,
     pub(crate) runs: Vec<Run>,
     position: u64,
-    /// The beginning of a mark whose rest was not read yet.
+    /// The leading bytes of a partially read mark.
     rest: Vec<u8>,
 }
 
 impl Ledger {
-    /// A reader is about to open this path. `inode` is the file there, if that is certain.
+    /// Records that a reader is about to open this path. `inode` is the file at that path, if it is
+    /// known for certain.
     pub fn reading(&mut self, path: &str, inode: Option<InodeId>) -> Reading {
         Reading {
             path: path.to_owned(),
@@ -38,7 +39,7 @@ impl Ledger {
         }
     }
 
-    /// The reader got these bytes.
+    /// Checks the next bytes that the reader received.
     pub fn read(&mut self, reading: &mut Reading, bytes: &[u8]) {
         let mut all = std::mem::take(&mut reading.rest);
         all.extend_from_slice(bytes);
@@ -53,7 +54,7 @@ impl Ledger {
         reading.rest = rest.to_vec();
     }
 
-    /// Whether this mark may be at this position.
+    /// Returns whether this mark is valid at the reader's current position.
     fn read_mark(&mut self, reading: &mut Reading, number: SessionNumber, offset: u64) -> bool {
         let at = reading.position;
         let path = &reading.path;
@@ -94,7 +95,7 @@ impl Ledger {
         true
     }
 
-    /// These runs are in one file, so now it is known which file their sessions wrote to.
+    /// Binds the sessions in `runs` to `inode`, since their bytes were all found in that file.
     fn bind_all(&mut self, inode: InodeId, runs: &[Run]) {
         for run in runs {
             let session = self.session(run.session);
@@ -104,7 +105,8 @@ impl Ledger {
         }
     }
 
-    /// The reader reached the end of the file. The whole length that it was told must be there.
+    /// Records that the reader reached the end of the file, and checks that it received the full
+    /// reported length.
     pub fn read_whole(&mut self, reading: &Reading, length: u64) {
         let end = reading.position + reading.rest.len() as u64;
         if end != length {
@@ -119,8 +121,8 @@ impl Ledger {
         self.check_kept(inode, reading);
     }
 
-    /// The reader was told that the file is gone, or why it cannot be read. That is checked at the end, when it is
-    /// known whether the file still exists.
+    /// Records a read error. The error is checked at the end of the run, once it is known whether
+    /// the file still exists.
     pub fn read_failed(&mut self, reading: Reading, is_gone: bool, words: String) {
         if let Some(inode) = reading.inode {
             let until = self.now();
@@ -136,14 +138,14 @@ impl Ledger {
     }
 }
 
-/// A reader that did not reach the end.
+/// A read that failed before reaching the end of the file.
 #[derive(Clone, Debug)]
 pub(crate) struct FailedReading {
     pub(crate) path: String,
     pub(crate) inode: InodeId,
     pub(crate) began: Moment,
     pub(crate) until: Moment,
-    /// It was told that the file was replaced or deleted.
+    /// Whether the error said that the file was replaced or deleted.
     pub(crate) is_gone: bool,
     pub(crate) words: String,
 }

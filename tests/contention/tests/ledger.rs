@@ -1,4 +1,4 @@
-//! The ledger reports real faults, and nothing else.
+//! Tests that the ledger reports real violations and has no false positives.
 
 use contention::{Broken, Habits, Ledger, Outcome, SessionNumber, SharedLedger};
 use hadal_types::InodeId;
@@ -23,7 +23,7 @@ impl Scene {
         Self { ledger, broken }
     }
 
-    /// Opens a file at `start` and writes this many bytes, all of them acknowledged.
+    /// Opens a file at offset `start`, writes `length` bytes and acknowledges all of them.
     fn write(&self, inode: InodeId, start: u64, length: u64) -> (SessionNumber, Vec<u8>) {
         let mut ledger = self.ledger.borrow_mut();
         let (client, began) = (ledger.client(), ledger.now());
@@ -36,7 +36,7 @@ impl Scene {
     fn read(&self, bytes: &[u8]) {
         let mut ledger = self.ledger.borrow_mut();
         let mut reading = ledger.reading("/name", None);
-        // The pieces end anywhere within a mark.
+        // Use a chunk size that splits marks at every possible offset.
         for piece in bytes.chunks(13) {
             ledger.read(&mut reading, piece);
         }

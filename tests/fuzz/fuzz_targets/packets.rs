@@ -1,5 +1,6 @@
-//! What a client sends into a block: packets, cut again as the replica has its chunks. Whatever comes, the store gets pieces
-//! that follow each other, with checksums that fit if the client's did.
+//! Fuzzes the packets that a client writes to a block, which are re-split to match the replica's
+//! chunk size. For any input, the store must receive contiguous pieces whose checksums are correct
+//! if the client's were.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};

@@ -1,4 +1,5 @@
-//! What a client says to the port of Hadoop RPC: preamble, frames, and the requests in them.
+//! Fuzzes client input on the Hadoop RPC port: the preamble, the frames and the requests inside
+//! them.
 #![no_main]
 
 use bytes::BytesMut;
@@ -6,7 +7,7 @@ use hadal_hadoop::client::*;
 use hadal_hadoop::rpc::{Call, FRAME_LEN_MAX, Frame, frame_length, take_frame, take_preamble};
 use libfuzzer_sys::fuzz_target;
 
-/// Requests with more in them than a path.
+/// Decoders for the requests that contain more than a path.
 const REQUESTS: [fn(&Call); 13] = [
     decode::<AddBlockRequestProto>,
     decode::<AppendRequestProto>,
@@ -27,7 +28,7 @@ fn decode<M: prost::Message + Default>(call: &Call) {
     drop(call.request::<M>());
 }
 
-/// All frames, and how much was left.
+/// Parses all complete frames and returns them with the number of leftover bytes.
 fn frames(buffer: &mut BytesMut) -> (Vec<Frame>, usize) {
     let mut found = Vec::new();
     loop {
@@ -59,7 +60,7 @@ fuzz_target!(|bytes: &[u8]| {
             REQUESTS.iter().for_each(|request| request(call));
         }
     }
-    // However the bytes arrive, they say the same.
+    // The result must not depend on how the input is split.
     let (first, second) = bytes.split_at(bytes.len() / 2);
     let mut parts = BytesMut::from(first);
     let (mut again, mut rest) = frames(&mut parts);

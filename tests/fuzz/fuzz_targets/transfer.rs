@@ -1,4 +1,5 @@
-//! What a client says to a DataNode's port before the data: operations, and the nouns in them that Hadal takes for its own.
+//! Fuzzes what a client sends to a DataNode's port before any block data: the operations, and the
+//! fields that Hadal converts to its own types.
 #![no_main]
 
 use bytes::BytesMut;
@@ -29,7 +30,7 @@ fuzz_target!(|bytes: &[u8]| {
         }
         _ => {}
     }
-    // What was understood can be said again.
+    // Anything that parses must round-trip.
     let mut again = BytesMut::new();
     put_operation(&mut again, &operation);
     if !matches!(operation, Operation::Unsupported(_)) {

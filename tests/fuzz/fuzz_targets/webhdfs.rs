@@ -1,4 +1,4 @@
-//! The path and the parameters of a WebHDFS request.
+//! Fuzzes the path and parameters of a WebHDFS request.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -8,7 +8,8 @@ use parameters::{PREFIX, Parameters, escape_path, file_path};
 #[path = "../../../nodes/frontends/webhdfs/src/parameters.rs"]
 mod parameters;
 
-/// The server's own errors know how to be answers, which takes a web server.
+/// A stub for the server's error type, which converts into HTTP responses and would pull in a web
+/// server.
 mod exception {
     pub(crate) use hadal_hadoop::exception::ILLEGAL_ARGUMENT;
 
@@ -45,7 +46,7 @@ fuzz_target!(|url: &str| {
     drop(parameters.permission("permission"));
     drop(parameters.path("destination"));
     drop(parameters.paths("sources"));
-    // A redirect carries them on as they are.
+    // Parameters must survive a redirect unchanged.
     let again = Parameters::parse(&parameters.query(&[], &[])).unwrap();
     assert_eq!(again, parameters);
 });

@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-/// The program under test: `HADAL_BIN`, or the one that Cargo built beside this test. Built if missing.
+/// Returns the path of the binary under test: `HADAL_BIN` if set, or else the binary that Cargo
+/// built alongside this test. Builds the binary if it is missing.
 ///
 /// # Panics
 ///
-/// When it does not exist and cannot be built.
+/// Panics if the binary does not exist and cannot be built.
 pub fn hadal() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| match std::env::var_os("HADAL_BIN") {
@@ -17,7 +18,8 @@ pub fn hadal() -> &'static Path {
     })
 }
 
-/// The program under test, without Hadal's settings in this process's environment.
+/// Returns a command for the binary under test, with all inherited `HADAL_` environment variables
+/// removed.
 pub fn without_settings() -> Command {
     let mut command = Command::new(hadal());
     for (key, _) in std::env::vars_os() {
@@ -28,11 +30,11 @@ pub fn without_settings() -> Command {
     command
 }
 
-/// The program of an example in a package.
+/// Returns the path of an example binary from `package`.
 ///
 /// # Panics
 ///
-/// When it does not exist and cannot be built.
+/// Panics if the binary does not exist and cannot be built.
 #[must_use]
 pub fn example(package: &str, name: &str) -> PathBuf {
     program(
@@ -45,7 +47,8 @@ fn beside_this_test() -> PathBuf {
     program("hadal", &["-p", "hadal"])
 }
 
-/// A program in the build directory of this test's profile. Built if missing.
+/// Returns the path of a binary in the build directory for this test's profile, building it if
+/// necessary.
 fn program(file: &str, package: &[&str]) -> PathBuf {
     let test = std::env::current_exe().expect("the path of this test");
     // TARGET/debug/deps/TEST

@@ -1,4 +1,4 @@
-//! The client library inside the test's process.
+//! Runs the client library inside the test process.
 
 use crate::TestCluster;
 use crate::cluster::RETRY_WINDOW;
@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
-/// Time limit for anything that a test does with the client library, even for writing a large file.
+/// Timeout for any client operation in a test. It is long enough for writing a large file.
 pub(crate) const LIMIT: Duration = Duration::from_secs(600);
-/// Time limit for asking one NameNode for its state.
+/// Timeout for querying one NameNode's state.
 const STATE_WAIT_MS: u64 = 1_500;
 
-/// A tokio runtime with clients of a cluster.
+/// A tokio runtime and the configuration for creating cluster clients.
 #[derive(Debug)]
 pub struct TestClient {
     runtime: Runtime,
@@ -27,21 +27,21 @@ pub struct TestClient {
 }
 
 impl TestClient {
-    /// Clients of this cluster.
+    /// Creates a test client for this cluster.
     ///
     /// # Panics
     ///
-    /// When the cluster's client configuration cannot be read.
+    /// Panics if the cluster's client configuration cannot be read.
     #[must_use]
     pub fn new(cluster: &TestCluster) -> Self {
         Self::of_config(&cluster.root().join("client.toml"))
     }
 
-    /// Clients with the certificate of an ordinary user of this name.
+    /// Creates a test client with a certificate for the unprivileged user `name`.
     ///
     /// # Panics
     ///
-    /// When the certificate cannot be made.
+    /// Panics if the certificate cannot be issued.
     #[must_use]
     pub fn of_user(cluster: &TestCluster, name: &str) -> Self {
         let tls = cluster.root().join("tls");
@@ -56,11 +56,11 @@ impl TestClient {
         Self::of_config(&cluster.local(&file))
     }
 
-    /// Clients with this client configuration.
+    /// Creates a test client from a client configuration file.
     ///
     /// # Panics
     ///
-    /// When it cannot be read.
+    /// Panics if the file cannot be read.
     #[must_use]
     pub fn of_config(path: &Path) -> Self {
         let loaded = hadal_config::load(Some(path), std::iter::empty::<(String, String)>(), &[]);
@@ -74,11 +74,11 @@ impl TestClient {
         }
     }
 
-    /// Runs a future to its end.
+    /// Runs a future to completion.
     ///
     /// # Panics
     ///
-    /// When it takes longer than any step of a test may.
+    /// Panics if the future exceeds the timeout for a test step.
     #[track_caller]
     pub fn block_on<F: Future>(&self, future: F) -> F::Output {
         let limited = self
@@ -87,27 +87,28 @@ impl TestClient {
         limited.unwrap_or_else(|_| panic!("it does not end within {} s", LIMIT.as_secs()))
     }
 
-    /// The client configuration of the cluster.
+    /// The cluster's client configuration.
     #[must_use]
     pub fn config(&self) -> &Config {
         &self.config
     }
 
-    /// The runtime of its tasks.
+    /// The runtime that the client's tasks run on.
     #[must_use]
     pub fn runtime(&self) -> &Runtime {
         &self.runtime
     }
 
-    /// A file system client that knows all NameNodes and has the library's defaults. Only the retry window is longer,
-    /// as a busy machine may be slow.
+    /// Creates a file system client that knows all NameNodes. It uses the library's defaults,
+    /// except for a longer retry window to tolerate busy machines.
     #[must_use]
     pub fn dfs(&self) -> Dfs {
         self.dfs_with(|_| true, |_| {})
     }
 
-    /// A file system client with the settings of the client configuration, so it notices a dead DataNode as soon as the
-    /// nodes of a development cluster do. `set` changes further settings.
+    /// Creates a file system client with the timeouts from the client configuration, so that it
+    /// detects a dead DataNode as quickly as the nodes of a development cluster do. `set` can
+    /// override other options.
     pub fn dfs_quick(&self, set: impl FnOnce(&mut ClientOptions)) -> Dfs {
         self.dfs_with(
             |_| true,
@@ -120,7 +121,8 @@ impl TestClient {
         )
     }
 
-    /// A file system client that knows only this NameNode and gives up a call after `window`.
+    /// Creates a file system client that knows only this NameNode and stops retrying a call after
+    /// `window`.
     #[must_use]
     pub fn dfs_of(&self, id: &str, window: Duration) -> Dfs {
         let window_ms = u64::try_from(window.as_millis()).expect("a short window");
@@ -130,11 +132,12 @@ impl TestClient {
         )
     }
 
-    /// A file system client with changed settings that knows the NameNodes `known`.
+    /// Creates a file system client for the NameNodes selected by `known`, with options adjusted by
+    /// `set`.
     ///
     /// # Panics
     ///
-    /// When it cannot be created.
+    /// Panics if the client cannot be created.
     pub fn dfs_with(
         &self,
         known: impl Fn(&str) -> bool,
@@ -145,18 +148,20 @@ impl TestClient {
         let mut options =
             ClientOptions::new(known.map(|member| (member.id.clone(), member.address)));
         options.failover.window_ms = u64::try_from(RETRY_WINDOW.as_millis()).expect("seconds");
-        // As the shell does in so small a cluster: there may be no other DataNode to replace a dead one.
+        // Match the shell's behavior. In a cluster this small, there may be no spare DataNode to
+        // replace a dead one.
         options.replacement.best_effort = self.config.client.replace_datanode_best_effort;
         set(&mut options);
         let _inside = self.runtime.enter();
         hadal_client::connect(options, &self.identity()).expect("a client")
     }
 
-    /// An endpoint with the certificate of these clients, for tests that make connections themselves.
+    /// Creates an endpoint with this client's certificate, for tests that open their own
+    /// connections.
     ///
     /// # Panics
     ///
-    /// When it cannot be created.
+    /// Panics if the endpoint cannot be created.
     #[must_use]
     pub fn endpoint(&self) -> QuicNet {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
@@ -173,7 +178,8 @@ impl TestClient {
             .expect("the superuser's certificate")
     }
 
-    /// The state that every NameNode reports; `None`: no answer.
+    /// Returns the state that each NameNode reports, or `None` for a NameNode that does not
+    /// respond.
     #[must_use]
     pub fn states(&self, dfs: &Dfs) -> Vec<(String, Option<HaState>)> {
         let asked = self.config.cluster.namenodes.iter().map(async |member| {
@@ -190,7 +196,7 @@ impl TestClient {
     }
 }
 
-/// The class of a refusal as text, for assertions about several.
+/// Returns an error's class as text, which is convenient for asserting on several errors at once.
 #[must_use]
 pub fn refusal(error: &ClientError) -> String {
     match error.class() {

@@ -10,74 +10,80 @@ use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The retry window of clients: a node that restarts on a busy machine may take a while, and no test depends on the
-/// length of the window. Commands that must fail because nobody answers set a shorter one.
+/// The clients' retry window. It is generous because a node can be slow to restart on a busy
+/// machine, and no test depends on its length. Commands that are expected to time out set a shorter
+/// window.
 pub(crate) const RETRY_WINDOW: Duration = Duration::from_secs(45);
-/// Settings of all nodes and clients, as environment variables. The lease lasts longer than the default, so that a
-/// NameNode which gets no processor time for a moment keeps its role. Most tests rely on that.
+/// Environment variables that configure all nodes and clients. The HA lease is longer than the
+/// default, so that a NameNode that is briefly starved of CPU time stays active. Most tests rely on
+/// this.
 const SETTINGS: [(&str, &str); 3] = [
     ("HADAL_CLIENT__RETRY_WINDOW", "45s"),
     ("HADAL_HA__LEASE_TTL", "2s"),
     ("HADAL_HA__RENEW_INTERVAL", "200ms"),
 ];
 
-/// The program under test, with the settings of a test cluster.
+/// Returns a command for the binary under test, with the test cluster settings applied.
 pub(crate) fn with_settings() -> Command {
     let mut command = without_settings();
     command.envs(SETTINGS);
     command
 }
 
-/// A development cluster in a temporary directory: one NameNode, three JournalNodes and some DataNodes. It is stopped
-/// and removed when this is dropped.
+/// A development cluster in a temporary directory, with one NameNode, three JournalNodes and some
+/// DataNodes. Dropping it stops the cluster and removes the directory.
 #[derive(Debug)]
 pub struct TestCluster {
-    // Dropped first: the nodes must end before their directory and ports are released.
+    // This field must be dropped first, so that the nodes exit before their directory and ports are
+    // released.
     _reaper: Reaper,
     dir: TempDir,
     ports: Ports,
     environment: Vec<(String, String)>,
     nameservices: u16,
-    /// Of each nameservice.
+    /// Number of NameNodes per nameservice.
     namenodes: u16,
     datanodes: u16,
 }
 
 impl TestCluster {
-    /// Starts a cluster and waits until it is ready: one NameNode active and out of safe mode, all DataNodes
-    /// registered.
+    /// Starts a cluster and waits until it is ready, meaning that one NameNode is active and out of
+    /// safe mode and all DataNodes have registered.
     ///
     /// # Panics
     ///
-    /// When it does not become ready.
+    /// Panics if the cluster does not become ready.
     pub fn start(datanodes: u16) -> Self {
         Self::start_with(1, datanodes)
     }
 
-    /// As [`TestCluster::start`], with several NameNodes: one active, the others standby.
+    /// Like [`TestCluster::start`], but with several NameNodes. One is active and the rest are
+    /// standbys.
     ///
     /// # Panics
     ///
-    /// When it does not become ready.
+    /// Panics if the cluster does not become ready.
     pub fn start_with(namenodes: u16, datanodes: u16) -> Self {
         Self::start_federated(1, namenodes, datanodes)
     }
 
-    /// As [`TestCluster::start_with`], with several nameservices on the same DataNodes. Each has `namenodes` NameNodes: the first one
-    /// `nn1` and so on, the next one those that follow. They are called `hadal-dev`, `hadal-dev-2` and so on.
+    /// Like [`TestCluster::start_with`], but with several nameservices that share the DataNodes.
+    /// The nameservices are named `hadal-dev`, `hadal-dev-2` and so on. Each has `namenodes`
+    /// NameNodes, which are numbered consecutively across nameservices, starting at `nn1`.
     ///
     /// # Panics
     ///
-    /// When it does not become ready.
+    /// Panics if the cluster does not become ready.
     pub fn start_federated(nameservices: u16, namenodes: u16, datanodes: u16) -> Self {
         Self::launch(nameservices, namenodes, datanodes, &[])
     }
 
-    /// As [`TestCluster::start`], with these variables for all nodes and commands.
+    /// Like [`TestCluster::start`], but sets these environment variables for all nodes and
+    /// commands.
     ///
     /// # Panics
     ///
-    /// When it does not become ready.
+    /// Panics if the cluster does not become ready.
     pub fn start_with_environment(datanodes: u16, variables: &[(&str, &str)]) -> Self {
         Self::launch(1, 1, datanodes, variables)
     }
@@ -105,7 +111,7 @@ impl TestCluster {
         cluster
     }
 
-    /// `hadal dev --detach`: starts the nodes that are not running.
+    /// Runs `hadal dev --detach`, which starts any nodes that are not running.
     pub fn up(&self) -> Output {
         let mut command = self.command();
         command
@@ -118,18 +124,18 @@ impl TestCluster {
         run(&mut command)
     }
 
-    /// Adds DataNodes, up to `datanodes` in all.
+    /// Adds DataNodes until there are `datanodes` in total.
     ///
     /// # Panics
     ///
-    /// When they do not become ready.
+    /// Panics if the new DataNodes do not become ready.
     #[track_caller]
     pub fn grow(&mut self, datanodes: u16) {
         self.datanodes = datanodes;
         self.up().ok();
     }
 
-    /// Runs `hadal dev VERB...` on this cluster.
+    /// Runs `hadal dev COMMAND...` on this cluster.
     pub fn dev(&self, words: &[&str]) -> Output {
         let mut command = self.command();
         command.arg("dev").arg("--dir").arg(self.root()).args(words);
@@ -140,28 +146,29 @@ impl TestCluster {
     ///
     /// # Panics
     ///
-    /// When it is not running.
+    /// Panics if the node is not running.
     #[track_caller]
     pub fn kill_node(&self, id: &str) {
         self.dev(&["kill", id]).ok();
     }
 
-    /// Starts a node again.
+    /// Restarts a stopped node.
     ///
     /// # Panics
     ///
-    /// When it cannot be started.
+    /// Panics if the node cannot be started.
     #[track_caller]
     pub fn start_node(&self, id: &str) {
         self.dev(&["start", id]).ok();
     }
 
-    /// Starts a DataNode that was killed, and waits until it has registered again. [`TestCluster::await_live`] does not: the
-    /// NameNode takes it for live until it has been silent for seconds.
+    /// Restarts a killed DataNode and waits until it has re-registered. [`TestCluster::await_live`]
+    /// is not enough for this, because the NameNode considers a DataNode live until it has been
+    /// silent for several seconds.
     ///
     /// # Panics
     ///
-    /// When it cannot be started, or does not register.
+    /// Panics if the DataNode cannot be started or does not register.
     #[track_caller]
     pub fn start_datanode(&self, id: &str) {
         let before = self.log(id).len();
@@ -173,13 +180,14 @@ impl TestCluster {
         });
     }
 
-    /// Runs `hadal` with these arguments as a client of this cluster, in the directory of [`TestCluster::local`].
+    /// Runs `hadal` with these arguments as a client of this cluster, in the [`TestCluster::local`]
+    /// directory.
     pub fn run(&self, args: &[&str]) -> Output {
         run(self.command().args(args))
     }
 
-    /// Runs a shell script in the directory of [`TestCluster::local`]. Its `hadal` is the program under test, as a client of this
-    /// cluster.
+    /// Runs a shell script in the [`TestCluster::local`] directory. Within the script, `hadal` is
+    /// the binary under test, configured as a client of this cluster.
     pub fn script(&self, text: &str) -> Output {
         let hadal = self.command();
         let mut shell = Command::new("bash");
@@ -205,11 +213,11 @@ impl TestCluster {
         run(self.command().arg("dfs").args(args))
     }
 
-    /// Runs `hadal debug` and returns its JSON.
+    /// Runs `hadal debug` and returns its JSON output.
     ///
     /// # Errors
     ///
-    /// What the command printed when it failed.
+    /// Returns the command's error output if it fails.
     pub fn debug(&self, args: &[&str]) -> Result<Value, String> {
         let output = run(self.command().arg("debug").args(args));
         match output.code {
@@ -218,12 +226,13 @@ impl TestCluster {
         }
     }
 
-    /// Waits until `fsck` finds everything below `path` fully replicated.
+    /// Waits until `fsck` reports that everything under `path` is fully replicated.
     pub fn await_healthy(&self, path: &str, limit: Duration) -> Output {
         self.await_fsck(path, &[], limit)
     }
 
-    /// Waits until `fsck` finds everything below `path` fully replicated, and prints all of `more`.
+    /// Waits until `fsck` reports that everything under `path` is fully replicated and its output
+    /// contains every string in `more`.
     pub fn await_fsck(&self, path: &str, more: &[&str], limit: Duration) -> Output {
         eventually("fsck reports full replication", limit, || {
             let output = self.run(&["fsck", path]);
@@ -241,7 +250,7 @@ impl TestCluster {
         })
     }
 
-    /// Waits until the active NameNode counts this many live DataNodes.
+    /// Waits until the active NameNode reports exactly `count` live DataNodes.
     #[track_caller]
     pub fn await_live(&self, count: usize, limit: Duration) {
         eventually("DataNodes are alive", limit, || {
@@ -252,11 +261,12 @@ impl TestCluster {
         });
     }
 
-    /// `hadal` with this cluster's client configuration, in the directory of [`TestCluster::local`].
+    /// Returns a `hadal` command that uses this cluster's client configuration and runs in the
+    /// [`TestCluster::local`] directory.
     ///
     /// # Panics
     ///
-    /// When the directory cannot be created.
+    /// Panics if the directory cannot be created.
     #[must_use]
     pub fn command(&self) -> Command {
         let mut command = with_settings();
@@ -288,11 +298,11 @@ impl TestCluster {
         self.dir.path().join("local").join(name)
     }
 
-    /// The configuration of a node, or of `client`.
+    /// Returns the configuration text for a node, or for the client if `id` is `client`.
     ///
     /// # Panics
     ///
-    /// When it cannot be read.
+    /// Panics if the file cannot be read.
     pub fn config(&self, id: &str) -> String {
         let path = match id {
             "client" => self.root().join("client.toml"),
@@ -301,22 +311,22 @@ impl TestCluster {
         std::fs::read_to_string(path).expect("a configuration")
     }
 
-    /// Writes a local file. Commands find it by its name.
+    /// Writes a local file that commands can refer to by `name`.
     ///
     /// # Panics
     ///
-    /// When it cannot be written.
+    /// Panics if the file cannot be written.
     pub fn write_local(&self, name: &str, content: impl AsRef<[u8]>) {
         std::fs::create_dir_all(self.local("")).expect("the local directory");
         std::fs::write(self.local(name), content).expect("a local file");
     }
 
-    /// The ports of this cluster.
+    /// The ports reserved for this cluster.
     pub fn ports(&self) -> &Ports {
         &self.ports
     }
 
-    /// Ids of all nodes.
+    /// Returns the IDs of all nodes.
     pub fn ids(&self) -> Vec<String> {
         let namenodes = (1..=self.nameservices * self.namenodes).map(|n| format!("nn{n}"));
         let journalnodes = (1..=3).map(|n| format!("jn{n}"));
@@ -324,12 +334,12 @@ impl TestCluster {
         ids.chain(self.datanode_ids()).collect()
     }
 
-    /// Ids of the DataNodes.
+    /// Returns the IDs of the DataNodes.
     pub fn datanode_ids(&self) -> Vec<String> {
         (1..=self.datanodes).map(|n| format!("dn{n}")).collect()
     }
 
-    /// The processes that have this cluster's directory in their command line.
+    /// Returns the processes whose command line contains this cluster's directory.
     pub fn processes(&self) -> Vec<String> {
         processes(&self.root())
     }
@@ -347,7 +357,8 @@ impl TestCluster {
 impl Drop for TestCluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            // The reaper kills the nodes. Stopping them in order could hang, and hide the original failure.
+            // Let the reaper kill the nodes. A graceful shutdown could hang and hide the original
+            // failure.
             self.tell_logs();
         } else {
             self.dev(&["down"]);

@@ -1,10 +1,10 @@
-//! Runs single daemons, and checks how they fail.
+//! Runs individual daemons and checks how they fail.
 
 use crate::cluster::with_settings;
 use crate::{Output, run};
 use std::path::Path;
 
-/// Runs a daemon until it ends.
+/// Runs a daemon until it exits.
 pub fn daemon(role: &str, id: &str, config: &Path) -> Output {
     let mut command = with_settings();
     run(command
@@ -15,11 +15,11 @@ pub fn daemon(role: &str, id: &str, config: &Path) -> Output {
 }
 
 impl Output {
-    /// Checks that the command failed with this exit code and printed all of these texts.
+    /// Asserts that the command failed with this exit code and printed every string in `texts`.
     ///
     /// # Panics
     ///
-    /// When that is not so.
+    /// Panics if the exit code differs or a string is missing.
     #[track_caller]
     pub fn fails(&self, code: i32, texts: &[&str]) {
         assert_eq!(self.code, code, "{}{}", self.stdout, self.stderr);

@@ -1,18 +1,19 @@
-//! Disks that are full or read-only.
+//! Full and read-only disks for tests.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A file system of a few MiB in memory. It is unmounted when this is dropped.
+/// An in-memory file system of a few MiB that is unmounted on drop.
 #[derive(Debug)]
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts one over this directory and copies the directory's content into it. Nobody may be using the directory.
+    /// Replaces `dir` with a small disk that has the same contents. The directory must not be in
+    /// use.
     ///
     /// # Panics
     ///
-    /// When it cannot be mounted.
+    /// Panics if the file system cannot be mounted.
     #[must_use]
     pub fn instead_of(dir: &Path, mebibytes: u32) -> Self {
         let before = dir.with_extension("before");
@@ -25,11 +26,11 @@ impl SmallDisk {
         disk
     }
 
-    /// Mounts one at this directory, which is created.
+    /// Creates `dir` and mounts a small disk there.
     ///
     /// # Panics
     ///
-    /// When it cannot be mounted, which needs root.
+    /// Panics if the file system cannot be mounted. Mounting requires root.
     #[must_use]
     pub fn at(dir: &Path, mebibytes: u32) -> Self {
         std::fs::create_dir_all(dir).expect("a mount point");
@@ -43,16 +44,17 @@ impl SmallDisk {
         Self(dir.to_owned())
     }
 
-    /// Fills the remaining space. It is free again once the returned file is removed.
+    /// Fills the remaining space with a file and returns its path. Remove the file to free the
+    /// space.
     ///
     /// # Panics
     ///
-    /// When the file cannot be created.
+    /// Panics if the file cannot be created.
     pub fn fill(&self) -> PathBuf {
         use std::io::Write;
         let path = self.0.join("filler");
         let mut file = std::fs::File::create(&path).expect("a file");
-        // Ever smaller pieces, so that no space is left.
+        // Write progressively smaller pieces until no space is left.
         for size in [1 << 16, 1 << 12, 1] {
             let piece = vec![0x5a; size];
             while file.write_all(&piece).is_ok() {}
@@ -67,16 +69,16 @@ impl Drop for SmallDisk {
     }
 }
 
-/// A directory that nobody can write to, not even root, until this is dropped.
+/// Keeps a directory read-only, even for root, until dropped.
 #[derive(Debug)]
 pub struct ReadOnly(PathBuf);
 
 impl ReadOnly {
-    /// Makes this directory read-only, by mounting it over itself.
+    /// Makes `dir` read-only by bind-mounting it over itself.
     ///
     /// # Panics
     ///
-    /// When it cannot be mounted, which needs root.
+    /// Panics if the directory cannot be mounted. Mounting requires root.
     #[must_use]
     pub fn make(dir: &Path) -> Self {
         for options in ["bind", "remount,bind,ro"] {
@@ -96,7 +98,8 @@ impl Drop for ReadOnly {
 }
 
 fn unmount(dir: &Path) {
-    // Lazily, as a node may still use it if a test failed before it stopped the node.
+    // Unmount lazily, because a node may still be using the directory if the test failed before
+    // stopping it.
     let status = Command::new("umount").arg("-l").arg(dir).status();
     if !status.is_ok_and(|status| status.success()) {
         eprintln!("{} stays mounted", dir.display());

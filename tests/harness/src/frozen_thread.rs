@@ -1,19 +1,21 @@
-//! One thread of a node that stands still, while its other threads go on.
+//! Freezes one of a node's threads while the others keep running.
 
 use nix::errno::Errno;
 use nix::sys::ptrace::{self, Options};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
-/// A thread that is stopped as by a debugger. It goes on when this is dropped.
+/// A thread that has been stopped the way a debugger would stop it. The thread resumes when this
+/// value is dropped.
 pub struct FrozenThread(Pid);
 
 impl FrozenThread {
-    /// Stops the thread of this name. `None` if this user may not debug other processes.
+    /// Stops the thread called `name`. Returns `None` if the current user is not allowed to debug
+    /// other processes.
     ///
     /// # Panics
     ///
-    /// When the process has no such thread.
+    /// Panics if the process has no such thread.
     #[must_use]
     pub fn new(process: Pid, name: &str) -> Option<Self> {
         let threads = std::fs::read_dir(format!("/proc/{process}/task")).expect("a process");
@@ -36,7 +38,7 @@ impl FrozenThread {
 
 impl Drop for FrozenThread {
     fn drop(&mut self) {
-        // The process may be gone.
+        // The process may have exited already.
         let _ = ptrace::detach(self.0, None);
     }
 }

@@ -1,5 +1,6 @@
-//! Tests with real processes: a development cluster in a temporary directory, used through the `hadal` command as a
-//! user would. Its nodes are killed and restarted. The tests are in `tests/`.
+//! A harness for tests with real processes. It runs a development cluster in a temporary directory,
+//! drives it through the `hadal` command as a user would, and kills and restarts its nodes. The
+//! tests are in `tests/`.
 
 mod binary;
 mod client;
@@ -38,17 +39,17 @@ pub use writer::Writer;
 
 use std::time::{Duration, Instant};
 
-/// Whatever a test waits for must happen within this time, even on a busy machine with slow disks. A healthy cluster
-/// takes seconds.
+/// The timeout for anything a test waits for. A healthy cluster only needs seconds, but this allows
+/// for a busy machine with slow disks.
 pub const SOON: Duration = Duration::from_secs(120);
-/// The interval between two checks while waiting.
+/// The polling interval while waiting.
 const POLL: Duration = Duration::from_millis(20);
 
 /// Calls `probe` until it succeeds.
 ///
 /// # Panics
 ///
-/// When it does not succeed within `limit`. The message contains the last reason.
+/// Panics with the most recent error if `probe` does not succeed within `limit`.
 pub fn eventually<T>(
     what: &str,
     limit: Duration,

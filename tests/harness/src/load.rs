@@ -1,4 +1,5 @@
-//! Clients that write and read all the time, and a record of what was acknowledged to them.
+//! Background load: clients that continuously write and read, and a record of their acknowledged
+//! changes.
 
 use crate::{SOON, TestClient};
 use hadal_client::{ClientError, CreateOptions, Dfs};
@@ -10,9 +11,9 @@ use tokio::task::JoinSet;
 
 /// The number of clients. Each has its own endpoint, connections and lease.
 pub const CALLERS: usize = 16;
-/// A caller writes a file after this many directories.
+/// Each caller writes one file per this many directories.
 const FILE_EVERY: u64 = 6;
-/// After this many changes, all callers have done every kind of operation: twenty each.
+/// Enough changes (twenty per caller) for every caller to have performed every kind of operation.
 pub const BUSY: usize = 20 * CALLERS;
 
 /// What the callers observed.
@@ -20,13 +21,13 @@ pub const BUSY: usize = 20 * CALLERS;
 pub(crate) struct Seen {
     /// When each acknowledged change was requested, and when it was acknowledged.
     changes: Vec<(Instant, Instant)>,
-    /// The paths that must exist. There must be no others.
+    /// The exact set of paths that must exist.
     there: BTreeSet<String>,
     /// Calls that failed.
     errors: Vec<String>,
 }
 
-/// Callers that work below one directory.
+/// A set of callers that work under one directory.
 #[derive(Debug)]
 pub struct Load<'a> {
     client: &'a TestClient,
@@ -37,11 +38,11 @@ pub struct Load<'a> {
 }
 
 impl<'a> Load<'a> {
-    /// Starts [`CALLERS`] callers below `base`.
+    /// Starts [`CALLERS`] callers under `base`.
     ///
     /// # Panics
     ///
-    /// When `base` cannot be created.
+    /// Panics if `base` cannot be created.
     #[must_use]
     pub fn start(client: &'a TestClient, base: &str) -> Self {
         let seen = Arc::new(Mutex::new(Seen::default()));
@@ -66,12 +67,13 @@ impl<'a> Load<'a> {
         load
     }
 
-    /// Waits for a change that was requested after `at`, and returns when it was acknowledged. Calls in flight at that
-    /// time do not count, so the NameNode that served it was serving after `at`.
+    /// Waits for a change that was requested after `at`, and returns the time it was acknowledged.
+    /// Calls already in flight at `at` are ignored, so the result proves that a NameNode was
+    /// serving after that time.
     ///
     /// # Panics
     ///
-    /// When none is acknowledged for a long time.
+    /// Panics if no such change is acknowledged before the timeout.
     pub fn await_change_after(&self, at: Instant) -> Instant {
         self.eventually("a change is acknowledged", |seen| {
             let later = seen.changes.iter().filter(|(start, _)| *start > at);
@@ -83,7 +85,7 @@ impl<'a> Load<'a> {
     ///
     /// # Panics
     ///
-    /// When that takes too long.
+    /// Panics if the wait times out.
     pub fn await_changes(&self, count: usize) {
         let wanted = lock(&self.seen).changes.len() + count;
         self.eventually("changes are acknowledged", |seen| {
@@ -99,18 +101,19 @@ impl<'a> Load<'a> {
         })
     }
 
-    /// The errors so far.
+    /// Returns the errors recorded so far.
     #[must_use]
     pub fn errors(&self) -> Vec<String> {
         lock(&self.seen).errors.clone()
     }
 
-    /// Stops the callers. No call may have failed, and the tree must be exactly what was acknowledged. Returns the
-    /// number of changes, and the longest time that a change took which was in flight after `since`.
+    /// Stops the callers and verifies the results. Returns the number of changes and the highest
+    /// latency of any change that completed after `since`.
     ///
     /// # Panics
     ///
-    /// When that is not so.
+    /// Panics if any call failed or the directory tree does not exactly match the acknowledged
+    /// changes.
     pub fn end(mut self, since: Instant) -> (usize, Duration) {
         self.stop.store(true, Ordering::Relaxed);
         self.client.block_on(async {
@@ -141,7 +144,7 @@ fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// All paths below the callers' directories.
+/// Returns all paths under the callers' directories.
 async fn tree(dfs: &Dfs, base: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for caller in 0..CALLERS {
@@ -153,8 +156,8 @@ async fn tree(dfs: &Dfs, base: &str) -> BTreeSet<String> {
     found
 }
 
-/// Runs one caller until told to stop. All changes are of a kind that fails if it is executed twice: create, rename and
-/// delete. So an error also shows a call that took effect more than once.
+/// Runs one caller until `stop` is set. Every change (create, rename or delete) fails if it is
+/// executed twice, so errors also reveal calls that took effect more than once.
 async fn call(dfs: Dfs, own: String, seen: Arc<Mutex<Seen>>, stop: Arc<AtomicBool>) {
     let mut number = 0;
     while !stop.load(Ordering::Relaxed) {

@@ -1,10 +1,10 @@
-//! Runs commands with a time limit.
+//! Runs commands with a timeout.
 
 use std::io::{Read, Seek};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Time limit for each command of a test.
+/// Timeout for each command that a test runs.
 const LIMIT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(2);
 
@@ -15,35 +15,36 @@ pub struct Output {
     pub code: i32,
     /// Standard output.
     pub stdout: String,
-    /// Standard output as bytes, as file contents need not be text.
+    /// Standard output as raw bytes, since file contents may not be text.
     pub bytes: Vec<u8>,
     /// Standard error.
     pub stderr: String,
 }
 
 impl Output {
-    /// Returns itself if the exit code is 0.
+    /// Asserts that the command succeeded and returns its output.
     ///
     /// # Panics
     ///
-    /// When the exit code is not 0.
+    /// Panics if the exit code is not 0.
     #[track_caller]
     pub fn ok(self) -> Self {
         assert_eq!(self.code, 0, "{}{}", self.stdout, self.stderr);
         self
     }
 
-    /// The first line of standard error.
+    /// Returns the first line of standard error.
     pub fn error(&self) -> &str {
         self.stderr.lines().next().unwrap_or_default()
     }
 }
 
-/// Runs a command until it ends.
+/// Runs a command to completion.
 ///
 /// # Panics
 ///
-/// When it cannot be started, ends by a signal, or does not end within three minutes. It is killed then.
+/// Panics if the command cannot be started or is terminated by a signal. If it runs for more than
+/// three minutes, kills it and panics.
 pub fn run(command: &mut Command) -> Output {
     let (mut out, mut err) = (temporary(), temporary());
     let mut child = command

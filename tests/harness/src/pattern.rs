@@ -1,22 +1,22 @@
-//! File content that can be checked without a copy of it.
+//! File content that can be verified without keeping a copy.
 
-/// The bytes of a file, computed from a seed and the position. So a writer and a reader in two processes need not
-/// exchange them.
+/// Deterministic file content, computed from a seed and the offset. A writer and a reader in
+/// different processes only need to share the seed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pattern(
-    /// The seed. Files with different seeds differ everywhere.
+    /// The seed. Different seeds produce different content throughout the file.
     pub u64,
 );
 
 impl Pattern {
-    /// `length` bytes from `position` on.
+    /// Returns `length` bytes starting at `position`.
     #[must_use]
     pub fn bytes(self, position: u64, length: usize) -> Vec<u8> {
         let skip = usize::try_from(position % 8).expect("below 8");
         let mut bytes = Vec::with_capacity(skip + length + 8);
         let mut word = position / 8;
         while bytes.len() < skip + length {
-            // The word's number, mixed by splitmix64.
+            // Hash the word index with splitmix64.
             let mut mixed = (word ^ self.0.rotate_left(32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
             mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -27,11 +27,11 @@ impl Pattern {
         bytes.split_off(skip)
     }
 
-    /// Checks bytes that were read at `position`.
+    /// Verifies bytes that were read at `position`.
     ///
     /// # Errors
     ///
-    /// The first position that differs, as a message.
+    /// Returns a message with the offset of the first mismatch.
     pub fn check(self, position: u64, found: &[u8]) -> Result<(), String> {
         let wanted = self.bytes(position, found.len());
         match wanted

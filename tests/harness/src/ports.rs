@@ -1,4 +1,4 @@
-//! Ports that no other process uses.
+//! Reserves ports that no other process is using.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
@@ -6,14 +6,15 @@ use std::ops::Range;
 
 /// The number of ports in a range.
 const RANGE: u16 = 100;
-/// Where ranges are taken from. If the system gives the usual ones to clients, any others may be used.
+/// The port ranges to choose from. If the usual range overlaps the ephemeral ports, the wider range
+/// is used instead.
 const USUAL: Range<u16> = 21_000..29_000;
 const ANY: Range<u16> = 10_000..65_000;
-/// The range from which Linux takes the ports of clients by default.
+/// Linux's default ephemeral port range.
 const CLIENTS: (u16, u16) = (32_768, 60_999);
 
-/// A hundred ports, reserved as long as this exists. A locked file keeps the tests of other processes away from them.
-/// At the beginning nobody listened on any of them.
+/// A range of 100 ports, reserved until dropped. All of them were free when the range was reserved,
+/// and a lock file keeps tests in other processes from using them.
 #[derive(Debug)]
 pub struct Ports {
     base: u16,
@@ -25,7 +26,7 @@ impl Ports {
     ///
     /// # Panics
     ///
-    /// When there is none.
+    /// Panics if no range is free.
     pub fn take() -> Self {
         let told = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range");
         let clients = told.ok().as_deref().and_then(parse).unwrap_or(CLIENTS);
@@ -54,20 +55,20 @@ impl Ports {
         self.base
     }
 
-    /// A port at the end of the range, which no node of a cluster uses.
+    /// Returns the last port in the range, which cluster nodes never use.
     pub fn spare(&self) -> u16 {
         self.base + RANGE - 1
     }
 }
 
-/// Parses the first and last port that the system gives to clients.
+/// Parses the bounds of the ephemeral port range.
 fn parse(told: &str) -> Option<(u16, u16)> {
     let (low, high) = told.trim().split_once(char::is_whitespace)?;
     Some((low.parse().ok()?, high.trim().parse().ok()?))
 }
 
-/// Ranges from which the system gives no port to a client, as it could take the port of a node that is down. All ranges
-/// if there are none.
+/// Returns the base of each range that lies outside the ephemeral ports, where a client could take
+/// the port of a node that is down. Falls back to the usual ranges if there are none.
 fn bases((low, high): (u16, u16)) -> Vec<u16> {
     let clear = |ranges: Range<u16>| -> Vec<u16> {
         let all = ranges.step_by(usize::from(RANGE));

@@ -1,8 +1,9 @@
-//! Random numbers for times and contents.
+//! Random numbers for timing and file contents.
 
 use std::hash::{BuildHasher, RandomState};
 
-/// A generator (xorshift64*) with a new seed in every run. The seed is printed with the output of a failed test.
+/// An xorshift64* generator that is reseeded on every run. The seed appears in the output of a
+/// failed test.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
@@ -15,7 +16,7 @@ impl Default for Random {
 }
 
 impl Random {
-    /// The next number.
+    /// Returns the next random number.
     pub fn number(&mut self) -> u64 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
@@ -23,12 +24,12 @@ impl Random {
         self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
     }
 
-    /// A number below `bound`.
+    /// Returns a random number less than `bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.number() % bound
     }
 
-    /// `length` random bytes.
+    /// Returns `length` random bytes.
     pub fn bytes(&mut self, length: usize) -> Vec<u8> {
         let mut bytes: Vec<u8> = Vec::with_capacity(length + 8);
         while bytes.len() < length {

@@ -1,12 +1,13 @@
-//! Kills the processes that a test started, however the test ends.
+//! Kills the processes that a test started, no matter how the test ends.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-/// The script of the reaper. Once nobody holds its standard input any more, it kills all processes that name `$DIR` in
-/// their command line, until there are none. It passes the name on through a pipe: otherwise it would find its own
-/// commands. The attempts end after a minute, as a process may be stuck in the kernel: a slow disk can hold it for seconds.
+/// The reaper's script. Once its standard input is closed, it repeatedly kills every process whose
+/// command line contains `$DIR` until none are left. The directory is passed to `grep` through a
+/// pipe so that the script does not match its own commands. A slow disk can keep a process stuck in
+/// the kernel for seconds, so the script retries for a minute before giving up.
 const SCRIPT: &str = r#"
 cat
 pass=0
@@ -22,18 +23,18 @@ while [ "$pass" -lt 600 ]; do
 done
 "#;
 
-/// Kills every process with a certain directory in its command line, when this is dropped and also when the test's
-/// process ends in any other way. Daemons run in the background in process groups of their own, so neither Ctrl-C nor
-/// the end of the test would end them.
+/// Kills every process whose command line contains a given directory, either on drop or when the
+/// test process exits for any other reason. Daemons run in their own background process groups, so
+/// they would otherwise survive both Ctrl-C and the end of the test.
 #[derive(Debug)]
 pub struct Reaper(Child);
 
 impl Reaper {
-    /// A reaper for the processes that name `dir`, which must belong to this test alone.
+    /// Starts a reaper for processes that refer to `dir`, which no other test may use.
     ///
     /// # Panics
     ///
-    /// When the shell cannot be started.
+    /// Panics if the shell cannot be started.
     #[must_use]
     pub fn over(dir: &Path) -> Self {
         let child = Command::new("sh")
@@ -51,16 +52,16 @@ impl Reaper {
 impl Drop for Reaper {
     fn drop(&mut self) {
         drop(self.0.stdin.take());
-        // It ends by itself, and nobody else waits for it.
+        // The script exits on its own, but it still has to be waited for.
         drop(self.0.wait());
     }
 }
 
-/// The command lines of the processes that name `dir`.
+/// Returns the command lines of all processes that refer to `dir`.
 ///
 /// # Panics
 ///
-/// When `/proc` cannot be read.
+/// Panics if `/proc` cannot be read.
 #[must_use]
 pub fn processes(dir: &Path) -> Vec<String> {
     let dir = dir.to_string_lossy();
@@ -77,10 +78,10 @@ mod tests {
     use std::os::unix::process::ExitStatusExt;
     use std::time::Duration;
 
-    /// Set for the process that aborts.
+    /// The environment variable that is set only in the subprocess that aborts.
     const DIR: &str = "REAPER_TEST_DIR";
 
-    /// A process that names `dir` and never ends by itself.
+    /// Spawns a process that refers to `dir` and never exits on its own.
     fn endless(dir: &Path) -> Child {
         let file = dir.join("file");
         std::fs::write(&file, "").expect("a file");
@@ -102,7 +103,7 @@ mod tests {
         left.wait().unwrap();
     }
 
-    /// The test runs itself in another process, which aborts, so that no destructor runs.
+    /// The test reruns itself in a subprocess that aborts, so that no destructors run.
     #[test]
     fn what_names_the_directory_ends_when_the_test_is_gone() {
         if let Some(dir) = std::env::var_os(DIR) {

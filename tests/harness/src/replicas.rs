@@ -1,31 +1,31 @@
-//! Checks the replicas of a file on its DataNodes.
+//! Checks a file's replicas on the DataNodes.
 
 use crate::{TestClient, TestCluster, eventually};
 use hadal_client::Dfs;
 use std::time::Duration;
 
-/// One replica.
+/// A replica as reported by its DataNode.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Replica {
-    /// The block id.
+    /// The ID of the block that this replica belongs to.
     pub block: u64,
-    /// Its generation stamp.
+    /// The replica's generation stamp.
     pub stamp: u64,
     /// The length in bytes.
     pub length: u64,
-    /// The state, as in `FINALIZED`.
+    /// The replica state, such as `FINALIZED`.
     pub state: String,
-    /// The DataNode that has it.
+    /// The ID of the DataNode that stores the replica.
     pub datanode: String,
 }
 
 impl TestCluster {
-    /// Waits until every block of a closed file has exactly `count` replicas, all FINALIZED, with the same length and
-    /// generation stamp. Returns them.
+    /// Waits until every block of a closed file has exactly `count` replicas, all FINALIZED and
+    /// with the same length and generation stamp. Returns the replicas.
     ///
     /// # Panics
     ///
-    /// When that does not happen within `limit`.
+    /// Panics if this does not happen within `limit`.
     pub fn await_equal_replicas(
         &self,
         client: &TestClient,

@@ -1,4 +1,4 @@
-//! The roles of a cluster's NameNodes, and signals to its processes.
+//! Queries NameNode roles and sends signals to a cluster's processes.
 
 use crate::{SOON, TestClient, TestCluster, eventually};
 use hadal_client::Dfs;
@@ -6,7 +6,7 @@ use hadal_types::HaState;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Asks the NameNodes for their roles, on connections that stay open.
+/// Queries the NameNodes' roles over persistent connections.
 pub struct Roles<'a> {
     cluster: &'a TestCluster,
     client: &'a TestClient,
@@ -14,7 +14,7 @@ pub struct Roles<'a> {
 }
 
 impl<'a> Roles<'a> {
-    /// For the NameNodes of this cluster.
+    /// Creates a `Roles` for this cluster's NameNodes.
     #[must_use]
     pub fn new(cluster: &'a TestCluster, client: &'a TestClient) -> Self {
         Self {
@@ -24,13 +24,13 @@ impl<'a> Roles<'a> {
         }
     }
 
-    /// The current state that each NameNode reports.
+    /// Returns the state that each NameNode currently reports.
     #[must_use]
     pub fn states(&self) -> Vec<(String, Option<HaState>)> {
         self.client.states(&self.dfs)
     }
 
-    /// Waits for an active NameNode that is none of `but`, and returns it.
+    /// Waits until a NameNode that is not listed in `but` is active, and returns its ID.
     pub fn active_but(&self, but: &[&str]) -> String {
         eventually("a NameNode is active", SOON, || {
             let states = self.states();
@@ -42,8 +42,8 @@ impl<'a> Roles<'a> {
         })
     }
 
-    /// Waits until one NameNode is active and all others are standbys that have applied everything committed. Returns
-    /// the active one and the standbys.
+    /// Waits until one NameNode is active and all the others are standbys that have applied every
+    /// committed edit. Returns the active NameNode and the standbys.
     pub fn settled(&self) -> (String, Vec<String>) {
         eventually("one active, the others standby", SOON, || {
             let states = self.states();
@@ -59,20 +59,22 @@ impl<'a> Roles<'a> {
         })
     }
 
-    /// Hands the active role over by `haadmin -failover`, with these options before it. While the other NameNode is not ready, because
-    /// it is behind or DataNodes have not reported to it, the order is refused, and given again.
+    /// Performs a graceful failover with `haadmin -failover`, passing `options` before the command.
+    /// Retries while the command is rejected because the target NameNode is lagging or is still
+    /// waiting for DataNode reports.
     pub fn hand_over(&self, options: &[&str], from: &str, to: &str) {
         eventually("the active role is handed over", SOON, || {
             let order = ["haadmin", "-failover", from, to];
             let told = self.cluster.run(&[options, &order].concat());
-            // An order that was given up may have been carried out all the same.
+            // A command that timed out may still have taken effect.
             let is_active = || self.states().contains(&(to.into(), Some(HaState::Active)));
             let is_done = told.stdout.contains("successful") || is_active();
             is_done.then_some(()).ok_or(told.stderr)
         });
     }
 
-    /// Waits until all these NameNodes have the same tree at the same txid. Nobody may write meanwhile.
+    /// Waits until all of these NameNodes have the same tree at the same txid. There must be no
+    /// concurrent writes.
     pub fn await_equal_digests(&self, ids: &[&str]) {
         eventually("equal digests", SOON, || {
             let digest = |id: &&str| self.cluster.debug(&["namespace-digest", "--id", id]);
@@ -89,12 +91,12 @@ impl TestCluster {
     ///
     /// # Panics
     ///
-    /// When it is not running.
+    /// Panics if the node is not running.
     pub fn signal(&self, id: &str, signal: Signal) {
         kill(self.pid(id), signal).unwrap_or_else(|error| panic!("{id}: {error}"));
     }
 
-    /// The process of a node that was started.
+    /// Returns the process ID of a node that has been started.
     #[must_use]
     pub fn pid(&self, id: &str) -> Pid {
         let path = self.root().join("run").join(format!("{id}.pid"));
@@ -102,7 +104,7 @@ impl TestCluster {
         Pid::from_raw(text.trim().parse().expect("a process id"))
     }
 
-    /// What a node has logged so far.
+    /// Returns everything that a node has logged so far.
     #[must_use]
     pub fn log(&self, id: &str) -> String {
         let path = self.root().join("logs").join(format!("{id}.log"));

@@ -3,11 +3,12 @@
 use crate::TestCluster;
 
 impl TestCluster {
-    /// Changes values in a node's configuration, for its next start. Values are TOML, so strings need quotes.
+    /// Changes values in a node's configuration. The changes take effect the next time the node
+    /// starts. Values are TOML, so strings must be quoted.
     ///
     /// # Panics
     ///
-    /// When the configuration has no such key.
+    /// Panics if a key is not in the configuration.
     pub fn configure(&self, id: &str, settings: &[(&str, &str)]) {
         let mut config = self.config(id);
         for (key, value) in settings {
@@ -19,11 +20,11 @@ impl TestCluster {
         std::fs::write(self.config_file(id), config).expect("a configuration");
     }
 
-    /// As [`TestCluster::configure`], and restarts the node.
+    /// Like [`TestCluster::configure`], but also restarts the node.
     ///
     /// # Panics
     ///
-    /// When it does not start.
+    /// Panics if the node does not start.
     #[track_caller]
     pub fn reconfigure(&self, id: &str, settings: &[(&str, &str)]) {
         self.configure(id, settings);

@@ -2,18 +2,18 @@
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-/// Two: most of the time a test waits, for a lease to expire or a node to restart, so the machine has room for another
-/// one.
+/// Tests spend most of their time waiting for a lease to expire or a node to restart, so the
+/// machine has capacity for a second cluster.
 const CLUSTERS: usize = 2;
 
 static FREE: Mutex<usize> = Mutex::new(CLUSTERS);
 static RETURNED: Condvar = Condvar::new();
 
-/// Held by a test while its cluster runs.
+/// A permit that a test holds while its cluster is running.
 #[derive(Debug)]
 pub struct Turn(());
 
-/// Waits until another cluster may run.
+/// Blocks until another cluster is allowed to run.
 #[must_use]
 pub fn take_turn() -> Turn {
     let mut free = RETURNED
@@ -23,7 +23,7 @@ pub fn take_turn() -> Turn {
     Turn(())
 }
 
-/// No thread can panic while it holds the lock.
+/// Ignores poisoning, since no thread can panic while holding the lock.
 fn lock() -> MutexGuard<'static, usize> {
     FREE.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! A writer in another process.
+//! Controls a writer that runs in a separate process.
 
 use crate::TestCluster;
 use crate::client::LIMIT;
@@ -6,22 +6,23 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 
-/// A `harness-writer` process that writes one file. It is killed when this is dropped.
+/// A `harness-writer` process that writes one file. The process is killed on drop.
 #[derive(Debug)]
 pub struct Writer {
     process: Child,
     orders: ChildStdin,
-    /// The lines of its output, sent by a thread that ends with the process.
+    /// The process's output lines, forwarded by a thread that exits when the process does.
     answers: Receiver<String>,
 }
 
 impl Writer {
-    /// Starts `program` on a new file. It is `env!("CARGO_BIN_EXE_harness-writer")`, which only a test can expand. The
-    /// content is the pattern of `seed`.
+    /// Starts `program` to write a new file with the pattern for `seed`. Pass
+    /// `env!("CARGO_BIN_EXE_harness-writer")` as `program`, because that variable is only available
+    /// in tests.
     ///
     /// # Panics
     ///
-    /// When it cannot be started or the file cannot be created.
+    /// Panics if the process cannot be started or the file cannot be created.
     #[must_use]
     pub fn create(program: &str, cluster: &TestCluster, path: &str, seed: u64) -> Self {
         let (writer, opened) = Self::start(program, cluster, &[path, &seed.to_string()]);
@@ -29,15 +30,15 @@ impl Writer {
         writer
     }
 
-    /// As [`Writer::create`], but appends to an existing file. Returns the error if that is refused.
+    /// Like [`Writer::create`], but appends to an existing file.
     ///
     /// # Errors
     ///
-    /// The message of the client library.
+    /// Returns the client library's error message if the append is rejected.
     ///
     /// # Panics
     ///
-    /// When it cannot be started.
+    /// Panics if the process cannot be started.
     pub fn append(
         program: &str,
         cluster: &TestCluster,
@@ -87,26 +88,27 @@ impl Writer {
         }
     }
 
-    /// Gives an order and waits for its completion. Returns the writer's position.
+    /// Sends a command and waits for it to complete. Returns the writer's position.
     ///
     /// # Errors
     ///
-    /// The message of the client library.
+    /// Returns the client library's error message if the command fails.
     ///
     /// # Panics
     ///
-    /// When the process has ended or does not answer.
+    /// Panics if the process has exited or does not respond.
     #[track_caller]
     pub fn order(&mut self, line: &str) -> Result<u64, String> {
         writeln!(self.orders, "{line}").expect("the writer lives");
         self.answer()
     }
 
-    /// Writes this many bytes and flushes them with `hflush` or `hsync`. Returns the writer's position.
+    /// Writes `length` bytes and flushes them with `hflush` or `hsync`. Returns the writer's
+    /// position.
     ///
     /// # Panics
     ///
-    /// When that fails.
+    /// Panics if the write or the flush fails.
     #[track_caller]
     pub fn write(&mut self, length: usize, flush: &str) -> u64 {
         self.order(&format!("write {length}")).expect("written");
@@ -117,7 +119,7 @@ impl Writer {
     ///
     /// # Panics
     ///
-    /// When it cannot be killed.
+    /// Panics if the process cannot be killed.
     pub fn kill(mut self) {
         self.process.kill().expect("kill");
         self.process.wait().expect("wait");
@@ -126,7 +128,7 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -1,15 +1,16 @@
-//! The documentation holds together: what a page or a comment refers to is there.
+//! Checks that everything referenced by the documentation and by comments actually exists.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// The repository.
+/// Returns the repository root.
 fn root() -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     here.ancestors().nth(2).expect("two levels up").to_owned()
 }
 
-/// All files with one of these extensions, without what was built.
+/// Returns the path and contents of every file with one of these extensions, excluding build
+/// output.
 fn files(extensions: &[&str]) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
     let mut dirs = vec![root()];
@@ -31,7 +32,7 @@ fn files(extensions: &[&str]) -> Vec<(PathBuf, String)> {
     found
 }
 
-/// Text and target of each Markdown link.
+/// Returns the text and target of each Markdown link.
 fn links(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.match_indices("](").filter_map(|(at, _)| {
         let label = text[..at].rfind('[').map(|start| &text[start + 1..at])?;
@@ -40,14 +41,14 @@ fn links(text: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-/// The comments of a Rust file, line by line.
+/// Returns the comment lines of a Rust file.
 fn comments(text: &str) -> impl Iterator<Item = &str> {
     let lines = text.lines().filter_map(|line| line.split_once("//"));
-    // Behind a colon is the rest of an address.
+    // Slashes that follow a colon are part of a URL, not the start of a comment.
     lines.filter_map(|(code, comment)| (!code.ends_with(':')).then_some(comment))
 }
 
-/// Ids such as `J-12`.
+/// Returns the guarantee IDs in `text`, such as `J-12`.
 fn ids(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
     words.filter(|word| {
@@ -72,7 +73,7 @@ fn links_lead_to_files_and_tests_that_exist() {
             let file = page.parent().expect("its directory").join(path);
             let code = std::fs::read_to_string(&file).unwrap_or_default();
             let name = label.trim_matches('`');
-            // A function, mostly a test, or a type.
+            // The label may name a function (usually a test) or a type.
             let is_name = path.ends_with(".rs") && !name.contains(['/', '.', ' ']);
             let name = name.rsplit("::").next().unwrap_or(name);
             let is_type = name.starts_with(|first: char| first.is_ascii_uppercase());
@@ -108,7 +109,7 @@ fn every_page_is_two_links_away_from_the_first() {
             .collect();
         reached.extend(next);
     }
-    // The handbook's table of contents is for mdbook.
+    // The handbook's table of contents is only used by mdbook.
     let far = pages.keys().filter(|page| !page.ends_with("SUMMARY.md"));
     let far: Vec<&PathBuf> = far.filter(|page| !reached.contains(*page)).collect();
     assert!(far.is_empty(), "{far:#?}");
@@ -154,7 +155,7 @@ fn comments_and_pages_name_files_that_exist() {
             line.split(|letter: char| !letter.is_ascii_alphanumeric() && !"/._-".contains(letter))
         });
         for word in words.map(|word| word.trim_matches(['.', '/', '-'])) {
-            // In pages these are links, which have a test of their own.
+            // In Markdown pages, these references are links, which a separate test checks.
             let is_named_page = word.ends_with(".md") && !is_page;
             let is_file = is_named_page || word.ends_with(".rs") && word.contains('/');
             if is_file && !known.iter().any(|path| path.ends_with(&format!("/{word}"))) {
@@ -165,7 +166,8 @@ fn comments_and_pages_name_files_that_exist() {
     assert!(unknown.is_empty(), "{}", unknown.join("\n"));
 }
 
-/// `doctest = false` saves time in crates without examples. With it an example would never run.
+/// `doctest = false` saves build time in crates without examples, but it would silently skip any
+/// example added later.
 #[test]
 fn examples_in_comments_are_run() {
     let sources = files(&["rs"]);
@@ -179,7 +181,7 @@ fn examples_in_comments_are_run() {
             let fences = comments
                 .map(str::trim)
                 .filter(|line| line.starts_with("```"));
-            // The second fence of a pair ends a block.
+            // Skip every second fence, since it closes a block.
             let has_example = fences.step_by(2).any(|fence| fence != "```text");
             assert!(
                 !has_example || !text.contains("doctest = false"),

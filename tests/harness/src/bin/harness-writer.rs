@@ -1,15 +1,16 @@
-//! A writer in a process of its own, so that a test can kill it: `harness-writer CLIENT_TOML PATH SEED [append]`.
+//! A writer that runs in its own process so that a test can kill it:
+//! `harness-writer CLIENT_TOML PATH SEED [append]`.
 //!
-//! It opens the file, and then carries out the lines on its standard input: `write N`, `hflush`, `hsync`, `close`. It
-//! answers each line, and the opening, with `ok POSITION` or `error WORDS`. The bytes are those of
-//! [`harness::Pattern`].
+//! The writer opens the file and then executes commands from standard input, one per line:
+//! `write N`, `hflush`, `hsync` or `close`. After opening the file and after each command, it
+//! prints `ok POSITION` or `error MESSAGE`. The data comes from [`harness::Pattern`].
 
 use hadal_client::{AppendOptions, CreateOptions};
 use harness::{Pattern, TestClient};
 use std::io::BufRead;
 use std::path::Path;
 
-/// How many bytes are written at once.
+/// Number of bytes per write call.
 const PIECE: usize = 1 << 20;
 
 fn main() {
@@ -21,7 +22,7 @@ fn main() {
     let pattern = Pattern(seed);
     let client = TestClient::of_config(Path::new(config));
     let dfs = client.dfs_quick(|_| {});
-    // There is no time limit here: the test has one for each order.
+    // No timeout is needed here, because the test enforces one for each command.
     client.runtime().block_on(async {
         let opened = match words.get(3).map(String::as_str) {
             Some("append") => dfs.append(path, &AppendOptions::default()).await,

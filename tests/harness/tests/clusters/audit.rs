@@ -1,4 +1,4 @@
-//! The audit log of a real NameNode.
+//! Tests the audit log of a real NameNode.
 
 use crate::console::ask;
 use harness::{SOON, TestClient, TestCluster, eventually, take_turn};

@@ -1,4 +1,4 @@
-//! The balancer: a new DataNode gets its share of the blocks, and nothing is lost on the way.
+//! Balancer tests: a new DataNode gets its share of the blocks, and no data is lost in the process.
 
 use hadal_client::CreateOptions;
 use harness::{Pattern, SOON, TestClient, TestCluster, eventually, take_turn, without_settings};
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 const FILES: u64 = 24;
 const BYTES: usize = 1 << 20;
 
-/// What `dfsadmin -report` shows for a DataNode.
+/// Returns a DataNode's entry in `dfsadmin -report`.
 fn reported(cluster: &TestCluster, id: &str) -> Value {
     let report = cluster.run(&["dfsadmin", "-report", "--json"]).ok().stdout;
     let report: Value = serde_json::from_str(&report).expect("JSON");
@@ -28,7 +28,7 @@ fn await_rack(cluster: &TestCluster, id: &str, rack: &str) {
     });
 }
 
-/// The bytes in use on a DataNode.
+/// Returns the number of bytes used on a DataNode.
 fn used(cluster: &TestCluster, id: &str) -> u64 {
     let reported = reported(cluster, id);
     let storages = reported["storages"].as_array();
@@ -37,9 +37,11 @@ fn used(cluster: &TestCluster, id: &str) -> u64 {
         .sum()
 }
 
-/// Two DataNodes on two racks hold two replicas of every block. A third DataNode, on the second rack, gets blocks of
-/// that rack only: moving one from the first rack would leave both replicas on one rack. Every block keeps two replicas
-/// on two racks, no byte is lost, only one balancer runs at a time, and it keeps to the bandwidth.
+/// Two DataNodes on different racks each hold a replica of every block. A third DataNode joins the
+/// second rack and must only receive replicas from that rack, because moving one from the first
+/// rack would put both replicas on the same rack. The test checks that every block keeps two
+/// replicas on two racks, no data is lost, only one balancer runs at a time, and the bandwidth
+/// limit applies.
 #[test]
 fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     let _turn = take_turn();
@@ -75,7 +77,7 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     cluster.await_live(3, SOON);
     await_rack(&cluster, "dn3", "/b");
     cluster.await_healthy("/", SOON);
-    // The balancer relies on figures that come with heartbeats.
+    // The balancer relies on usage statistics from heartbeats.
     let all_told = |id: &str| {
         eventually("the NameNode knows what is used", SOON, || {
             let used = used(&cluster, id);
@@ -90,7 +92,7 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
         let all = [&["balancer", "-D", "balancer.min_block_size=1"], words].concat();
         cluster.run(&all)
     };
-    // Only one balancer may run.
+    // Only one balancer may run at a time.
     let lock = "/system/balancer.id";
     let held = client.block_on(dfs.create(lock, &CreateOptions::default()));
     let held = held.expect("nobody balances");
@@ -152,9 +154,9 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     assert_eq!(balancer(&["-threshold", "0.5"]).code, 251);
 }
 
-/// With blocks that are large compared with the imbalance, the balancer moves as many as improve the balance, and ends.
-/// A second run moves nothing. Blocks that are too small to be moved are listed. A balancer that was terminated
-/// releases the lock.
+/// When blocks are large relative to the imbalance, the balancer only makes moves that improve the
+/// balance and then exits, so a second run moves nothing. It reports when blocks are too small to
+/// move, and it releases its lock when it is terminated.
 #[test]
 fn large_blocks_are_not_moved_to_and_fro_and_a_terminated_balancer_gives_its_lock_back() {
     const MIB: usize = 1 << 20;
@@ -198,7 +200,7 @@ fn large_blocks_are_not_moved_to_and_fro_and_a_terminated_balancer_gives_its_loc
     assert_eq!(again, 0, "the second run moved blocks");
     assert!(reason.contains("too large"), "{reason}");
 
-    // With an empty DataNode and hardly any bandwidth, the balancer runs for minutes.
+    // With an empty DataNode and very little bandwidth, the balancer would run for minutes.
     cluster.grow(4);
     let order = ["dfsadmin", "-setBalancerBandwidth", "100k"];
     cluster.run(&order).ok();

@@ -1,11 +1,11 @@
-//! Background maintenance: replicas that rot or vanish are replaced without a reader, and DataNodes are taken out of
-//! service.
+//! Tests for background maintenance: replacing corrupt or missing replicas that no client has read,
+//! and taking DataNodes out of service.
 
 use harness::{SOON, TestClient, TestCluster, eventually, take_turn};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-/// The scanners run every second.
+/// Settings that make the scanners run every second.
 const EAGER: [(&str, &str); 4] = [
     ("scan_period", "\"1s\""),
     ("scan_rate", "\"64MiB\""),
@@ -28,7 +28,7 @@ fn await_report(cluster: &TestCluster, texts: &[&str]) {
     });
 }
 
-/// The replicas of a DataNode: the file, and the offset of the first byte.
+/// Returns the file and starting offset of each replica on a DataNode.
 fn replicas(cluster: &TestCluster, id: &str) -> Vec<(PathBuf, u64)> {
     let answer = cluster
         .debug(&["dn-replicas", "--id", id])
@@ -45,8 +45,8 @@ fn replicas(cluster: &TestCluster, id: &str) -> Vec<(PathBuf, u64)> {
     list.iter().map(one).collect()
 }
 
-/// Files with replication 2 on three DataNodes. One replica rots, and the files of two others are removed. The scanners
-/// notice both, and the blocks get intact replicas again.
+/// Stores files with replication 2 on three DataNodes, then corrupts one replica and deletes the
+/// file of another. The scanners detect both problems, and the blocks are re-replicated.
 #[test]
 fn replicas_that_rot_or_vanish_at_rest_are_replaced_without_a_reader() {
     let _turn = take_turn();
@@ -62,8 +62,8 @@ fn replicas_that_rot_or_vanish_at_rest_are_replaced_without_a_reader() {
         cluster.reconfigure(&id, &EAGER);
     }
     cluster.await_healthy("/", SOON);
-    // Wait until the third replicas are deleted, which existed before the replication was reduced. What is damaged
-    // below must not be one that is about to go.
+    // Wait for the third replicas, left over from before the replication factor was reduced, to be
+    // deleted. Otherwise the test might corrupt a replica that is about to be removed anyway.
     let client = TestClient::new(&cluster);
     for path in ["/small", "/large"] {
         cluster.await_equal_replicas(&client, &client.dfs(), path, 2, SOON);
@@ -103,8 +103,8 @@ fn replicas_that_rot_or_vanish_at_rest_are_replaced_without_a_reader() {
     }
 }
 
-/// A DataNode in maintenance may be stopped without any copying. A decommission that cannot complete names the file
-/// that prevents it.
+/// Stopping a DataNode that is in maintenance triggers no replication. If decommissioning cannot
+/// complete, the report names the file that is blocking it.
 #[test]
 fn maintenance_copies_nothing_and_a_stuck_decommission_names_the_file() {
     let _turn = take_turn();
@@ -146,7 +146,7 @@ fn maintenance_copies_nothing_and_a_stuck_decommission_names_the_file() {
         &cluster,
         &["Live datanodes (3)", "Under replicated blocks: 0"],
     );
-    // Two DataNodes cannot hold three copies.
+    // Two DataNodes cannot hold three replicas.
     cluster.write_local("exclude", "dn2\n");
     refresh();
     let held = "Held up by: /care/three (blk_";

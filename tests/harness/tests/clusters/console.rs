@@ -1,11 +1,11 @@
-//! The web page, metrics and health checks of real nodes.
+//! Tests the web UI, metrics and health checks of real nodes.
 
 use harness::{Roles, SOON, TestClient, TestCluster, eventually, take_turn};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-/// Sends an HTTP request to the node `id`. Returns the status and the body.
+/// Sends an HTTP request to node `id` and returns the response status and body.
 pub(crate) fn ask(
     cluster: &TestCluster,
     id: &str,
@@ -34,7 +34,7 @@ pub(crate) fn ask(
     Ok((status.ok_or("no status")?, body.to_owned()))
 }
 
-/// Waits for an answer with this status and with this text in its body.
+/// Polls `path` until the response has this status and its body contains `text`.
 fn expect(cluster: &TestCluster, id: &str, path: &str, status: u16, text: &str) -> String {
     eventually(&format!("{path} of {id}"), SOON, || {
         let (code, body) = ask(cluster, id, &format!("GET {path}"), "")?;
@@ -60,7 +60,7 @@ fn page_numbers_and_health_are_there_and_follow_a_failover() {
         expect(&cluster, id, "/healthz", 200, "ok");
         expect(&cluster, id, "/metrics", 200, "process_cpu_seconds_total");
     }
-    // A standby's page works, too: its server finds the active NameNode.
+    // The web UI also works on a standby, because its server finds the active NameNode.
     let head = "PUT /webhdfs/v1/note?op=CREATE&data=true&user.name=ann";
     cluster.dfs(&["-chmod", "777", "/"]).ok();
     let (status, body) = ask(&cluster, standby, head, "from a browser").expect("an answer");

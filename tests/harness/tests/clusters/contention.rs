@@ -1,5 +1,6 @@
-//! Clients in this process and `hadal dfs -put` in other processes work on the same few names. Some of the other
-//! processes are killed or paused. The checks are in the crate `contention`; the simulator runs them for longer.
+//! In-process clients and `hadal dfs -put` subprocesses contend for the same few paths, while some
+//! of the subprocesses are killed or paused. The checks live in the `contention` crate, and the
+//! simulator runs them for longer.
 
 use contention::content::MARK;
 use contention::{Broken, Client, ClientNumber, DIR, Habits, Ledger, SharedLedger};
@@ -16,17 +17,18 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, sleep_until};
 
-/// How long the clients work.
+/// How long the clients run.
 const WORK: Duration = Duration::from_secs(20);
 const BLOCK_BYTES: u64 = 64 << 10;
-/// After this much silence others may take over the file of a paused process.
+/// How long a process can be paused before other clients may take over its file.
 const SOFT_LIMIT: Duration = Duration::from_secs(2);
 const CLIENTS: usize = 3;
 const PROCESSES: usize = 2;
-/// The most marks in one part of a file. Both parts fit into a pipe, so the test never blocks on a paused process.
+/// Maximum number of marks in one part of a file. Both parts fit in a pipe buffer, so the test
+/// never blocks on a paused process.
 const MARKS_MAX: u64 = 3_000;
 
-/// The real clock, and random numbers.
+/// The real clock and a random number generator.
 #[derive(Clone)]
 struct Machine {
     start: Instant,
@@ -53,7 +55,7 @@ impl Random for Machine {
     }
 }
 
-/// Runs `hadal dfs -put` repeatedly, and disturbs it.
+/// Runs `hadal dfs -put` repeatedly, and randomly kills or pauses it.
 struct Putter<'a> {
     cluster: &'a TestCluster,
     ledger: &'a SharedLedger,
@@ -93,7 +95,7 @@ impl Putter<'_> {
         for part in 0..2 {
             let marks = 1 + self.below(MARKS_MAX);
             let bytes = self.ledger.borrow_mut().hand(session, marks * MARK);
-            // The command may have been refused and ended.
+            // The command may already have been rejected and exited.
             drop(input.write_all(&bytes));
             sleep(Duration::from_millis(self.below(1_000))).await;
             if part == 0 {
@@ -127,7 +129,7 @@ impl Putter<'_> {
     }
 }
 
-/// Waits for a process to end. Returns whether it succeeded.
+/// Waits for a process to exit and returns whether it succeeded.
 async fn ended(process: &mut Child) -> bool {
     loop {
         if let Some(status) = process.try_wait().expect("our child") {
@@ -152,8 +154,8 @@ fn nobody_meets_or_loses_bytes_of_another_file() {
     let habits = Habits::of(machine.random_u64(), BLOCK_BYTES, soft_limit_ms);
     println!("{habits:?}");
     let ledger = Ledger::shared(habits, |broken, words| {
-        // On a busy machine a client can be as slow as a paused one, so leases are not checked here. The simulator
-        // checks them.
+        // Ignore lease violations, because a client on a busy machine can be as slow as a paused
+        // one. The simulator checks leases instead.
         assert!(broken == Broken::Lease, "{broken:?}: {words}");
     });
     let admin = client.dfs();

@@ -1,11 +1,12 @@
-//! DataNodes that die, and replicas that rot.
+//! Tests for DataNode crashes and replica corruption.
 
 use harness::{Random, SOON, TestClient, TestCluster, eventually, take_turn};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-/// Finds the replica of this block on a DataNode by some of its bytes. Returns the file and the offset. Replicas that
-/// were deleted may have left the same bytes in other files.
+/// Searches for `pattern` in a DataNode's replica of this block, and returns the file and offset.
+/// Only that replica is searched, because deleted replicas may have left the same bytes in other
+/// files.
 fn find(cluster: &TestCluster, id: &str, block: u64, pattern: &[u8]) -> Option<(PathBuf, usize)> {
     let told = cluster.debug(&["dn-replicas", "--id", id]).ok()?;
     let replicas = told["replicas"].as_array()?;
@@ -18,7 +19,8 @@ fn find(cluster: &TestCluster, id: &str, block: u64, pattern: &[u8]) -> Option<(
     Some((path, at))
 }
 
-/// The replicas of a dead DataNode are copied to others. After all DataNodes died and came back, every file is there.
+/// A dead DataNode's replicas are re-replicated to other nodes. Every file is still intact after
+/// all DataNodes are killed and restarted.
 #[test]
 fn blocks_outlive_their_datanodes() {
     let _turn = take_turn();
@@ -51,14 +53,15 @@ fn blocks_outlive_their_datanodes() {
     same("after all DataNodes died");
 }
 
-/// One or two of three replicas rot on disk. Readers get the right bytes. The damaged replicas are found, reported and
-/// replaced until there are three good ones, as `fsck` shows.
+/// Corrupts one or two of a block's three replicas on disk. Readers still get the correct data. The
+/// corrupt replicas are detected, reported and replaced until `fsck` shows three good ones.
 #[test]
 fn rotten_replicas_are_found_by_readers_and_replaced() {
     let _turn = take_turn();
     let cluster = TestCluster::start(4);
     let mut random = Random::default();
-    // File sizes below and above the one from which a replica has a file of its own, and how many replicas rot.
+    // Each entry has a name, a size and the number of replicas to corrupt. The sizes fall on both
+    // sides of the threshold at which a replica gets its own file.
     let plan = [
         ("small1", 20_000, 1),
         ("large1", 1_500_000, 1),

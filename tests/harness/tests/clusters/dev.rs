@@ -1,4 +1,5 @@
-//! The development cluster as a user starts it: in the current directory, without any configuration.
+//! Tests the development cluster the way a user starts it: in the current directory, with no
+//! configuration.
 
 use harness::{
     Output, Ports, Reaper, SOON, TestCluster, eventually, processes, run, take_turn,
@@ -6,7 +7,7 @@ use harness::{
 };
 use std::path::Path;
 
-/// Runs `hadal` in a directory, without settings from the environment.
+/// Runs `hadal` in `dir`, ignoring any settings in the environment.
 fn hadal_in(dir: &Path, args: &[&str]) -> Output {
     run(without_settings()
         .args(args)
@@ -66,7 +67,7 @@ fn another_shell_in_the_same_directory_needs_no_configuration() {
     assert_eq!(processes(&dir).len(), 6);
     hadal_in(&dir, &["dev", "down"]).ok();
     assert_eq!(processes(&dir), [""; 0]);
-    // A client of a cluster that is down says so, and ends.
+    // When the cluster is down, a client reports the problem and exits.
     let output = hadal_in(
         &dir,
         &["-D", "client.retry_window=2s", "dfs", "-ls", "/hello"],
@@ -75,7 +76,7 @@ fn another_shell_in_the_same_directory_needs_no_configuration() {
     assert!(output.stderr.contains("nn1"), "{}", output.stderr);
 }
 
-/// The directory stores which nodes the cluster has, and keeps changes that a user made in `conf`.
+/// The cluster directory records the set of nodes and preserves manual edits in `conf`.
 #[test]
 fn a_cluster_comes_back_as_it_was() {
     let _turn = take_turn();

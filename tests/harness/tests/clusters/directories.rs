@@ -1,5 +1,6 @@
-//! Data directories that belong to another cluster, come from a newer version, or cannot be written to are refused by
-//! name and left unchanged.
+//! Tests that nodes reject data directories that belong to another cluster, come from a newer
+//! version, or are not writable. The error must name the directory, and the directory must be left
+//! unchanged.
 
 use harness::{ReadOnly, SOON, TestCluster, daemon, eventually, take_turn};
 use std::path::Path;
@@ -11,7 +12,7 @@ const NODES: [(&str, &str); 3] = [
     ("datanode", "dn1"),
 ];
 
-/// CRC32C, bit by bit.
+/// A simple bitwise implementation of CRC32C.
 fn crc32c(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| {
@@ -20,7 +21,8 @@ fn crc32c(bytes: &[u8]) -> u32 {
     })
 }
 
-/// Starts a DataNode that the NameNode must refuse and show as such, and kills it again. One line of its log must have all `words`.
+/// Starts a DataNode, waits until the NameNode rejects it and shows the rejection in its report,
+/// and then kills it. One line in the DataNode's log must contain all of `words`.
 fn start_refused(cluster: &TestCluster, id: &str, words: &[&str]) {
     cluster.start_node(id);
     eventually("both ends say what is wrong", SOON, || {
@@ -33,9 +35,9 @@ fn start_refused(cluster: &TestCluster, id: &str, words: &[&str]) {
     cluster.kill_node(id);
 }
 
-/// A DataNode is refused when its directory belongs to another cluster, and ends if that was written by a newer version. The
-/// error names the difference, and the directory stays as it was. A data directory that is no directory is refused,
-/// too.
+/// A DataNode is rejected if its directory belongs to another cluster, and exits if the directory
+/// was written by a newer version. The error describes the mismatch, and the directory is left
+/// unchanged. Nodes also reject a data path that is not a directory.
 #[test]
 fn a_datanode_refuses_the_directory_of_another_cluster_or_version() {
     let _turn = take_turn();
@@ -70,7 +72,7 @@ fn a_datanode_refuses_the_directory_of_another_cluster_or_version() {
         }
         assert_eq!(std::fs::read_to_string(&version).unwrap(), text);
     }
-    // Edited, but with the old checksum.
+    // Edit the file without updating its checksum.
     std::fs::write(&version, mine.replace("format=", "format=9")).unwrap();
     daemon("datanode", "dn1", &config).fails(1, &[&dir, "VERSION", "damaged"]);
     std::fs::write(&version, &mine).unwrap();
@@ -97,7 +99,8 @@ fn a_datanode_refuses_the_directory_of_another_cluster_or_version() {
     });
 }
 
-/// Changes both slots of a small durable record (format: `engine/store/record`) and corrects their checksums.
+/// Modifies both slots of a small durable record and updates their checksums. See
+/// `engine/store/record` for the format.
 fn change_record(path: &Path, change: impl Fn(&mut [u8])) {
     let mut file = std::fs::read(path).unwrap();
     for slot in file.chunks_exact_mut(4096) {
@@ -109,7 +112,7 @@ fn change_record(path: &Path, change: impl Fn(&mut [u8])) {
     std::fs::write(path, file).unwrap();
 }
 
-/// A NameNode and a JournalNode refuse the directory of a newer version and leave it unchanged.
+/// NameNodes and JournalNodes reject a directory written by a newer version and leave it unchanged.
 #[test]
 fn a_newer_version_is_refused_by_name() {
     let _turn = take_turn();
@@ -142,7 +145,7 @@ fn a_newer_version_is_refused_by_name() {
     assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, "/kept\n");
 }
 
-/// Replaces a directory by a copy of another one. The original comes back when this is dropped.
+/// Replaces a directory with a copy of another one, and restores the original on drop.
 struct Swapped<'a>(&'a Path);
 
 impl<'a> Swapped<'a> {
@@ -162,8 +165,9 @@ impl Drop for Swapped<'_> {
     }
 }
 
-/// A NameNode whose directory belongs to another cluster than the JournalNodes ends and names both. A single
-/// JournalNode of another cluster is reported and does not prevent the start; two of them do.
+/// If a NameNode's directory and the JournalNodes belong to different clusters, the NameNode exits
+/// with an error that names both. One JournalNode from another cluster is reported but does not
+/// prevent startup, while two do.
 #[test]
 fn a_directory_of_another_cluster_is_refused_by_name() {
     let _turn = take_turn();
@@ -247,7 +251,8 @@ fn a_directory_of_another_cluster_is_refused_by_name() {
     assert_eq!(names, "/kept\n/with-three\n/with-two\n");
 }
 
-/// A daemon whose directory cannot be written to ends at its start and names the directory. `doctor` reports it, too.
+/// A daemon whose directory is not writable exits at startup with an error that names the
+/// directory. `doctor` also reports the problem.
 #[test]
 fn directories_that_are_not_writable_are_named() {
     let _turn = take_turn();

@@ -1,12 +1,12 @@
-//! Two nameservices on the same DataNodes.
+//! Tests two nameservices that share the same DataNodes.
 
 use crate::console::ask;
 use harness::{Output, SOON, TestCluster, eventually, take_turn};
 
-/// How clients call the second nameservice.
+/// The URI of the second nameservice.
 const POND: &str = "hdfs://hadal-dev-2";
 
-/// The state of a DataNode in a nameservice, as in `Normal`.
+/// Returns a DataNode's decommission status in one nameservice, such as `Normal`.
 fn decommission_status(cluster: &TestCluster, fs: &str, datanode: &str) -> Result<String, String> {
     let report = cluster.run(&["--fs", fs, "dfsadmin", "-report"]);
     let hostname = format!("Hostname: {datanode}");
@@ -16,7 +16,7 @@ fn decommission_status(cluster: &TestCluster, fs: &str, datanode: &str) -> Resul
     status.ok_or_else(|| format!("no {datanode} in {}{}", report.stdout, report.stderr))
 }
 
-/// The ids of all blocks that a DataNode has of a nameservice.
+/// Returns the IDs of all blocks that a DataNode stores for one nameservice.
 fn blocks(cluster: &TestCluster, fs: &str, datanode: &str) -> Vec<u64> {
     let words = ["--fs", fs, "debug", "dn-replicas", "--id", datanode];
     let told = cluster.run(&words).ok().stdout;
@@ -37,8 +37,9 @@ fn await_content(what: &str, content: &str, read: impl Fn() -> Output) {
     });
 }
 
-/// The files of both nameservices have the same names and block ids. All NameNodes of one are killed, and a DataNode restarts
-/// meanwhile: the other one goes on. A DataNode leaves one nameservice, and stays in the other.
+/// Both nameservices have files with the same names and block IDs. When all NameNodes of one
+/// nameservice are killed and a DataNode restarts in the meantime, the other nameservice keeps
+/// working. Decommissioning a DataNode from one nameservice does not affect the other.
 #[test]
 fn nameservices_share_datanodes_and_nothing_else() {
     let _turn = take_turn();
@@ -64,7 +65,7 @@ fn nameservices_share_datanodes_and_nothing_else() {
     );
     let pond = || cluster.dfs(&["-cat", &to_pond]);
     assert_eq!(pond().ok().stdout, "water of the pond\n");
-    // WebHDFS: the NameNode that sends a client to a DataNode tells it the nameservice.
+    // In WebHDFS, the NameNode's redirect tells the DataNode which nameservice to use.
     for (nameservice, content) in [("hadal-dev", "lake"), ("hadal-dev-2", "pond")] {
         let path = "GET /webhdfs/v1/water?op=OPEN&user.name=ann&namenoderpcaddress=";
         let answer = ask(&cluster, "dn1", &format!("{path}{nameservice}"), "");
@@ -91,7 +92,7 @@ fn nameservices_share_datanodes_and_nothing_else() {
     for id in ["dn2", "dn3"] {
         cluster.kill_node(id);
     }
-    // Only the DataNode that restarted is left.
+    // Only the restarted DataNode is still running.
     await_content("the lake is read", "water of the lake\n", || {
         cluster.dfs(&["-cat", "/water"])
     });
@@ -107,7 +108,8 @@ fn nameservices_share_datanodes_and_nothing_else() {
             .ok_or_else(|| checked.stdout + &checked.stderr)
     });
 
-    // A plain path is on the default nameservice, and never on another that the command names, too.
+    // A plain path always refers to the default nameservice, even if the command also mentions
+    // another one.
     let mixed = cluster.dfs(&["-cat", "/water", &to_pond]).ok();
     assert_eq!(mixed.stdout, "water of the lake\nwater of the pond\n");
     let moved = cluster.dfs(&["-mv", "/water", &format!("{POND}/moved")]);

@@ -1,13 +1,14 @@
-//! Nodes with a full disk: their directories are on small file systems in memory. Mounting these needs root, so the
-//! tests fail for other users, and say why.
+//! Tests nodes with full disks by putting their directories on small in-memory file systems.
+//! Mounting these requires root, so for other users the tests fail with an explanation.
 
 use harness::{Random, SOON, SmallDisk, TestClient, TestCluster, eventually, take_turn};
 use std::collections::HashSet;
 
-/// More edits than fit into the space that the journal has already reserved.
+/// Enough edits to overflow the space that the journal has already preallocated.
 const EDITS: usize = 40_000;
 
-/// A `get` to a full disk fails with the reason, and leaves no file that looks complete.
+/// A `get` to a full disk reports the cause of the failure and does not leave a file that looks
+/// complete.
 #[test]
 fn get_onto_a_full_disk_is_an_error() {
     let _turn = take_turn();
@@ -29,8 +30,8 @@ fn get_onto_a_full_disk_is_an_error() {
     assert!(std::fs::read(cluster.local("small/three")).unwrap() == content);
 }
 
-/// A DataNode without space refuses new blocks with an error instead of hanging. Its blocks can still be read. It
-/// accepts new ones again once there is space.
+/// A DataNode that is out of space rejects new blocks with an error instead of hanging. Its
+/// existing blocks remain readable, and it accepts new ones once space is freed.
 #[test]
 fn a_datanode_on_a_full_disk_refuses_blocks_and_goes_on_with_space() {
     let _turn = take_turn();
@@ -60,7 +61,7 @@ fn a_datanode_on_a_full_disk_refuses_blocks_and_goes_on_with_space() {
     assert!(cluster.dfs(&["-cat", "/kept"]).ok().bytes == kept);
     std::fs::remove_file(filler).unwrap();
     eventually("a put with space", SOON, || {
-        // If it ended.
+        // Restart the DataNode in case it exited.
         cluster.start_node("dn1");
         let put = ["dfs", "-put", "-f", "more", "/more"];
         let output = cluster.run(&[&["-D", "client.retry_window=5s"], &put[..]].concat());
@@ -71,8 +72,8 @@ fn a_datanode_on_a_full_disk_refuses_blocks_and_goes_on_with_space() {
     cluster.dev(&["down"]).ok();
 }
 
-/// When a majority of JournalNodes has no space, edits are refused at some point. Once there is space again, everything
-/// acknowledged is there.
+/// When a majority of JournalNodes run out of space, edits are eventually rejected. Once space is
+/// freed, every acknowledged edit is still present.
 #[test]
 fn journalnodes_on_full_disks_refuse_edits_and_lose_nothing() {
     let _turn = take_turn();
@@ -84,8 +85,9 @@ fn journalnodes_on_full_disks_refuse_edits_and_lose_nothing() {
     cluster.up().ok();
     let mut acknowledged = vec!["/before".to_owned()];
     let fillers = disks.each_ref().map(SmallDisk::fill);
-    // Segments reserve their space in advance, so it takes many edits until none is left.
-    // Not with the shell: after the first refusal it would wait for a whole retry window at each path that is left.
+    // Segments are preallocated, so it takes many edits to run out of space. Use the library
+    // instead of the shell, which would wait out a full retry window for every remaining path after
+    // the first rejection.
     let client = TestClient::new(&cluster);
     let dfs = client.dfs_with(|_| true, |options| options.failover.window_ms = 5_000);
     for edit in 0.. {
@@ -102,7 +104,7 @@ fn journalnodes_on_full_disks_refuse_edits_and_lose_nothing() {
         std::fs::remove_file(filler).unwrap();
     }
     eventually("writes go on with space", SOON, || {
-        // This starts the nodes that ended.
+        // Restart any nodes that exited.
         for id in cluster.ids() {
             cluster.start_node(&id);
         }
@@ -118,9 +120,9 @@ fn journalnodes_on_full_disks_refuse_edits_and_lose_nothing() {
     cluster.dev(&["down"]).ok();
 }
 
-/// A NameNode without space continues to serve, as edits go to the JournalNodes. An image that does not fit is refused
-/// with the reason, and leaves nothing that looks like an image. The NameNode can restart, and can save an image once
-/// there is space.
+/// A NameNode that is out of space keeps serving, because edits go to the JournalNodes. Saving an
+/// image that does not fit fails with a clear error and leaves no partial image behind. The
+/// NameNode can still restart, and it can save an image once space is freed.
 #[test]
 fn a_namenode_on_a_full_disk_goes_on_and_saves_with_space() {
     let _turn = take_turn();

@@ -1,10 +1,11 @@
-//! A directory service that does not answer delays only the users whose groups are looked up.
+//! Tests that an unresponsive directory service only delays the users whose groups are being looked
+//! up.
 
 use harness::{SOON, TestClient, TestCluster, eventually, run, take_turn};
 use std::process::Command;
 
-/// A directory service that knows no users and does not answer for bob until the file `ANSWERS` exists. It creates the
-/// file `ASKED` when it is asked about him.
+/// A fake directory service that has no users. A lookup for bob creates the file `ASKED` and then
+/// blocks until the file `ANSWERS` exists.
 const DIRECTORY_SERVICE: &str = r#"
 #include <fcntl.h>
 #include <pwd.h>
@@ -27,7 +28,7 @@ fn a_silent_directory_service_delays_only_whom_it_is_asked_about() {
     others_are_served_while_bob_waits("1");
 }
 
-/// With one network shard, the calls of all clients come through the same mailbox.
+/// With a single network shard, calls from all clients go through the same mailbox.
 #[test]
 fn a_call_that_waits_holds_up_no_other_client_of_its_network_shard() {
     others_are_served_while_bob_waits("2");

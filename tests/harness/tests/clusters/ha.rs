@@ -1,5 +1,5 @@
-//! High availability under load: the active NameNode is killed, replaced by order, and paused, while 16 clients write
-//! and read.
+//! Tests high availability under load. The active NameNode is killed, failed over manually or
+//! paused while 16 clients write and read.
 
 use hadal_client::{ClientError, FaultClass};
 use hadal_types::HaState;
@@ -7,7 +7,7 @@ use harness::{BUSY, Load, Roles, SOON, TestClient, TestCluster, eventually, refu
 use nix::sys::signal::Signal;
 use std::time::{Duration, Instant};
 
-/// How often the NameNode is killed; `HARNESS_KILLS` sets another number.
+/// How many times the NameNode is killed. Override this with `HARNESS_KILLS`.
 const KILLS: usize = 5;
 
 fn kills() -> usize {
@@ -15,7 +15,8 @@ fn kills() -> usize {
     asked.map_or(KILLS, |text| text.parse().expect("a number of kills"))
 }
 
-/// Prints the longest wait and the time until the first change, for people. The tests do not judge them.
+/// Prints the longest wait and the time until the first change. The values are informational, and
+/// the tests do not assert on them.
 fn tell(what: &str, changes: usize, longest: Duration, first: Duration) {
     println!(
         "{what}: first change after {} ms, longest wait {} ms, {changes} changes",
@@ -24,8 +25,9 @@ fn tell(what: &str, changes: usize, longest: Duration, first: Duration) {
     );
 }
 
-/// The active NameNode is killed with SIGKILL again and again. No caller sees an error. Everything acknowledged is
-/// there and was executed once. The killed NameNode returns as a standby with the same tree.
+/// Repeatedly kills the active NameNode with SIGKILL. No caller sees an error, and every
+/// acknowledged change is applied exactly once. The killed NameNode comes back as a standby with
+/// the same tree.
 #[test]
 fn no_call_fails_when_the_active_namenode_is_killed() {
     let _turn = take_turn();
@@ -52,8 +54,8 @@ fn no_call_fails_when_the_active_namenode_is_killed() {
     roles.await_equal_digests(&["nn1", "nn2"]);
 }
 
-/// `haadmin -failover` there and back under load: no call fails, the old active becomes a standby, and the configured
-/// fencing command is not run.
+/// Runs `haadmin -failover` in both directions under load. No call fails, the previously active
+/// NameNode becomes a standby, and the configured fencing command never runs.
 #[test]
 fn an_ordered_failover_fails_no_call_and_runs_no_fencing() {
     let _turn = take_turn();
@@ -79,7 +81,7 @@ fn an_ordered_failover_fails_no_call_and_runs_no_fencing() {
     roles.await_equal_digests(&["nn1", "nn2"]);
 }
 
-/// The highest epoch that a majority of the JournalNodes has promised.
+/// Returns the highest epoch that a majority of the JournalNodes have promised.
 fn promised_epoch(cluster: &TestCluster) -> u64 {
     let mut epochs = ["jn1", "jn2", "jn3"].map(|id| {
         let asked = || cluster.debug(&["jn-stats", "--id", id]);
@@ -90,8 +92,9 @@ fn promised_epoch(cluster: &TestCluster) -> u64 {
     epochs[1]
 }
 
-/// The active NameNode is paused under load and continues after another one took over. It answers no read and no write,
-/// not even those that it received before it continued. In the end it has the same tree as the new active.
+/// Pauses the active NameNode under load and resumes it after another one has taken over. The
+/// deposed NameNode serves no reads or writes, not even those that arrived while it was paused. It
+/// ends up with the same tree as the new active NameNode.
 #[test]
 fn a_namenode_that_wakes_up_deposed_serves_nothing() {
     let _turn = take_turn();
@@ -100,7 +103,7 @@ fn a_namenode_that_wakes_up_deposed_serves_nothing() {
     let roles = Roles::new(&cluster, &client);
     let (old, _) = roles.settled();
     let load = Load::start(&client, "/paused");
-    // Connected in advance, so that requests wait in its socket while it is paused.
+    // Connect in advance, so that requests queue up in the NameNode's socket while it is paused.
     let only = client.dfs_of(&old, Duration::from_secs(10));
     client
         .block_on(only.mkdirs("/seen", 0o755, true))
@@ -110,7 +113,7 @@ fn a_namenode_that_wakes_up_deposed_serves_nothing() {
     let at = Instant::now();
     cluster.signal(&old, Signal::SIGSTOP);
     let first = load.await_change_after(at) - at;
-    // The other NameNode has the lease and serves.
+    // The other NameNode now holds the lease and is serving.
     let new = roles.active_but(&[&old]);
     assert!(promised_epoch(&cluster) > epoch, "{new} has a later epoch");
     load.await_changes(BUSY);
@@ -127,16 +130,18 @@ fn a_namenode_that_wakes_up_deposed_serves_nothing() {
         })
     };
     let mut calls: Vec<_> = (0..20).map(asked).collect();
-    // These calls were sent before this change was requested, on the same threads. So they are in flight now.
+    // The calls above were sent on the same threads before this change was requested, so they are
+    // in flight once it completes.
     load.await_change_after(Instant::now());
     cluster.signal(&old, Signal::SIGCONT);
-    // More calls, while it continues.
+    // Send more calls while the old NameNode resumes.
     calls.extend((20..60).map(|number| {
         load.await_changes(1);
         asked(number)
     }));
-    // On a busy machine some calls time out before they are answered, or while it still finds out that it is deposed and loads the
-    // namespace again. That is fine as well: they were not served.
+    // On a busy machine, some calls time out before they get a response, or while the NameNode is
+    // still discovering that it was deposed and reloading the namespace. That is acceptable too,
+    // since those calls were not served.
     let refused = |error: &ClientError| error.class() == Some(FaultClass::Standby);
     let given_up = |error: &ClientError| match error.class() {
         Some(class) => matches!(class, FaultClass::Retry | FaultClass::JournalUnavailable),
@@ -163,6 +168,7 @@ fn a_namenode_that_wakes_up_deposed_serves_nothing() {
     roles.await_equal_digests(&["nn1", "nn2"]);
     let all = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;
     assert!(!all.contains("of-the-old"), "{all}");
-    // Every DataNode obeys the new active: its commands are carried out, and all blocks become fully replicated.
+    // Every DataNode must follow the new active NameNode's commands, so all blocks become fully
+    // replicated.
     cluster.await_healthy("/", SOON);
 }

@@ -1,17 +1,17 @@
-//! A long write while nodes die.
+//! Tests that a long write survives node failures.
 
 use hadal_client::{CreateOptions, Dfs};
 use harness::{Random, Roles, TestClient, TestCluster, take_turn};
 use nix::sys::signal::Signal;
 
 const MIB: usize = 1 << 20;
-/// The size of the file, and how much of it is written when the nodes die.
+/// The file size, and how much of the file has been written when the nodes are killed.
 const LENGTH: usize = 200 * MIB;
 const STRIKE_AT: usize = 70 * MIB;
-/// Small enough that the writer completes blocks and allocates new ones after the failure.
+/// A block size small enough that the writer completes and allocates blocks after the failure.
 const BLOCK: u64 = 32 << 20;
 
-/// One MiB of content that depends on its position.
+/// Returns one MiB of content that is unique to its position in the file.
 fn piece(random: &[u8], number: usize) -> Vec<u8> {
     let mut piece = random.to_vec();
     piece[..8].copy_from_slice(&number.to_le_bytes());
@@ -68,7 +68,7 @@ fn written_while_these_die(with_datanode: bool) {
     };
     client.block_on(write(&dfs, "/long", &random, strike));
     client.block_on(read(&dfs, "/long", &random));
-    // On the new active no block is corrupt, missing or waiting for replicas.
+    // The new active NameNode must not report any corrupt, missing or under-replicated blocks.
     let told = cluster.run(&["fsck", "/long"]).stdout;
     for text in ["Corrupt blocks:\t\t0", "Missing blocks:\t\t0", "is HEALTHY"] {
         assert!(told.contains(text), "no `{text}' in {told}");
@@ -84,13 +84,15 @@ fn written_while_these_die(with_datanode: bool) {
     roles.await_equal_digests(&["nn1", "nn2"]);
 }
 
-/// The active NameNode dies during a write of 200 MiB. The write completes without an error, and the content is right.
+/// The active NameNode dies during a 200 MiB write. The write completes without errors and the
+/// content is correct.
 #[test]
 fn a_long_write_outlives_the_active_namenode() {
     written_while_these_die(false);
 }
 
-/// The same, but a DataNode of the pipeline is killed at the same moment.
+/// The active NameNode and a DataNode in the pipeline die at the same time, and the write still
+/// completes.
 #[test]
 fn a_long_write_outlives_the_active_namenode_and_a_datanode() {
     written_while_these_die(true);

@@ -1,5 +1,5 @@
-//! Unmodified Hadoop clients, from Maven's central repository. They need a JDK (17 or newer) and Maven. Run them with
-//! `cargo test -p harness --test clusters -- --ignored`.
+//! Tests with unmodified Hadoop clients from Maven Central. These tests require Maven and JDK 17 or
+//! newer. Run them with `cargo test -p harness --test clusters -- --ignored`.
 
 use harness::{Roles, TestClient, TestCluster, run, take_turn};
 use nix::sys::signal::Signal;
@@ -9,7 +9,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// Hadoop's client libraries, downloaded once. The tests run at the same time, so one of them makes the directory for all.
+/// Returns the directory with Hadoop's client libraries. Tests run concurrently, so the first one
+/// to get here downloads the libraries for all of them.
 fn jars() -> &'static Path {
     static JARS: OnceLock<PathBuf> = OnceLock::new();
     JARS.get_or_init(make_jars)
@@ -57,7 +58,7 @@ fn client(cluster: &TestCluster, args: &[&str]) -> Child {
         .expect("java runs")
 }
 
-/// Runs commands of `hdfs dfs`. Returns the output of each, without the final newline.
+/// Runs `hdfs dfs` commands and returns each command's output without the trailing newline.
 fn shell(cluster: &TestCluster, commands: &[(&str, i32)]) -> Vec<String> {
     let mut java = client(cluster, &["shell"]);
     let mut input = java.stdin.take().expect("a pipe");
@@ -103,7 +104,7 @@ fn java_and_hadal_read_what_the_other_wrote() {
             ("-mv /java /a/b", 0),
             ("-rm -r -skipTrash /hadal", 0),
             ("-stat %b /a/b/java", 0),
-            // Another file system object, as the first one keeps its settings.
+            // Force a new file system object, because the cached one keeps its original settings.
             (
                 "-Dfs.hdfs.impl.disable.cache=true -Ddfs.checksum.type=CRC32 -Ddfs.bytes-per-checksum=4096 -put content /crc32",
                 0,
@@ -116,7 +117,7 @@ fn java_and_hadal_read_what_the_other_wrote() {
     assert!(checksum(3).is_some());
     assert_eq!(checksum(3), checksum(4));
     assert_eq!(printed[9], "10000000");
-    // By HDFS's rules, computed apart.
+    // This value was computed independently, following HDFS's rules.
     let crc32 = "/crc32\tMD5-of-0MD5-of-4096CRC32\t000010000000000000000000023d6d4afbcdc06b66c74b0c7ecfdebb";
     assert_eq!(printed[11], crc32);
     let told = cluster.dfs(&["-checksum", "/crc32"]).ok().stdout;
@@ -155,11 +156,12 @@ fn a_java_writer_does_not_notice_a_failover() {
     }
 }
 
-/// No other DataNode could replace one that the client gave up on, so the write would fail.
+/// If the client gave up on a paused DataNode, the write would fail, because there is no spare node
+/// to replace it.
 #[test]
 #[ignore = "takes Java and Maven"]
 fn a_java_writer_outlasts_paused_datanodes() {
-    /// Longer than `cluster.connection_timeout` of the test cluster.
+    /// Longer than the test cluster's `cluster.connection_timeout`.
     const PAUSE: Duration = Duration::from_millis(4_500);
     let _turn = take_turn();
     let cluster = TestCluster::start(3);

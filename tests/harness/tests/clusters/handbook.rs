@@ -1,5 +1,6 @@
-//! Runs the commands of the handbook as its readers do: page by page, in one directory and on one cluster. These are the code
-//! blocks marked `sh run`. `nodes/cli/src/handbook.rs` checks the other ones.
+//! Runs the handbook's commands the way a reader would: page by page, in one directory and against
+//! one cluster. This covers the code blocks marked `sh run`. The remaining blocks are checked by
+//! `nodes/cli/src/handbook.rs`.
 
 use harness::{TestCluster, take_turn};
 use std::path::Path;
@@ -8,7 +9,7 @@ use std::path::Path;
 fn the_commands_of_the_handbook_run() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 3);
-    // Here the first command of the handbook would start it.
+    // The handbook's first command would start the cluster in this directory.
     std::os::unix::fs::symlink(cluster.root(), cluster.local("hadal-dev")).expect("a link");
     let book = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../nodes/handbook");
     let read = |page: &str| std::fs::read_to_string(book.join(page)).expect("a page");

@@ -1,5 +1,5 @@
-//! Daemons and clients with wrong certificates, or with data of another cluster: they are refused by name and change
-//! nothing.
+//! Tests that daemons and clients with the wrong certificates or another cluster's data are
+//! rejected with a specific error and change nothing.
 
 use hadal_quic::{ClusterCa, Validity};
 use hadal_types::Role;
@@ -14,7 +14,7 @@ fn refuses(output: &Output, texts: &[&str]) {
     output.fails(1, texts);
 }
 
-/// The node ids and their roles.
+/// Returns the command name, node ID and role for each kind of node.
 fn roles() -> [(&'static str, &'static str, Role); 3] {
     [
         ("namenode", "nn1", Role::Namenode),
@@ -23,8 +23,8 @@ fn roles() -> [(&'static str, &'static str, Role); 3] {
     ]
 }
 
-/// A daemon ends at its start, and a client at once, when its certificate has expired or was issued by another
-/// authority than the `ca.pem` beside it.
+/// Daemons and clients exit immediately if their certificate has expired or was not issued by the
+/// CA in their `ca.pem`.
 #[test]
 fn expired_and_foreign_certificates_are_refused_by_their_holders() {
     let _turn = take_turn();
@@ -68,7 +68,8 @@ fn expired_and_foreign_certificates_are_refused_by_their_holders() {
     assert_eq!(cluster.dfs(&["-ls", "/"]).ok().stdout, "");
 }
 
-/// A daemon ends at its start when its certificate belongs to another node or another role: no peer would accept it.
+/// A daemon exits at startup if its certificate belongs to another node or role, since no peer
+/// would accept it.
 #[test]
 fn certificates_of_others_are_refused_by_their_holders() {
     let _turn = take_turn();
@@ -101,8 +102,9 @@ fn certificates_of_others_are_refused_by_their_holders() {
     }
 }
 
-/// The certificates of a DataNode fit each other but belong to another cluster. It says so, and joins as soon as it gets the
-/// right ones, without being started again.
+/// A DataNode's certificates are consistent with each other but belong to another cluster. The
+/// DataNode logs the problem and joins as soon as it gets the right certificates, without a
+/// restart.
 #[test]
 fn a_datanode_joins_once_its_certificates_are_right() {
     let _turn = take_turn();

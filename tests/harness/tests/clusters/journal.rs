@@ -1,9 +1,10 @@
-//! The quorum of JournalNodes: what still works with one of them down, and what stops with two.
+//! Tests the JournalNode quorum with one and with two of the three nodes down.
 
 use harness::{SOON, TestCluster, eventually, take_turn};
 
-/// With one JournalNode down everything works. With two down nothing is acknowledged, and work continues once there is
-/// a majority again. The state of an unknown NameNode cannot be asked for, and the health check names the problem.
+/// Everything works with one JournalNode down. With two down, no edits are acknowledged and the
+/// health check names the problem. Writes resume once a majority is back. Querying the state of an
+/// unknown NameNode is an error.
 #[test]
 fn work_goes_on_with_a_majority_of_journalnodes_and_waits_for_one() {
     let _turn = take_turn();
@@ -38,18 +39,19 @@ fn work_goes_on_with_a_majority_of_journalnodes_and_waits_for_one() {
     });
     let names = cluster.dfs(&["-ls", "-C", "-R", "/"]).ok().stdout;
     let acknowledged = ["/before", "/one", "/one/a", "/one/b", "/three"];
-    // The directory that was not acknowledged may exist or not.
+    // The unacknowledged directory may or may not exist.
     let there: Vec<&str> = names.lines().filter(|name| *name != "/two").collect();
     assert_eq!(there, acknowledged);
-    // A restarted NameNode, which has to recover the journal, shows the same.
+    // The listing must be the same after the NameNode restarts and recovers the journal.
     cluster.start_node("jn3");
     cluster.kill_node("nn1");
     cluster.start_node("nn1");
     assert_eq!(cluster.dfs(&["-ls", "-C", "-R", "/"]).ok().stdout, names);
 }
 
-/// Edits that are only in the journal survive restarts of the NameNode. A JournalNode that is down is reported with the
-/// number of edits it lacks. After a restart of the NameNode it is reported as never written to.
+/// Edits that exist only in the journal survive NameNode restarts. The NameNode reports how many
+/// edits a stopped JournalNode is missing. After the NameNode restarts, it reports that it has
+/// never written to that JournalNode.
 #[test]
 fn edits_in_the_quorum_outlive_restarts_and_lag_is_reported() {
     let _turn = take_turn();

@@ -1,13 +1,14 @@
-//! An ordinary user with very large directories must not be able to make the NameNode unavailable for others.
+//! Tests that an unprivileged user with huge directory trees cannot make the NameNode unavailable
+//! to others.
 
 use hadal_client::{ClientError, Dfs, FaultClass};
 use harness::{Roles, SOON, TestClient, TestCluster, eventually, take_turn};
 
-/// How many directories one call creates, each below the previous one, and how many calls there are.
+/// The number of nested directories that each call creates, and the number of calls.
 const CHAIN: usize = 500;
 const CHAINS: usize = 2_000;
-/// The number of content summaries at the same time. If the NameNode ran them without a break, they would take much
-/// longer than its lease.
+/// The number of concurrent content summaries. If the NameNode ran them without yielding, they
+/// would take much longer than its lease lasts.
 const SUMMARIES: usize = 32;
 
 fn epoch(cluster: &TestCluster) -> u64 {
@@ -15,8 +16,9 @@ fn epoch(cluster: &TestCluster) -> u64 {
     stats["epoch"].as_u64().expect("an epoch")
 }
 
-/// There are a million directories. Another user counts them many times at once, and their owner, an ordinary user,
-/// deletes them. The active NameNode keeps its role, and everybody gets answers.
+/// An unprivileged user creates a million directories, another user counts them many times
+/// concurrently, and then the owner deletes them. The NameNode stays active throughout, and every
+/// call gets a response.
 #[test]
 fn counting_and_deleting_large_trees_moves_no_role() {
     let _turn = take_turn();
@@ -32,7 +34,7 @@ fn counting_and_deleting_large_trees_moves_no_role() {
             .set_owner("/big", Some("ann"), None)
             .await
             .unwrap();
-        // Deleting from the root directory needs write permission there.
+        // Deleting from the root directory requires write permission on it.
         superuser.set_permission("/", 0o777).await.unwrap();
     });
     let owner = ann.dfs();
@@ -57,7 +59,8 @@ fn counting_and_deleting_large_trees_moves_no_role() {
                 assert_eq!(summary.directories as usize, 1 + CHAIN * CHAINS);
                 answered += 1;
             }
-            // Only so many calls of a user may wait. Those that may are answered, however long it takes.
+            // Each user can only have a limited number of calls queued. Queued calls always
+            // complete, however long they take.
             Err(error) => assert_eq!(error.class(), Some(FaultClass::Busy), "{error}"),
         }
     }

@@ -1,4 +1,4 @@
-//! The client library, as programs on tokio use it.
+//! Tests the client library the way tokio programs use it.
 
 use hadal_client::CreateOptions;
 use harness::{TestClient, TestCluster, example, run, take_turn};
@@ -35,7 +35,7 @@ fn files_are_read_and_written_by_tokios_traits() {
         };
         let mut file = dfs.create("/text", &options).await.unwrap();
         copy(&mut text.as_bytes(), &mut file).await.unwrap();
-        // The two ways of writing can be combined.
+        // The native methods and `AsyncWrite` can be mixed.
         file.write_bytes("the ".into()).await.unwrap();
         AsyncWriteExt::write_all(&mut file, b"end").await.unwrap();
         file.flush().await.unwrap();
@@ -57,7 +57,7 @@ fn files_are_read_and_written_by_tokios_traits() {
         assert_eq!(lines.next_line().await.unwrap().as_deref(), Some("end"));
         assert_eq!(lines.next_line().await.unwrap(), None);
 
-        // A read that was dropped blocks nothing, and no bytes are lost.
+        // Canceling a read must not block later reads or lose any bytes.
         let mut file = dfs.open("/text").await.unwrap();
         drop(futures_util::poll!(Box::pin(file.read_u8())));
         let position = file.position();

@@ -1,15 +1,16 @@
-//! Short-circuit reads: a client on a DataNode's host reads its files directly.
+//! Tests short-circuit reads, in which a client on a DataNode's host reads replica files directly.
 
 use harness::{Random, TestClient, TestCluster, take_turn};
 
-/// Whole and positional reads from the files give the right bytes, including those of the last, incomplete chunk. Small
-/// files are read over the network, and so is everything for a client that has turned short-circuit reads off. The test
-/// `rotten_replicas_are_found_by_readers_and_replaced` also starts with a short-circuit read.
+/// Sequential and positional short-circuit reads return the correct bytes, including the final
+/// partial chunk. Small files are read over the network, as are all files if the client disables
+/// short-circuit reads. `rotten_replicas_are_found_by_readers_and_replaced` also starts with a
+/// short-circuit read.
 #[test]
 fn readers_on_the_datanodes_host_read_the_files() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
-    // Several groups of chunks, and an incomplete last chunk.
+    // This size covers several chunk groups and ends with a partial chunk.
     let content = Random::default().bytes(5_000_321);
     cluster.write_local("large", &content);
     cluster.write_local("small", &content[..50_000]);
@@ -37,7 +38,8 @@ fn readers_on_the_datanodes_host_read_the_files() {
         }
         assert!(file.short_circuit_bytes() > content.len() as u64);
 
-        // The first read bypasses the page cache. The second one fills it, and the third one uses it.
+        // The first read bypassed the page cache. The second read populates it, and the third is
+        // served from it.
         for _ in 0..2 {
             let mut file = near.open("/large").await.unwrap();
             assert!(file.read_to_end().await.unwrap() == content);

@@ -1,10 +1,11 @@
-//! The metadata are lost, but for one JournalNode or a backup. Each test follows the steps of the handbook (`trouble.md`).
+//! Tests recovery when all metadata is lost except for one JournalNode or a backup. Each test
+//! follows the procedure in the handbook (`trouble.md`).
 
 use harness::{SOON, TestCluster, eventually, run, take_turn};
 
 const JOURNALNODES: [&str; 3] = ["jn1", "jn2", "jn3"];
 
-/// Starts a node that knows no other JournalNode than `jn3`.
+/// Starts a node with `jn3` as its only configured JournalNode.
 fn start_with_one_journalnode(cluster: &TestCluster, id: &str) {
     let port = cluster.ports().base() + 2;
     let only = format!("[{{ id = \"jn3\", address = \"127.0.0.1:{port}\" }}]");
@@ -14,7 +15,8 @@ fn start_with_one_journalnode(cluster: &TestCluster, id: &str) {
     run(command.args(["start", id])).ok();
 }
 
-/// Waits until a JournalNode has all edits. Two of three are enough for a write, so the third one may be behind.
+/// Waits until a JournalNode has all edits. A write only needs two of the three JournalNodes, so
+/// the third may be lagging.
 fn await_all_edits_at(cluster: &TestCluster, id: &str) {
     eventually("the JournalNode has all edits", SOON, || {
         let stats = cluster.debug(&["nn-stats"])?;
@@ -25,7 +27,7 @@ fn await_all_edits_at(cluster: &TestCluster, id: &str) {
     });
 }
 
-/// Stops nodes, and removes what they have.
+/// Kills the nodes and deletes their data directories.
 fn lose(cluster: &TestCluster, ids: &[&str]) {
     for id in ids {
         cluster.kill_node(id);
@@ -33,7 +35,8 @@ fn lose(cluster: &TestCluster, ids: &[&str]) {
     }
 }
 
-/// Starts JournalNodes without data, and a journal that continues the newest image of `nn1`.
+/// Starts the JournalNodes with empty directories and initializes a journal that continues from
+/// `nn1`'s latest image.
 fn begin_new_journal(cluster: &TestCluster) {
     for id in JOURNALNODES {
         cluster.start_node(id);
@@ -44,7 +47,8 @@ fn begin_new_journal(cluster: &TestCluster) {
     cluster.start_node("nn1");
 }
 
-/// Saves an image. The NameNode may still be starting: it refuses until it has read the whole journal.
+/// Saves an image, retrying because a NameNode that is starting up rejects the command until it has
+/// read the whole journal.
 fn save(cluster: &TestCluster) {
     eventually("an image is saved", SOON, || {
         cluster.run(&["dfsadmin", "-safemode", "enter"]);
@@ -88,7 +92,7 @@ fn one_of_three_journalnodes_is_enough_to_begin_a_new_journal() {
     begin_new_journal(&cluster);
     reads(&cluster, "/kept");
     put(&cluster, "/new");
-    // A majority is enough again, whichever it is.
+    // Any two of the three JournalNodes are sufficient again.
     for id in JOURNALNODES {
         cluster.kill_node(id);
         put(&cluster, "/new");

@@ -1,5 +1,5 @@
-//! Tests with real processes and real faults. They are one program, so that it is linked once and can limit how many
-//! clusters run at a time.
+//! Tests with real processes and real faults. They are built as a single binary, which only has to
+//! be linked once and can limit how many clusters run at a time.
 
 mod audit;
 mod balancer;

@@ -1,8 +1,9 @@
-//! One client with many files at a time. They share its connection to each DataNode.
+//! Tests a client that has many files open at once. The streams share one connection per DataNode.
 
 use harness::{Random, TestCluster, take_turn};
 
-/// With three DataNodes the pipelines also share the connections between those, in all directions.
+/// With three DataNodes, the pipelines also share the connections between DataNodes, in every
+/// direction.
 #[test]
 fn many_uploads_and_downloads_at_once_all_succeed() {
     let _turn = take_turn();

@@ -1,10 +1,12 @@
-//! A data disk that is not mounted leaves an empty mount point. The DataNode must not use it as a new volume.
+//! Tests that a DataNode does not mistake the empty mount point of an unmounted data disk for a new
+//! volume.
 
 use harness::{SOON, TestCluster, daemon, eventually, hadal, run, take_turn};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A disk that is not mounted. The directory's content is kept elsewhere until [`Self::mount`].
+/// Simulates an unmounted disk by moving the directory's contents elsewhere until [`Self::mount`]
+/// is called.
 struct Unmounted {
     dir: PathBuf,
     content: PathBuf,
@@ -44,7 +46,7 @@ fn an_unmounted_disk_is_missed_and_a_new_one_is_accepted_on_demand() {
     let text = cluster.config("dn1").replace(&quoted(&first), &both);
     std::fs::write(&config, text).unwrap();
     cluster.kill_node("dn1");
-    // A directory that never existed is created without further question.
+    // A directory that has never existed is created automatically.
     cluster.start_node("dn1");
     for file in ["/1", "/2", "/3", "/4"] {
         cluster.write_local("file", file);
@@ -62,7 +64,7 @@ fn an_unmounted_disk_is_missed_and_a_new_one_is_accepted_on_demand() {
     };
     let away = Unmounted::at(&second);
     missed(&[&second]);
-    // No other volume is left that remembers this one.
+    // Now no volume is left that has a record of the missing ones.
     let all_away = Unmounted::at(&first);
     missed(&[&first, &second]);
     assert!(

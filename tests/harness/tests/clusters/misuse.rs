@@ -1,12 +1,12 @@
-//! Misuse of appends, truncation, lease recovery and decommissioning. Each attempt is refused with a reason and exit
-//! code 1, and changes nothing.
+//! Tests invalid uses of append, truncate, lease recovery and decommissioning. Each attempt must
+//! fail with an explanation and exit code 1, and change nothing.
 
 use hadal_client::AppendOptions;
 use harness::{SOON, TestClient, TestCluster, Writer, eventually, take_turn};
 
 const WRITER: &str = env!("CARGO_BIN_EXE_harness-writer");
 
-/// Appends, truncations, lease recoveries and replication factors that are not possible.
+/// Tries invalid appends, truncations, lease recoveries and replication factors.
 #[test]
 fn impossible_appends_truncates_and_lease_recoveries_are_refused_by_name() {
     let _turn = take_turn();
@@ -18,20 +18,22 @@ fn impossible_appends_truncates_and_lease_recoveries_are_refused_by_name() {
     writer.write(1_000, "hflush");
     let recover = |path: &str| cluster.run(&["debug", "recoverLease", "-path", path]);
     let refused = [
-        // Append to a directory, to a file that another client writes, and below a path that is a file.
+        // Append to a directory, to a file that another client is writing, and to a path whose
+        // parent is a file.
         (cluster.dfs(&["-appendToFile", "five", "/d"]), "directory"),
         (cluster.dfs(&["-appendToFile", "five", "/open"]), "/open"),
         (cluster.dfs(&["-appendToFile", "five", "/f/g"]), "/f"),
-        // Truncate beyond the end, to a negative length, a directory, an open file, and a missing file.
+        // Truncate past the end and to a negative length. Then truncate a directory, an open file
+        // and a missing file.
         (cluster.dfs(&["-truncate", "6", "/f"]), "larger"),
         (cluster.dfs(&["-truncate", "-1", "/f"]), "-1"),
         (cluster.dfs(&["-truncate", "0", "/d"]), "/d"),
         (cluster.dfs(&["-truncate", "0", "/open"]), "/open"),
         (cluster.dfs(&["-truncate", "0", "/none"]), "/none"),
-        // Lease recovery of a missing file and of a directory.
+        // Recover the lease on a missing file and on a directory.
         (recover("/none"), "/none"),
         (recover("/d"), "/d"),
-        // More copies than the maximum, and none.
+        // Set the replication factor above the maximum and to zero.
         (cluster.dfs(&["-setrep", "513", "/f"]), "512"),
         (cluster.dfs(&["-setrep", "0", "/f"]), ">= 1"),
     ];
@@ -44,13 +46,13 @@ fn impossible_appends_truncates_and_lease_recoveries_are_refused_by_name() {
         );
         assert!(!output.stderr.contains("panicked"), "{}", output.stderr);
     }
-    // A closed file needs no recovery, and the first attempt says so.
+    // A closed file needs no recovery, so the first attempt succeeds.
     assert_eq!(recover("/f").ok().stdout, "recoverLease SUCCEEDED on /f\n");
     assert_eq!(cluster.dfs(&["-cat", "/f"]).ok().stdout, "12345");
-    // The writer of the open file noticed nothing.
+    // The open file's writer was not affected.
     writer.write(1_000, "hsync");
     assert_eq!(writer.order("close"), Ok(2_000));
-    // After a lease recovery it is the old writer that is refused.
+    // After a lease recovery, the previous writer is rejected.
     let mut writer = Writer::append(WRITER, &cluster, "/open", 1).expect("it is closed");
     let kept = writer.write(1_000, "hflush");
     cluster
@@ -65,8 +67,9 @@ fn impossible_appends_truncates_and_lease_recoveries_are_refused_by_name() {
     assert_eq!(length.trim(), kept.to_string());
 }
 
-/// A decommission cannot end, as no other DataNode is left for the third copies. `fsck` names the files that prevent
-/// it, and it ends once their replication is reduced. Of the open files, only those are listed that prevent it.
+/// Decommissioning cannot finish because no other DataNode is available for the third replicas.
+/// `fsck` names the files that are blocking it, and it finishes once their replication factor is
+/// reduced. `-listOpenFiles -blockingDecommission` lists only the open files that block it.
 #[test]
 fn a_decommission_that_cannot_end_names_the_files_that_hold_it() {
     let _turn = take_turn();
@@ -80,7 +83,8 @@ fn a_decommission_that_cannot_end_names_the_files_that_hold_it() {
     let path = format!("{exclude:?}");
     cluster.reconfigure("nn1", &[("hosts_exclude", &path)]);
     cluster.await_healthy("/", SOON);
-    // One open file has a complete first block that needs three copies. The only block of the other one is still open.
+    // One open file has a complete first block that needs three replicas. The other open file has a
+    // single block that is still under construction.
     let (client, mut writer) = (
         TestClient::new(&cluster),
         Writer::create(WRITER, &cluster, "/writing", 1),
@@ -115,8 +119,8 @@ fn a_decommission_that_cannot_end_names_the_files_that_hold_it() {
         });
     };
     status("Decommission in progress");
-    // One of the two copies of the other file may have been on dn2. Then it is listed until the third DataNode has a
-    // copy.
+    // One of the two replicas of `/two` may have been on dn2. If so, that file is also listed until
+    // the third DataNode has a replica.
     eventually("fsck names /three alone", SOON, || {
         let told = cluster.run(&["fsck", "/"]).stdout;
         let held = told

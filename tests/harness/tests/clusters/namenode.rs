@@ -1,27 +1,28 @@
-//! The NameNode is killed with SIGKILL again and again while clients write.
+//! Repeatedly kills the NameNode with SIGKILL while clients are writing.
 
 use harness::{Random, SOON, TestCluster, eventually, take_turn};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// The number of kills; `HADAL_KILLS` sets another one.
+/// How many times the NameNode is killed. Override this with `HADAL_KILLS`.
 const KILLS: u32 = 50;
-/// The most acknowledged operations between two kills. A file takes three or four.
+/// Maximum number of acknowledged operations between kills. Each file takes three or four.
 const MOST_BETWEEN: u64 = 12;
 
-/// What was acknowledged.
+/// A record of the acknowledged operations.
 #[derive(Default)]
 struct Acknowledged {
-    /// For each path whether it exists (for a file, with its content) or was removed. Paths with an operation that is
-    /// in flight or failed are not in it.
+    /// Maps each path to its content, or to `None` if it was removed. Paths with an in-flight or
+    /// failed operation are omitted.
     known: Mutex<BTreeMap<String, Option<String>>>,
     /// The number of acknowledged operations.
     operations: AtomicU64,
 }
 
-/// Works until told to stop: creates a directory and a file in it, moves the file, and removes every third one. Returns
-/// how many operations on the namespace failed.
+/// Loops until `stop` is set. Each iteration creates a directory with a file in it and renames the
+/// file, and every third iteration also removes the file. Returns the number of failed namespace
+/// operations.
 fn write(cluster: &TestCluster, home: &str, acknowledged: &Acknowledged, stop: &AtomicBool) -> u32 {
     let mut failed = 0;
     let know = |path: &str, content: Option<&str>| {
@@ -35,7 +36,8 @@ fn write(cluster: &TestCluster, home: &str, acknowledged: &Acknowledged, stop: &
         let output = cluster.dfs(args);
         if output.code != 0 {
             println!("{args:?}: {}", output.stderr);
-            // A put may fail while no DataNode has come back. Operations on the namespace must not fail.
+            // A put may fail until a DataNode has re-registered, but namespace operations must
+            // never fail.
             failed += u32::from(args[0] != "-put");
             return false;
         }
@@ -75,22 +77,22 @@ fn write(cluster: &TestCluster, home: &str, acknowledged: &Acknowledged, stop: &
     failed
 }
 
-/// Checks that the tree contains what had been acknowledged before it was read.
+/// Checks that the tree reflects every operation that was acknowledged before the tree was listed.
 fn check(cluster: &TestCluster, acknowledged: &Acknowledged) {
     let before = acknowledged.known.lock().unwrap().clone();
     let tree = cluster.dfs(&["-ls", "-C", "-R", "/"]).ok().stdout;
     let after = acknowledged.known.lock().unwrap().clone();
     let names: std::collections::BTreeSet<&str> = tree.lines().collect();
     for (path, state) in &before {
-        // Skipped if an operation on the path began meanwhile.
+        // Skip paths that another operation has touched in the meantime.
         if after.get(path) == Some(state) {
             assert_eq!(names.contains(&**path), state.is_some(), "{path}");
         }
     }
 }
 
-/// Every acknowledged operation survives 50 deaths of the NameNode (`HADAL_KILLS` sets another number), and the
-/// clients' retries hide them all.
+/// Every acknowledged operation survives 50 NameNode crashes (override the count with
+/// `HADAL_KILLS`), and client retries hide all of the crashes.
 #[test]
 fn acknowledged_operations_outlive_sigkill() {
     let _turn = take_turn();
@@ -124,7 +126,7 @@ fn acknowledged_operations_outlive_sigkill() {
                     .then_some(())
                     .ok_or(format!("{now}, not {wanted}"))
             });
-            // The writers continue meanwhile, so the NameNode dies at any point of an operation.
+            // The writers keep running, so the NameNode can die at any point in an operation.
             cluster.kill_node("nn1");
             cluster.start_node("nn1");
             check(&cluster, &acknowledged);
@@ -158,8 +160,9 @@ fn acknowledged_operations_outlive_sigkill() {
     );
 }
 
-/// Without a majority of JournalNodes a write fails in time, with an error that names the missing ones. Nothing
-/// acknowledged is lost, reads still work, and writes work again once there is a majority.
+/// Without a majority of JournalNodes, a write fails promptly with an error that names the missing
+/// nodes. No acknowledged data is lost, reads still work, and writes resume once a majority is
+/// back.
 #[test]
 fn a_lost_majority_is_named_to_the_writer() {
     let _turn = take_turn();
@@ -173,7 +176,8 @@ fn a_lost_majority_is_named_to_the_writer() {
     for text in ["mkdir: ", "jn1", "jn2"] {
         assert!(refused.stderr.contains(text), "{}", refused.stderr);
     }
-    // The only NameNode of a cluster can still answer reads, as no other one can have taken over.
+    // A cluster's only NameNode can still serve reads, because no other NameNode can have taken
+    // over.
     assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, "/kept\n");
     for id in ["jn1", "jn2"] {
         cluster.start_node(id);

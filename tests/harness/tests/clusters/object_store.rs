@@ -1,4 +1,4 @@
-//! Hadal as an `ObjectStore`, checked with the test suite of the `object_store` crate.
+//! Runs the `object_store` crate's test suite against Hadal's `ObjectStore` implementation.
 
 use futures_util::{StreamExt, TryStreamExt, future::join_all};
 use hadal_client::CreateOptions;
@@ -48,7 +48,7 @@ fn uploads_in_parts_are_whole_or_not_there() {
         let mut upload = store.put_multipart(&path).await.unwrap();
         let parts: Vec<Vec<u8>> = (0..6u8).map(|part| vec![part; 3 << 20]).collect();
         for part in &parts {
-            // The data of a part counts as handed over even if the caller stops waiting for it.
+            // A part is uploaded even if the caller drops its future.
             let mut waiting = upload.put_part(PutPayload::from(part.clone()));
             drop(futures_util::poll!(&mut waiting));
         }
@@ -114,7 +114,7 @@ fn ranges_across_blocks_are_read_as_they_are_asked_for() {
         for (range, bytes) in ranges.iter().zip(read) {
             assert!(bytes == content[range.start as usize..range.end as usize]);
         }
-        // A Parquet reader starts at the end of the file.
+        // Parquet readers start at the end of the file.
         let end = GetOptions::new().with_range(Some(GetRange::Suffix(8)));
         let mut stream = store.get_opts(&path, end).await.unwrap().into_stream();
         assert_eq!(stream.next().await.unwrap().unwrap(), content[2_999_992..]);

@@ -1,5 +1,5 @@
-//! An observer NameNode. `haadmin` makes it one, it takes part in no election, and clients that ask for it read from
-//! it.
+//! Tests observer NameNodes. `haadmin` turns a standby into an observer, which stays out of
+//! elections and serves reads to clients that opt in.
 
 use hadal_client::{ClientError, CreateOptions, Dfs, FaultClass, ReadFrom};
 use hadal_types::HaState;
@@ -23,8 +23,9 @@ async fn content(dfs: &Dfs, path: &str) -> Result<Vec<u8>, ClientError> {
     dfs.open(path).await?.read_to_end().await
 }
 
-/// Reads a file that exists, until a NameNode answers. On a busy machine it may not answer at first, or not know the
-/// DataNode yet. But nobody may say that the file does not exist.
+/// Reads an existing file, retrying until a NameNode responds. On a busy machine, the NameNode may
+/// be slow to respond or may not know about the DataNode yet, but it must never report that the
+/// file does not exist.
 fn await_content(client: &TestClient, dfs: &Dfs, path: &str) -> Vec<u8> {
     eventually("the file is read", SOON, || {
         client.block_on(content(dfs, path)).map_err(|error| {
@@ -37,7 +38,7 @@ fn await_content(client: &TestClient, dfs: &Dfs, path: &str) -> Vec<u8> {
     })
 }
 
-/// Repeats a call until it is refused with this class. It must not succeed before.
+/// Retries a call until it is rejected with this fault class. The call must never succeed.
 fn await_refusal<T>(
     class: FaultClass,
     mut asked: impl FnMut() -> Result<T, ClientError>,
@@ -49,8 +50,9 @@ fn await_refusal<T>(
     })
 }
 
-/// With both other NameNodes gone there is no active one. The observer still answers clients that accept its reads, and
-/// refuses all others. Turned back into a standby, it takes over by itself.
+/// When both other NameNodes are down, no NameNode is active. The observer still serves clients
+/// that allow observer reads and rejects all others. Once it is turned back into a standby, it
+/// takes over automatically.
 #[test]
 fn an_observer_answers_reads_and_stands_for_no_election() {
     let _turn = take_turn();
@@ -86,14 +88,15 @@ fn an_observer_answers_reads_and_stands_for_no_election() {
             options.failover.window_ms = WINDOW_MS;
         },
     );
-    // The first read makes the observer catch up (msync), so it includes what another client has just written.
+    // The first read makes the observer catch up (msync), so it sees what the other client just
+    // wrote.
     assert_eq!(await_content(&client, &reader, "/seen"), b"before");
     client.block_on(written(&writer, "/synced", b"after"));
     eventually("the active answers", SOON, || {
         client.block_on(reader.msync()).map_err(|it| it.to_string())
     });
 
-    // It answers only up to what it has applied.
+    // The observer can only serve edits that it has applied.
     roles.await_equal_digests(&[&active, observer]);
     cluster.signal(&active, Signal::SIGKILL);
     cluster.signal(other, Signal::SIGKILL);
@@ -115,7 +118,7 @@ fn an_observer_answers_reads_and_stands_for_no_election() {
         .block_on(reader.msync())
         .expect_err("nobody is active, so nobody knows");
     let only = client.dfs_of(observer, Duration::from_millis(WINDOW_MS));
-    // This client did not ask for an observer.
+    // This client has not opted in to observer reads.
     await_refusal(FaultClass::Standby, || {
         client.block_on(only.file_status("/seen"))
     });
@@ -128,12 +131,13 @@ fn an_observer_answers_reads_and_stands_for_no_election() {
     cluster.start_node(&active);
     cluster.start_node(other);
     roles.settled();
-    // The NameNode that is now active answers.
+    // The newly active NameNode serves this read.
     assert_eq!(await_content(&client, &reader, "/later"), b"on");
     fetches_images(&cluster, &roles);
 }
 
-/// `dfsadmin -fetchImage` downloads exactly the active's newest image.
+/// Checks that `dfsadmin -fetchImage` downloads an exact copy of the active NameNode's latest
+/// image.
 fn fetches_images(cluster: &TestCluster, roles: &Roles<'_>) {
     let (active, _) = roles.settled();
     let without = cluster.run(&["dfsadmin", "-fetchImage", "fetched"]);

@@ -1,4 +1,5 @@
-//! Commands of operators, on one cluster. A file loses the middle one of its three blocks on the way.
+//! Tests operator commands against a single cluster. Along the way, a file loses the second of its
+//! three blocks.
 
 use harness::{Random, SOON, TestCluster, eventually, take_turn};
 use std::fs::File;
@@ -6,7 +7,7 @@ use std::os::unix::fs::FileExt;
 
 const MIB: usize = 1 << 20;
 
-/// Runs a command, which may fail. Returns its exit code and its output.
+/// Runs a command that is allowed to fail, and returns its exit code and combined output.
 fn told(cluster: &TestCluster, args: &[&str]) -> (i32, String) {
     let output = cluster.run(args);
     (output.code, output.stdout + &output.stderr)
@@ -42,7 +43,7 @@ fn a_damaged_file_is_found_and_what_is_left_of_it_saved() {
     let expected = format!("Rack: /default-rack\n   {address} (dn1) In Service\n");
     assert_eq!(racks.trim_end(), expected.trim_end());
 
-    // The address of a NameNode limits a command to that NameNode.
+    // Passing a NameNode's address restricts the command to that NameNode.
     let namenodes = cluster.run(&["getconf", "-namenodes"]).ok().stdout;
     let one = format!(
         "hdfs://{}",
@@ -114,7 +115,7 @@ fn a_damaged_file_is_found_and_what_is_left_of_it_saved() {
     assert_eq!(cluster.dfs(&["-test", "-e", "/lost+found/f/1"]).code, 1);
     cluster.run(&["fsck", "/"]).ok();
 
-    // A tree moves there and back, its directories included.
+    // Move a whole tree, including its directories, into the cluster and back.
     std::fs::create_dir_all(cluster.local("tree/deep")).expect("made");
     cluster.write_local("tree/deep/x", "x");
     cluster.dfs(&["-moveFromLocal", "tree", "/"]).ok();

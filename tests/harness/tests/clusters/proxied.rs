@@ -1,4 +1,5 @@
-//! Nodes call for other users: those who come through protocols without certificates.
+//! Tests calls that nodes make on behalf of users who connect through protocols without
+//! certificates.
 
 use hadal_client::{FaultClass, ProxiedUser};
 use harness::{TestClient, TestCluster, take_turn};
@@ -27,7 +28,7 @@ fn a_node_speaks_for_users_and_for_the_superuser_only_where_he_may_be() {
     };
     let denied = Err(Some(FaultClass::AccessDenied));
     assert_eq!(outcome(&node, "ann", true), denied, "the root is not hers");
-    // The file belongs to the superuser, so reading it needs no privilege.
+    // The superuser owns the file, so reading it requires no special privilege.
     assert_eq!(outcome(&node, &superuser, false), denied);
     assert_eq!(outcome(&node, &superuser, true), Ok(true));
     let forbidden = Err(Some(FaultClass::Forbidden));

@@ -1,4 +1,5 @@
-//! `namenode -recover`: when all JournalNodes lost a segment, the journal is read up to the gap and restarted there.
+//! Tests `namenode -recover`. If every JournalNode has lost a segment, the command reads the
+//! journal up to the gap and starts a new journal from there.
 
 use harness::{Output, SOON, TestCluster, eventually, hadal, run, take_turn};
 use std::ffi::OsString;
@@ -7,7 +8,7 @@ use std::process::Command;
 
 const JOURNALNODES: [&str; 3] = ["jn1", "jn2", "jn3"];
 
-/// Finds the files below a directory whose names start like this.
+/// Recursively finds the files under `dir` whose names begin with `start`.
 fn find(dir: &PathBuf, start: &str, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).expect("a directory").flatten() {
         let path = entry.path();
@@ -26,8 +27,9 @@ fn recover(cluster: &TestCluster, more: &[&str]) -> Output {
     run(command.arg(cluster.config_file("nn1")))
 }
 
-/// Without a gap the command changes nothing. With a gap it names the lost range, and drops edits only when explicitly
-/// told to. Afterwards the namespace is as it was before the gap, and writable.
+/// If there is no gap, the command changes nothing. If there is one, the command reports the lost
+/// range and drops edits only when forced. Afterward, the namespace is back in its state from
+/// before the gap and is writable.
 #[test]
 fn a_gap_in_the_journal_is_named_and_dropped_on_demand_only() {
     let _turn = take_turn();
@@ -54,7 +56,7 @@ fn a_gap_in_the_journal_is_named_and_dropped_on_demand_only() {
     assert_eq!(all.lines().count(), 8, "{all}");
     cluster.kill_node("nn1");
 
-    // A minority of JournalNodes may have lagged behind when the NameNode died.
+    // A minority of the JournalNodes may have been lagging when the NameNode died.
     let ended = |id: &str| {
         let mut segments = Vec::new();
         find(&cluster.data(id), "edits_0", &mut segments);
@@ -68,7 +70,7 @@ fn a_gap_in_the_journal_is_named_and_dropped_on_demand_only() {
         let equal = all.iter().all(|it| *it == all[0] && it.len() >= 3);
         equal.then_some(()).ok_or_else(|| format!("{all:?}"))
     });
-    // Removes the segment with the two edits in the middle from every JournalNode.
+    // Remove the middle segment, which holds two edits, from every JournalNode.
     for id in JOURNALNODES {
         cluster.kill_node(id);
         let mut segments = Vec::new();
@@ -114,7 +116,8 @@ fn a_gap_in_the_journal_is_named_and_dropped_on_demand_only() {
     the_viewer_shows_an_image(&cluster);
 }
 
-/// `oiv` shows a saved image, also under another name. For a file that is no image, or is damaged, it says so.
+/// Checks that `oiv` displays a saved image, even under a different file name, and reports an error
+/// for a file that is corrupt or not an image.
 fn the_viewer_shows_an_image(cluster: &TestCluster) {
     cluster.write_local("f", "thirteen byte");
     cluster.dfs(&["-put", "f", "/kept-0/f"]).ok();
@@ -156,7 +159,7 @@ fn the_viewer_shows_an_image(cluster: &TestCluster) {
     refused.fails(1, &["table", "header does not verify"]);
 }
 
-/// `oev` shows every edit of a segment, and the position of the first damage.
+/// Checks that `oev` displays every edit in a segment and reports where the first corruption is.
 fn the_viewer_shows_a_segment(cluster: &TestCluster) {
     let mut segments = Vec::new();
     find(&cluster.data("jn1"), "edits_0", &mut segments);
@@ -183,7 +186,7 @@ fn the_viewer_shows_a_segment(cluster: &TestCluster) {
     assert_eq!(counts.stdout, "");
     let counts = std::fs::read_to_string(cluster.local("counts")).expect("counts");
     assert!(counts.contains("OP_MKDIR"), "{counts}");
-    // Damages the payload of the first record.
+    // Corrupt the payload of the first record.
     let mut bytes = std::fs::read(&segments[0]).expect("a segment");
     bytes[4096 + 24] ^= 1;
     cluster.write_local("rotten", bytes);

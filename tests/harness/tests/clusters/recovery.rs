@@ -1,4 +1,5 @@
-//! Writes that survive the loss of DataNodes, files that survive their writers, and readers of growing files.
+//! Tests that writes survive DataNode failures, that files survive writer crashes, and that readers
+//! can follow growing files.
 
 use hadal_client::{CreateOptions, Dfs, DfsOutputStream, TokioRuntime};
 use harness::{Pattern, Roles, SOON, TestClient, TestCluster, Writer, take_turn};
@@ -9,9 +10,9 @@ use std::time::Instant;
 const WRITER: &str = env!("CARGO_BIN_EXE_harness-writer");
 const MIB: usize = 1 << 20;
 
-/// The size of the long write in MiB. Another size, such as 2048, can be set.
+/// The size of the long write, in MiB. Set `HARNESS_WRITE_MIB` to use another size, such as 2048.
 const LONG_MIB: usize = 140;
-/// Every node of a pipeline is killed once and paused once.
+/// The number of faults to inject. Each position in the pipeline is killed once and paused once.
 const STRIKES: usize = 6;
 
 fn long_mib() -> usize {
@@ -19,7 +20,7 @@ fn long_mib() -> usize {
     asked.map_or(LONG_MIB, |text| text.parse().expect("a number of MiB"))
 }
 
-/// The last block of a file: its id, generation stamp and pipeline.
+/// Returns the ID, generation stamp and pipeline of a file's last block.
 fn last_block(client: &TestClient, dfs: &Dfs, path: &str) -> (u64, u64, Vec<String>) {
     let located = client.block_on(dfs.locations(path, 0, u64::MAX));
     let located = located.expect("locations");
@@ -32,7 +33,7 @@ fn last_block(client: &TestClient, dfs: &Dfs, path: &str) -> (u64, u64, Vec<Stri
     )
 }
 
-/// Reads a file from `from` on and compares it with its pattern. Returns its length.
+/// Reads a file starting at offset `from`, verifies it against `pattern` and returns its length.
 async fn check(dfs: &Dfs, path: &str, pattern: Pattern, from: u64) -> u64 {
     let mut file = dfs.open(path).await.expect("open");
     file.seek(from.min(file.length()));
@@ -58,9 +59,9 @@ async fn write(out: &mut DfsOutputStream<TokioRuntime>, pattern: Pattern, mib: u
     out.hflush().await.expect("hflush");
 }
 
-/// A client writes through 3 of 5 DataNodes while each node of its pipeline in turn is killed or paused. There is no
-/// error. Another DataNode replaces the lost one under a higher generation stamp, the content is right, and in the end
-/// every block has three equal replicas.
+/// A client writes through 3 of 5 DataNodes while each node in its pipeline is killed or paused in
+/// turn. The client sees no errors, and each lost DataNode is replaced under a higher generation
+/// stamp. In the end, the content is correct and every block has three identical replicas.
 #[test]
 fn a_long_write_outlives_every_member_of_its_pipeline() {
     let _turn = take_turn();
@@ -111,7 +112,8 @@ fn a_long_write_outlives_every_member_of_its_pipeline() {
     let length = client.block_on(check(&dfs, path, pattern, 0));
     assert_eq!(length, ((STRIKES + 1) * part * MIB) as u64);
     cluster.await_healthy(path, SOON);
-    // The paused DataNodes still have outdated open replicas. Their next full reports make the NameNode delete them.
+    // The paused DataNodes still have stale open replicas. The NameNode deletes them after the next
+    // full block reports.
     for id in cluster.datanode_ids() {
         cluster
             .debug(&["block-report", "--id", &id])
@@ -120,8 +122,8 @@ fn a_long_write_outlives_every_member_of_its_pipeline() {
     cluster.await_equal_replicas(&client, &dfs, path, 3, SOON);
 }
 
-/// A DataNode evicts its writers, and the pipeline continues without it. Then the only remaining DataNode restarts for
-/// an upgrade, and the write continues there.
+/// A DataNode evicts its writers, and the pipeline continues without it. Then the only remaining
+/// DataNode restarts for an upgrade, and the write resumes on that node.
 #[test]
 fn a_write_survives_an_eviction_and_an_announced_restart() {
     let _turn = take_turn();
@@ -145,7 +147,7 @@ fn a_write_survives_an_eviction_and_an_announced_restart() {
     let said = cluster.run(&order).ok();
     let words = format!("Submitted a shutdown request to datanode {left}\n");
     assert_eq!(said.stdout, words);
-    // The command has waited for its end: an operator starts it again at once.
+    // The command waits for the DataNode to exit, so an operator can restart it right away.
     cluster.start_node(left);
     let flushed = writer.write(1_000_001, "hsync");
     let (_, third, same) = last_block(&client, &dfs, path);
@@ -159,16 +161,16 @@ fn a_write_survives_an_eviction_and_an_announced_restart() {
     assert_eq!(no_word.code, 255, "{no_word:?}");
 }
 
-/// Recovers the lease of a dead writer's file through the command line.
+/// Uses the CLI to recover the lease on a dead writer's file.
 fn recover_lease(cluster: &TestCluster, path: &str) {
     let said = cluster.run(&["debug", "recoverLease", "-path", path, "-retries", "100"]);
     let told = said.ok().stdout;
     assert_eq!(told, format!("recoverLease SUCCEEDED on {path}\n"));
 }
 
-/// Writers are killed with more written than flushed. After lease recovery the files are closed, contain at least what
-/// was flushed and nothing that was not written, and all replicas are equal. Synced bytes also survive when the
-/// DataNodes die, before or after the recovery.
+/// Kills writers that have unflushed data. After lease recovery, each file is closed, contains
+/// everything that was flushed and nothing that was never written, and has identical replicas.
+/// Synced bytes also survive DataNode crashes before or after the recovery.
 #[test]
 fn flushed_bytes_outlive_a_killed_writer() {
     let _turn = take_turn();
@@ -198,7 +200,7 @@ fn flushed_bytes_outlive_a_killed_writer() {
         recover_lease(&cluster, path);
         checked(path, seed, flushed, written);
     }
-    // The same file again: the recovered file is appended to, and its new writer dies.
+    // Append to the recovered file and kill the new writer too.
     let before = client.block_on(dfs.file_status("/synced")).expect("status");
     let mut writer = Writer::append(WRITER, &cluster, "/synced", 12).expect("it is closed");
     let appended = writer.write(100_001, "hsync");
@@ -206,7 +208,7 @@ fn flushed_bytes_outlive_a_killed_writer() {
     writer.kill();
     recover_lease(&cluster, "/synced");
     let synced = checked("/synced", 12, appended, appended);
-    // With a failover: the NameNode that the writer knew is dead as well.
+    // Add a failover by also killing the NameNode that the writer was using.
     let (writer, flushed, written) = started("/failover", 13, "hflush");
     let (active, _) = roles.settled();
     writer.kill();
@@ -216,8 +218,8 @@ fn flushed_bytes_outlive_a_killed_writer() {
     checked("/failover", 13, flushed, written);
     cluster.start_node(&active);
     roles.settled();
-    // All DataNodes die with the writer. They return with replicas that wait for recovery, none of which may be shorter
-    // than what was synced.
+    // Kill all DataNodes along with the writer. They come back with replicas that are waiting for
+    // recovery, and none of those may be shorter than the synced length.
     let (writer, flushed, written) = started("/open", 14, "hsync");
     writer.kill();
     for id in cluster.datanode_ids() {
@@ -234,9 +236,9 @@ fn flushed_bytes_outlive_a_killed_writer() {
     cluster.await_healthy("/", SOON);
 }
 
-/// A reader follows a growing file. It sees every byte at the latest on its first poll after the hflush was
-/// acknowledged, and no byte disappears later. Meanwhile a DataNode of the pipeline, the active NameNode and finally
-/// the writer die.
+/// A reader tails a growing file. Every byte must be visible by the first poll after its hflush is
+/// acknowledged, and must never disappear later. Along the way, the test kills a DataNode in the
+/// pipeline, the active NameNode and finally the writer.
 #[test]
 fn a_tailing_reader_sees_what_was_flushed_and_it_stays() {
     let _turn = take_turn();
@@ -248,7 +250,7 @@ fn a_tailing_reader_sees_what_was_flushed_and_it_stays() {
     let (path, pattern) = ("/tail", Pattern(21));
     let mut writer = Writer::create(WRITER, &cluster, path, pattern.0);
     let over = AtomicBool::new(false);
-    // One reader polls all the time, another one after each flush.
+    // One reader polls continuously, and another polls after each flush.
     let seen = std::thread::scope(|scope| {
         let restless = scope.spawn(|| {
             let dfs = client.dfs_quick(|_| {});

@@ -1,4 +1,5 @@
-//! NameNodes notice changes in the files that their configuration names. No restart is needed.
+//! Tests that NameNodes pick up changes to files referenced by their configuration without a
+//! restart.
 
 use harness::{SOON, TestCluster, eventually, take_turn};
 
@@ -44,14 +45,14 @@ fn groups_and_lists_of_datanodes_are_read_again_when_they_change() {
     );
     list("bob").ok();
 
-    // A mistake in the file is reported, and the previous content stays in force.
+    // An error in the file is reported, and the previous contents stay in effect.
     cluster.write_local("groups", "staff ada\n");
     cluster
         .run(&["dfsadmin", "-refreshUserToGroupsMappings"])
         .fails(255, &["nn1", "cluster.groups", "line 1"]);
     list("bob").ok();
 
-    // No command is needed.
+    // Changes are also picked up without a refresh command.
     cluster.write_local("groups", "staff: ada, bob, eve\n");
     eventually("eve is in the group", SOON, || {
         let listed = list("eve");

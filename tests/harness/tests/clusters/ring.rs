@@ -1,5 +1,5 @@
-//! A machine without io_uring, as in a container with a strict seccomp profile. `doctor` and the daemons must say what
-//! is wrong and how to fix it.
+//! Tests a machine without io_uring, such as a container with a strict seccomp profile. `doctor`
+//! and the daemons must explain the problem and how to fix it.
 
 use harness::{TestCluster, daemon, take_turn};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 const EPERM: u32 = 1;
 const ENOSYS: u32 = 38;
-/// The number of the system call, the same on every architecture.
+/// The system call number, which is the same on every architecture.
 const IO_URING_SETUP: i64 = 425;
 
-/// Runs commands for which the creation of an io_uring fails with this error. The filter applies to the thread that
-/// starts them, and ends with it.
+/// Runs `commands` under a seccomp filter that makes io_uring setup fail with `errno`. The filter
+/// is installed on a temporary thread, so it does not affect the rest of the test.
 fn without_io_uring(errno: u32, commands: impl FnOnce() + Send) {
     let arch = std::env::consts::ARCH
         .try_into()
@@ -73,7 +73,7 @@ fn without_io_uring_doctor_and_daemons_say_how_to_mend_it() {
             }
         });
     }
-    // None of this left a trace.
+    // The failed startups must not have changed anything.
     cluster.up().ok();
     assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, "/kept\n");
 }

@@ -1,4 +1,5 @@
-//! Rolling upgrades: the software is replaced node by node while clients work, and can go back in two ways.
+//! Tests rolling upgrades, which replace the software one node at a time while clients keep
+//! working. An upgrade can be undone with either a downgrade or a rollback.
 
 use harness::{
     BUSY, CALLERS, Load, Output, Roles, SOON, TestClient, TestCluster, daemon, eventually, hadal,
@@ -9,7 +10,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-/// All orders of three nodes. The handbook lets the operator choose one for the JournalNodes and one for the DataNodes.
+/// Every permutation of three nodes. The handbook lets the operator upgrade the JournalNodes and
+/// the DataNodes in any order.
 const ORDERS: [[u8; 3]; 6] = [
     [1, 2, 3],
     [2, 3, 1],
@@ -19,7 +21,7 @@ const ORDERS: [[u8; 3]; 6] = [
     [1, 3, 2],
 ];
 
-/// Begins an upgrade, and waits until it can be taken back.
+/// Starts a rolling upgrade and waits until a rollback is possible.
 fn prepare(cluster: &TestCluster) {
     let order = |action| cluster.run(&["dfsadmin", "-rollingUpgrade", action]);
     order("prepare").ok();
@@ -30,7 +32,8 @@ fn prepare(cluster: &TestCluster) {
     });
 }
 
-/// Restarts a node with the software of the next version, or of this one, and waits until it is of use again.
+/// Restarts a node with either the next or the current software version, and waits until it is back
+/// in service.
 fn restart(cluster: &TestCluster, roles: &Roles<'_>, id: &str, next: bool) {
     let is_datanode = id.starts_with("dn");
     if is_datanode {
@@ -46,7 +49,8 @@ fn restart(cluster: &TestCluster, roles: &Roles<'_>, id: &str, next: bool) {
         start.env("HADAL_NEXT_VERSION", "1");
     }
     start.arg("dev").arg("--dir").arg(cluster.root());
-    // The node tells systemd when the operator may go on. Here the test is systemd.
+    // The node notifies systemd when the operator may proceed, so the test plays the role of
+    // systemd.
     let socket = std::env::temp_dir().join(format!("hadal-{}-{id}", std::process::id()));
     let _ = std::fs::remove_file(&socket);
     let systemd = UnixDatagram::bind(&socket).expect("a socket");
@@ -73,7 +77,7 @@ fn restart(cluster: &TestCluster, roles: &Roles<'_>, id: &str, next: bool) {
     }
 }
 
-/// Replaces the software of all nodes as the handbook says, while others work.
+/// Replaces the software on all nodes under load, following the procedure in the handbook.
 fn replace_all(
     cluster: &TestCluster,
     roles: &Roles<'_>,
@@ -102,15 +106,15 @@ fn a_cluster_at_work_is_upgraded_node_by_node() {
     upgrade_in(&ORDERS[1..2], &[true]);
 }
 
-/// There and back, in each order of the JournalNodes and of the DataNodes.
+/// Upgrades and downgrades with every ordering of the JournalNodes and of the DataNodes.
 #[test]
 #[ignore = "takes ten minutes"]
 fn every_order_of_an_upgrade_is_as_good() {
     upgrade_in(&ORDERS, &[true, false]);
 }
 
-/// Upgrades a cluster at work in these orders, to the software of the next version or to this one. No call may fail, and no byte
-/// may be lost.
+/// Replaces a loaded cluster's software in each of the given node orders, switching to the next or
+/// the current version. No call may fail, and no data may be lost.
 fn upgrade_in(orders: &[[u8; 3]], versions: &[bool]) {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 3);
@@ -118,7 +122,7 @@ fn upgrade_in(orders: &[[u8; 3]], versions: &[bool]) {
     let roles = Roles::new(&cluster, &client);
     let load = Load::start(&client, "/load");
     prepare(&cluster);
-    // One of each kind goes there and back: a downgrade.
+    // Upgrade and then downgrade one node of each role.
     for next in [true, false] {
         for id in ["jn1", "nn2", "dn1"] {
             restart(&cluster, &roles, id, next);
@@ -138,7 +142,7 @@ fn upgrade_in(orders: &[[u8; 3]], versions: &[bool]) {
     cluster.await_healthy("/", SOON);
 }
 
-/// Whether a file with such a name is below a directory.
+/// Returns whether any file under `dir` has a name that begins with `start`.
 fn has_file(dir: &Path, start: &str) -> bool {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     entries.into_iter().any(|entry| {
@@ -153,13 +157,14 @@ fn namenode(cluster: &TestCluster, id: &str, args: &[&str]) -> Output {
     run(command.arg("--config").arg(cluster.config_file(id)))
 }
 
-/// The operator does not make it easy: a NameNode is set up anew during the upgrade, a JournalNode is down while it is taken back, and the
-/// other NameNode is started with its old directory, and told to go back, too.
+/// Tests a rollback under difficult conditions. One NameNode is re-bootstrapped during the upgrade,
+/// and a JournalNode is down during the rollback. The other NameNode is then started with its old
+/// directory and also asked to roll back.
 #[test]
 fn a_rollback_brings_back_what_was_deleted_and_cut() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 2);
-    // A small replica shares a file with others, and a large one has its own.
+    // A small replica shares a file with other replicas, while a large one has its own file.
     let (small, large) = ("small\n".to_owned(), "large\n".repeat(400_000));
     cluster.write_local("small", &small);
     cluster.write_local("large", &large);
@@ -223,7 +228,7 @@ fn a_rollback_brings_back_what_was_deleted_and_cut() {
         let votes = back["learner"] == false && back["promised_epoch"] == other["promised_epoch"];
         votes.then_some(()).ok_or_else(|| back.to_string())
     });
-    // The next active NameNode depends on what jn3 has.
+    // With jn1 down, the next active NameNode needs jn3's edits.
     for id in ["jn1", "nn1", "nn2"] {
         cluster.kill_node(id);
     }

@@ -1,11 +1,11 @@
-//! The metadata are restored from an old backup. Nothing is deleted, and the operator is told what is wrong and
-//! decides.
+//! Tests restoring the metadata from an old backup. No data is deleted, and the cluster reports the
+//! problem and leaves the decision to the operator.
 
 use harness::{SOON, TestCluster, eventually, take_turn};
 use std::path::Path;
 use std::process::Command;
 
-/// The nodes with metadata.
+/// The nodes that store metadata.
 const METADATA: [&str; 5] = ["nn1", "nn2", "jn1", "jn2", "jn3"];
 
 fn copy(from: &Path, to: &Path) {
@@ -13,7 +13,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(copied.expect("cp runs").success());
 }
 
-/// Stops the NameNodes and JournalNodes and copies their data to a backup with this name.
+/// Stops the NameNodes and JournalNodes and copies their data to the backup `name`.
 fn back_up(cluster: &TestCluster, name: &str) {
     let backup = cluster.local(name);
     std::fs::create_dir_all(&backup).unwrap();
@@ -25,7 +25,7 @@ fn back_up(cluster: &TestCluster, name: &str) {
     }
 }
 
-/// Replaces the data by the backup with this name and restarts the nodes.
+/// Restores the backup `name` and restarts the nodes.
 fn restore(cluster: &TestCluster, name: &str) {
     for id in METADATA {
         std::fs::remove_dir_all(cluster.data(id)).unwrap();
@@ -54,7 +54,8 @@ fn reads(cluster: &TestCluster, path: &str) {
     });
 }
 
-/// Waits until a NameNode knows that its metadata are too old. Returns what `-safemode get` says then.
+/// Waits until a NameNode detects that its metadata is stale, and returns the output of
+/// `-safemode get`.
 fn await_finding(cluster: &TestCluster) -> String {
     eventually("the NameNodes notice", SOON, || {
         let told = cluster.run(&["dfsadmin", "-safemode", "get"]);
@@ -93,13 +94,13 @@ fn an_old_backup_deletes_nothing_and_the_newer_metadata_can_be_brought_back() {
     let left = cluster.run(&["dfsadmin", "-safemode", "leave"]);
     assert_eq!(left.code, 1, "{left:?}");
 
-    // The operator believes that there are no newer metadata.
+    // The operator believes that no newer metadata exists.
     cluster.run(&["dfsadmin", "-safemode", "forceExit"]).ok();
     put(&cluster, "/newest");
     reads(&cluster, "/newest");
     assert_ne!(cluster.dfs(&["-ls", "/new"]).code, 0);
 
-    // They are found after all.
+    // The newer metadata turns up after all.
     for id in METADATA {
         cluster.kill_node(id);
     }

@@ -1,4 +1,4 @@
-//! Nodes with several shards.
+//! Tests nodes that run several shards.
 
 use hadal_env::{Conn, Expect, Net};
 use hadal_types::Role;
@@ -8,7 +8,8 @@ use harness::{
 use nix::sys::signal::{Signal, kill};
 use std::time::Instant;
 
-/// Sets `shards` in the section of this role for the next start of a node.
+/// Sets `shards` in the `role` section of a node's configuration. The change takes effect the next
+/// time the node starts.
 fn set_shards(cluster: &TestCluster, id: &str, role: &str, shards: u16) {
     let config = cluster.config(id);
     let head = format!("[{role}]\n");
@@ -20,8 +21,9 @@ fn set_shards(cluster: &TestCluster, id: &str, role: &str, shards: u16) {
     std::fs::write(cluster.config_file(id), config).expect("a configuration");
 }
 
-/// A DataNode is killed and restarts with another number of shards, several times. Each time it returns every byte that
-/// was ever written, whatever the number was then: over the network, and from its files to readers on its host.
+/// Repeatedly kills a DataNode and restarts it with a different number of shards. After each
+/// restart, it must serve all data written under any earlier shard count, both over the network and
+/// through short-circuit reads.
 #[test]
 fn a_datanode_comes_back_with_another_number_of_shards() {
     let _turn = take_turn();
@@ -34,7 +36,7 @@ fn a_datanode_comes_back_with_another_number_of_shards() {
     for (round, shards) in [3, 1, 4, 2].into_iter().enumerate() {
         let before = files.len();
         for n in 0..20 {
-            // Small replicas share extents, large ones have files of their own.
+            // Small replicas share extents, while large ones have their own files.
             let length = if n % 5 == 0 { 2_500_321 } else { 700 * n + 1 };
             files.push((format!("round{round}/f{n}"), random.bytes(length)));
         }
@@ -62,13 +64,14 @@ fn a_datanode_comes_back_with_another_number_of_shards() {
         cluster.start_datanode("dn2");
         cluster.await_live(2, SOON);
     }
-    // It had one shard at first, then 3, 1, 4 and 2.
+    // The DataNode started with one shard, then had 3, 1, 4 and 2.
     let ports = cluster.log("dn1").matches(" listens on ").count();
     assert_eq!(ports, 1 + 3 + 1 + 4 + 2, "each shard has a port of its own");
 }
 
-/// Other threads than that of the namespace hold answers back until their edits are committed. When the active role is handed over,
-/// and when its NameNode is killed, no call fails and no acknowledged change is lost.
+/// With several shards, responses wait for their edits to commit on threads other than the
+/// namespace thread. Neither a graceful failover nor a crash of the active NameNode may fail a call
+/// or lose an acknowledged change.
 #[test]
 fn failovers_of_namenodes_with_several_shards_fail_no_call() {
     let _turn = take_turn();
@@ -103,9 +106,10 @@ fn failovers_of_namenodes_with_several_shards_fail_no_call() {
     roles.await_equal_digests(&["nn1", "nn2"]);
 }
 
-/// The lease is renewed by a thread of its own. So it outlasts seconds in which the namespace's thread is busy. But it does not show
-/// that another thread is stuck: the one that accepts clients, or the one that writes the journal. The log names that thread, and the
-/// other NameNode takes over.
+/// A dedicated thread renews the lease, so the lease survives when the namespace thread is busy for
+/// a few seconds. Renewals do not detect that the thread that accepts clients or writes the journal
+/// is stuck. In that case, the log must name the stuck thread and the other NameNode must take
+/// over.
 #[test]
 fn a_stuck_shard_is_named_and_costs_its_namenode_the_role() {
     let _turn = take_turn();
@@ -118,7 +122,7 @@ fn a_stuck_shard_is_named_and_costs_its_namenode_the_role() {
         cluster.start_node(id);
         roles.settled();
     }
-    // Stops a thread until the log has named its shard.
+    // Freezes a thread and waits until the log reports its shard as stuck.
     let freeze = |id: &str, thread: &str, shard: &str| {
         let frozen = FrozenThread::new(cluster.pid(id), thread)?;
         eventually("the shard is named", SOON, || {
@@ -142,7 +146,8 @@ fn a_stuck_shard_is_named_and_costs_its_namenode_the_role() {
     }
 }
 
-/// After SIGTERM no peer has to wait for a time-out, whichever thread had its connection.
+/// On SIGTERM, a node closes its connections on every thread, so that no peer has to wait for a
+/// timeout.
 #[test]
 fn a_node_that_is_stopped_tells_the_peers_of_all_its_shards() {
     let _turn = take_turn();
@@ -151,7 +156,7 @@ fn a_node_that_is_stopped_tells_the_peers_of_all_its_shards() {
     let (net, expect) = (client.endpoint(), Expect::role(Role::Namenode));
     let address = client.config().cluster.namenodes[0].address;
     for shards in [1, 4] {
-        // It may have ended already.
+        // The NameNode may have exited already.
         cluster.dev(&["kill", "nn1"]);
         set_shards(&cluster, "nn1", "namenode", shards);
         cluster.start_node("nn1");

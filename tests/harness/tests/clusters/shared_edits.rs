@@ -1,5 +1,6 @@
-//! Two NameNodes with their edits in a shared directory. Only `haadmin` changes roles. It makes no NameNode active
-//! while the other one may still write, unless that one was fenced.
+//! Tests two NameNodes that store their edits in a shared directory. Roles only change through
+//! `haadmin`, which never activates a NameNode while the other might still be writing, unless the
+//! other has been fenced.
 
 use harness::{Output, Ports, SOON, eventually, run, take_turn, without_settings};
 use std::path::{Path, PathBuf};
@@ -8,7 +9,8 @@ use tempfile::TempDir;
 
 const USER: &str = "tester";
 
-/// NameNodes `nn1` and `nn2` and their shared directory. The tests only create directories, so no DataNode is needed.
+/// NameNodes `nn1` and `nn2` and their shared directory. The tests only create directories, so no
+/// DataNode is needed.
 struct Cluster {
     dir: TempDir,
     ports: Ports,
@@ -91,7 +93,7 @@ name = "{USER}"
     }
 
     fn start(&mut self, id: &'static str) {
-        // A killed process may hold its port and its directory for a moment.
+        // A killed process may briefly keep its port and directory locked.
         if let Some((_, before)) = self.running.iter_mut().rfind(|(name, _)| *name == id) {
             before.wait().expect("it ends");
         }
@@ -132,7 +134,7 @@ name = "{USER}"
         });
     }
 
-    /// Waits until both have the same tree, without a new segment being started.
+    /// Waits until both NameNodes have the same tree, without rolling the edit log.
     fn await_equal(&self) {
         let digest = |id: &str| self.run(&["debug", "namespace-digest", "--id", id]).stdout;
         eventually("the standby has read everything", SOON, || {
@@ -186,13 +188,14 @@ fn edits(dir: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Two NameNodes share a directory: only one may write, and a failover past a NameNode that hangs needs successful
-/// fencing.
+/// When two NameNodes share a directory, only one may write to it, and failing over from a hung
+/// NameNode requires successful fencing.
 #[test]
 fn two_namenodes_share_a_directory_and_never_both_write() {
     let _turn = take_turn();
     let mut cluster = Cluster::new();
-    // Without a fencing command, or with automatic failover, no NameNode starts and nothing is created.
+    // If the fencing command is missing or automatic failover is enabled, the NameNode refuses to
+    // start and creates nothing.
     let without = cluster.namenode("nn1", &["-D", "fence.command=", "-format"]);
     refuses(&without, "fence.command");
     let automatic = cluster.namenode("nn1", &["-D", "ha.automatic=true", "-format"]);
@@ -224,7 +227,7 @@ fn two_namenodes_share_a_directory_and_never_both_write() {
         "{names:?}"
     );
 
-    // A NameNode that gives up its role by order is not fenced.
+    // A NameNode that steps down gracefully is not fenced.
     cluster.run(&["haadmin", "-failover", "nn1", "nn2"]).ok();
     cluster.await_state("nn2", "active");
     cluster.await_state("nn1", "standby");
@@ -235,7 +238,8 @@ fn two_namenodes_share_a_directory_and_never_both_write() {
     cluster.run(&["dfs", "-mkdir", "/two"]).ok();
     cluster.await_equal();
 
-    // The active hangs and may write again at any moment. So nobody may replace it without fencing.
+    // The active NameNode is hung and could resume writing at any moment, so it must not be
+    // replaced without fencing.
     cluster.signal("nn2", nix::sys::signal::Signal::SIGSTOP);
     let refused = cluster.failover("exit 1", "nn2", "nn1");
     refuses(&refused, "could not be fenced");
@@ -243,7 +247,8 @@ fn two_namenodes_share_a_directory_and_never_both_write() {
     let refused = cluster.run(&["haadmin", "-transitionToActive", "nn1"]);
     refuses(&refused, "-failover nn2 nn1");
     cluster.await_state("nn1", "standby");
-    // The fencing command succeeds without doing anything: the NameNode that hangs still has the directory.
+    // This fencing command succeeds without doing anything, so the hung NameNode still holds the
+    // directory lock.
     let refused = cluster.failover("true", "nn2", "nn1");
     refuses(&refused, "locked by another NameNode");
     cluster.await_state("nn1", "standby");
@@ -260,7 +265,7 @@ fn two_namenodes_share_a_directory_and_never_both_write() {
     assert_eq!(listed, "/one\n/two\n");
     cluster.run(&["dfs", "-mkdir", "/three"]).ok();
 
-    // Both return as standbys, as a restart makes nobody active.
+    // Both NameNodes come back as standbys, because a restart never activates a NameNode.
     cluster.start("nn2");
     cluster.await_state("nn2", "standby");
     cluster.await_equal();
@@ -273,7 +278,8 @@ fn two_namenodes_share_a_directory_and_never_both_write() {
     moves_to_another_directory(&mut cluster);
 }
 
-/// `-initializeSharedEdits` continues the journal in a new directory, behind an image.
+/// Checks that `-initializeSharedEdits` continues the journal in a new directory, starting after
+/// the latest image.
 fn moves_to_another_directory(cluster: &mut Cluster) {
     cluster.run(&["dfsadmin", "-safemode", "enter"]).ok();
     cluster.run(&["dfsadmin", "-saveNamespace"]).ok();
@@ -291,7 +297,7 @@ fn moves_to_another_directory(cluster: &mut Cluster) {
             .replace("filer/edits", "filer/new");
         std::fs::write(cluster.conf(id), moved).expect("a file");
     }
-    // Without the command, the empty directory is not accepted as the journal.
+    // Until the command is run, the empty directory is not accepted as a journal.
     cluster.start("nn1");
     cluster.await_state("nn1", "standby");
     let refused = cluster.run(&["haadmin", "-transitionToActive", "--forceactive", "nn1"]);

@@ -1,4 +1,5 @@
-//! `hadal dfs` against a real cluster, with the messages and exit codes of Hadoop's FsShell.
+//! Tests that `hadal dfs` matches the messages and exit codes of Hadoop's FsShell on a real
+//! cluster.
 
 use harness::{Output, Random, TestCluster, hadal, run, take_turn};
 use std::ffi::OsStr;
@@ -11,7 +12,7 @@ fn fails(output: &Output, code: i32, error: &str) {
     assert_eq!(output.stdout, "");
 }
 
-/// The lines of a listing without the date: mode, replication, owner, group, size, path.
+/// Reduces each line of a listing to its mode, replication, size and path.
 fn listing(output: Output) -> Vec<String> {
     let words = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -111,7 +112,7 @@ fn files_go_in_and_come_back() {
     cluster.dfs(&["-put", "three", "/a/same"]).ok();
     assert_eq!(checksum("/a/f"), checksum("/a/same"));
     assert_ne!(checksum("/a/f"), checksum("/a/b/hello"));
-    // Existing files are overwritten only on demand.
+    // Existing files are only overwritten with `-f`.
     cluster.dfs(&["-put", "-f", "hello", "/a/same"]).ok();
     assert_eq!(cluster.dfs(&["-cat", "/a/same"]).ok().stdout, "hello\n");
     assert_eq!(
@@ -227,7 +228,7 @@ fn what_cannot_be_done_is_said_in_fsshell_s_words() {
         fails(&cluster.dfs(args), 255, error);
     }
     assert_eq!(cluster.run(&["bogus"]).code, 255);
-    // A directory cannot be moved below itself, and nothing can be below a file.
+    // A directory cannot be moved into itself, and a file cannot have children.
     for args in [
         &["-mv", "/a", "/a/b"][..],
         &["-mkdir", "/a/f/x"],
@@ -252,14 +253,14 @@ fn what_cannot_be_done_is_said_in_fsshell_s_words() {
             "Name node is in safe mode.",
         ],
     );
-    // None of this left a trace.
+    // None of the failed commands may have changed anything.
     let names = cluster.dfs(&["-ls", "-C", "-R", "/"]).ok().stdout;
     assert_eq!(names, "/a\n/a/b\n/a/f\n/a/g\n/taken\n/taken/hello\n");
     assert_eq!(cluster.dfs(&["-cat", "/a/f"]).ok().stdout, "hello\n");
 }
 
-/// Limits of names: 255 bytes (not characters) of any UTF-8, and 8000 characters and 1000 components for a path. The client
-/// removes `..`, `.` and empty components.
+/// A name can be up to 255 bytes (not characters) of any UTF-8. A path can have up to 8000
+/// characters and 1000 components. The client resolves `..`, `.` and empty components.
 #[test]
 fn names_that_make_sense_go_through_and_others_are_named() {
     let _turn = take_turn();
@@ -286,7 +287,7 @@ fn names_that_make_sense_go_through_and_others_are_named() {
             "{error}"
         );
     }
-    // The whole path is too long, or too deep.
+    // Paths that are too long or too deep as a whole.
     let long = format!("/{}", "x".repeat(199)).repeat(41);
     let deep = "/a".repeat(1001);
     for path in [&long, &deep] {
@@ -295,7 +296,7 @@ fn names_that_make_sense_go_through_and_others_are_named() {
         let error = format!("ls: `{path}': No such file or directory");
         fails(&cluster.dfs(&["-ls", path]), 1, &error);
     }
-    // How the file system sees these paths.
+    // Each path as written, and its normalized form.
     for (written, path) in [
         ("//d//e", "/d/e"),
         ("/d/./../d/e/../g", "/d/g"),
@@ -305,7 +306,7 @@ fn names_that_make_sense_go_through_and_others_are_named() {
         cluster.dfs(&["-test", "-d", path]).ok();
         cluster.dfs(&["-rmdir", path]).ok();
     }
-    // Names that are not UTF-8, on the command line and in a local directory.
+    // Names that are not valid UTF-8, both on the command line and in a local directory.
     let bad = OsStr::from_bytes(b"bad\xff");
     let mut command = Command::new(hadal());
     command.env("HADAL_CONFIG", cluster.root().join("client.toml"));

@@ -1,10 +1,11 @@
-//! `hadal dfs` and related commands act on the cluster, names and local files that the user meant.
+//! Tests that `hadal dfs` and related commands act on the cluster, paths and local files that the
+//! user intended.
 
 use harness::{Output, TestCluster, run, take_turn};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::process::Command;
 
-/// All tests share one cluster.
+/// The cases run in one test so that they can share a cluster.
 #[test]
 fn arguments_mean_what_a_user_of_hdfs_means_by_them() {
     let _turn = take_turn();
@@ -131,7 +132,7 @@ fn settings_of_hadoop_are_taken(cluster: &TestCluster) {
     refused(&cluster.dfs(&["-cat", "/never"]), &["No such file"]);
 }
 
-/// `/w/a\*b` stands for the file `a*b` and no other.
+/// `/w/a\*b` must match only the file `a*b`.
 fn escaped_names_are_one_file_for_every_verb(cluster: &TestCluster) {
     const STARRED: &str = "/w/a\\*b";
     cluster.dfs(&["-mkdir", "/w", "/w/into"]).ok();
@@ -140,7 +141,7 @@ fn escaped_names_are_one_file_for_every_verb(cluster: &TestCluster) {
     for (args, told) in [
         (&["-cat", STARRED][..], "one\n"),
         (&["-text", STARRED], "one\n"),
-        // These two take no patterns, so nothing is escaped.
+        // These two commands do not expand globs, so the name is not escaped.
         (&["-head", "/w/a*b"], "one\n"),
         (&["-tail", "/w/a*b"], "one\n"),
         (&["-ls", "-C", STARRED], "/w/a*b\n"),
@@ -165,7 +166,7 @@ fn escaped_names_are_one_file_for_every_verb(cluster: &TestCluster) {
         (&["-stat", "%b %r %a", "/w/axb"], "4 3 644\n"),
         (&["-ls", "-C", "/w"], "/w/a*b\n/w/axb\n/w/into\n"),
         (&["-rm", STARRED], "Deleted /w/a*b\n"),
-        // A pattern that matches one file stands for it, also as a target.
+        // A glob that matches exactly one file resolves to that file, even as a destination.
         (&["-appendToFile", "one", "/w/a?b"], ""),
         (&["-ls", "-C", "/w"], "/w/axb\n/w/into\n"),
         (&["-cat", "/w/a*"], "two\none\n"),
@@ -231,7 +232,7 @@ fn pipes_can_be_uploaded(cluster: &TestCluster) {
         .env("HADAL_CONFIG", cluster.root().join("client.toml"));
     let told = run(&mut bash).ok().stdout;
     assert_eq!(told, "from a pipe\nfrom standard input\n");
-    // Within a directory tree a pipe is skipped: nobody might ever write to it.
+    // A pipe inside a directory tree is skipped, because it might never get a writer.
     std::fs::create_dir(cluster.local("tree")).expect("a directory");
     run(Command::new("mkfifo").arg(cluster.local("tree/pipe"))).ok();
     refused(&cluster.dfs(&["-put", "tree", "/"]), &["tree/pipe"]);
@@ -274,7 +275,7 @@ fn waiting_for_replicas_that_cannot_be_ends(cluster: &TestCluster) {
     refused(&set, &["5 replicas", "the cluster has 3"]);
     let set = cluster.dfs(&["-setrep", "-w", "2", "/precious"]).ok();
     assert!(set.stdout.ends_with("done\n"), "{}", set.stdout);
-    // There is no waiting for something that was refused.
+    // `-w` does not wait if the change was rejected.
     refused(
         &cluster.dfs(&["-setrep", "-w", "513", "/precious"]),
         &["512"],
@@ -293,7 +294,7 @@ fn safely_asks_before_many_files_go(cluster: &TestCluster) {
         cluster.write_local(&format!("many/{n}"), "");
     }
     cluster.dfs(&["-put", "many", "/many"]).ok();
-    // No answer means no.
+    // If the prompt gets no input, the answer is no.
     let asked = cluster.dfs(&["-rm", "-r", "-safely", "/many"]);
     assert!(asked.stderr.contains("101 files"), "{}", asked.stderr);
     cluster.dfs(&["-test", "-d", "/many"]).ok();

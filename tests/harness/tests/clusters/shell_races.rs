@@ -1,5 +1,5 @@
-//! Several `hadal dfs` commands work on the same names, or are ended by signals. No file may be mixed, lost or left
-//! behind.
+//! Tests `hadal dfs` commands that race on the same paths or are interrupted by signals. Files must
+//! never be mixed up, lost or left behind.
 
 use harness::{Random, SOON, TestCluster, eventually, take_turn};
 use nix::sys::signal::{Signal, kill};
@@ -7,7 +7,7 @@ use nix::unistd::Pid;
 use std::io::{Read, Write};
 use std::process::{Child, Stdio};
 
-/// All tests share one cluster.
+/// The cases run in one test so that they can share a cluster.
 #[test]
 fn commands_on_the_same_names_leave_whole_files_and_nothing_else() {
     let _turn = take_turn();
@@ -22,7 +22,7 @@ fn commands_on_the_same_names_leave_whole_files_and_nothing_else() {
     a_signal_leaves_nothing_on_the_local_disk(&cluster);
 }
 
-/// A command that reads from its standard input.
+/// A running command that reads from standard input.
 struct Waiting(Child);
 
 impl Waiting {
@@ -42,7 +42,8 @@ impl Waiting {
         stdin.write_all(bytes).expect("it reads");
     }
 
-    /// Closes its input if still open. Returns its exit code and its error output.
+    /// Closes the command's input, waits for it to exit, and returns its exit code and error
+    /// output.
     fn end(mut self) -> (i32, String) {
         drop(self.0.stdin.take());
         let mut told = String::new();
@@ -63,7 +64,7 @@ fn names(cluster: &TestCluster, directory: &str) -> Vec<String> {
     listed.lines().map(str::to_owned).collect()
 }
 
-/// Waits until `directory` contains this many temporary files for `name`, and checks their names.
+/// Waits until `directory` contains exactly `count` correctly named temporary files for `name`.
 fn await_temporary(cluster: &TestCluster, directory: &str, name: &str, count: usize) {
     eventually("the copies are under way", SOON, || {
         let all = names(cluster, directory);
@@ -78,14 +79,14 @@ fn await_temporary(cluster: &TestCluster, directory: &str, name: &str, count: us
     });
 }
 
-/// Two commands that write their standard input to the same name, both with `options`.
+/// Starts two `-put` commands with `options` that write their standard input to the same path.
 fn two_puts(cluster: &TestCluster, directory: &str, options: &[&str]) -> [Waiting; 2] {
     cluster.dfs(&["-mkdir", directory]).ok();
     let target = format!("{directory}/same");
     let args = [&["-put"], options, &["-", target.as_str()]].concat();
     let mut puts = [(); 2].map(|()| Waiting::start(cluster, &args));
     for (put, letter) in puts.iter_mut().zip([b"a", b"b"]) {
-        // More than the command reads before it creates the file.
+        // Write more than the command buffers before it creates the file.
         put.write(&letter.repeat(2 << 20));
     }
     await_temporary(cluster, directory, "same", 2);
@@ -109,7 +110,7 @@ fn with_force_the_last_put_wins(cluster: &TestCluster) {
     assert_eq!(names(cluster, "/force"), ["/force/same"]);
 }
 
-/// Runs both commands at the same time. Returns their exit codes.
+/// Runs both commands concurrently and returns their exit codes.
 fn at_once(cluster: &TestCluster, one: &[&str], other: &[&str]) -> [i32; 2] {
     std::thread::scope(|scope| {
         let both = [one, other].map(|args| scope.spawn(|| cluster.dfs(args).code));
@@ -155,7 +156,7 @@ fn two_gets_of_one_name_stay_whole(cluster: &TestCluster) {
     assert_eq!(hidden(cluster), [""; 0]);
 }
 
-/// Local files whose names start with a dot.
+/// Returns the local files whose names start with a dot.
 fn hidden(cluster: &TestCluster) -> Vec<String> {
     let entries = std::fs::read_dir(cluster.local("")).expect("the local directory");
     let names = entries.map(|entry| entry.expect("an entry").file_name());
@@ -194,7 +195,7 @@ fn temporary_names_are_not_spoken_of(cluster: &TestCluster) {
     }
 }
 
-/// Whether this process ignores a signal. The commands that it starts do so, too.
+/// Returns whether this process ignores `signal`. Child processes inherit that setting.
 fn is_ignored(signal: Signal) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").expect("Linux");
     let mut lines = status.lines();
@@ -210,7 +211,8 @@ fn a_signal_leaves_nothing_in_the_cluster(cluster: &TestCluster) {
         (Signal::SIGTERM, 143),
         (Signal::SIGHUP, 129),
     ] {
-        // A command under nohup continues. That is also the case when this test itself runs under nohup.
+        // Under nohup, a command ignores the signal and keeps running. That includes the case where
+        // this test itself runs under nohup.
         if is_ignored(signal) {
             continue;
         }
@@ -222,7 +224,7 @@ fn a_signal_leaves_nothing_in_the_cluster(cluster: &TestCluster) {
         assert_eq!(status.code(), Some(code), "{signal}");
         assert_eq!(names(cluster, "/signal"), [""; 0], "{signal}");
     }
-    // Appended bytes stay, and the file is closed.
+    // An interrupted append keeps the bytes already written and closes the file.
     cluster.dfs(&["-touchz", "/signal/log"]).ok();
     let mut append = Waiting::start(cluster, &["-appendToFile", "-", "/signal/log"]);
     append.write(&[7; 2 << 20]);
@@ -245,7 +247,7 @@ fn a_signal_leaves_nothing_on_the_local_disk(cluster: &TestCluster) {
         }
     };
     for verb in ["-get", "-getmerge"] {
-        // Without DataNodes the command cannot complete before the signal.
+        // Pause the DataNodes so that the command cannot complete before the signal arrives.
         stop_datanodes(Signal::SIGSTOP);
         let get = Waiting::start(cluster, &[verb, "/copies/a", "stopped"]);
         eventually("the download is under way", SOON, || {

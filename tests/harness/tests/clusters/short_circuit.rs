@@ -1,4 +1,5 @@
-//! Short-circuit reads of Hadoop's clients, which get the files of a replica over a Unix socket.
+//! Tests short-circuit reads for Hadoop clients, which receive a replica's files over a Unix
+//! socket.
 
 use bytes::BytesMut;
 use hadal_hadoop::hdfs::LocatedBlockProto;
@@ -21,7 +22,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
-/// What a client writes into a slot before it asks for a replica.
+/// The value that a client writes to a slot before it requests a replica.
 const VALID: [u8; 8] = (1_u64 << 63).to_ne_bytes();
 
 struct Socket(UnixStream);
@@ -48,7 +49,7 @@ impl Socket {
             if let Some(response) = take_message(&mut buffer, "response").unwrap() {
                 return response;
             }
-            // One at a time, as the byte after the response carries the descriptors.
+            // Read one byte at a time, because the byte after the response carries the descriptors.
             let mut byte = [0];
             self.0.read_exact(&mut byte).unwrap();
             buffer.extend_from_slice(&byte);
@@ -75,14 +76,14 @@ impl Socket {
             .unwrap()
     }
 
-    /// A shared memory segment, which lasts as long as this connection.
+    /// Requests a shared memory segment, which stays valid until this connection closes.
     fn segment(&mut self) -> (ShortCircuitShmIdProto, File) {
         let response: ShortCircuitShmResponseProto = self.ask(&Operation::RequestShortCircuitShm);
         let [slots] = self.files();
         (response.id.unwrap(), slots)
     }
 
-    /// The data file and the checksum file.
+    /// Requests a block's data file and checksum file.
     fn open(
         &mut self,
         block: &LocatedBlockProto,
@@ -106,7 +107,7 @@ impl Socket {
     }
 }
 
-/// Writes a file of one block.
+/// Writes a single-block file.
 fn put(cluster: &TestCluster, name: &str, content: &[u8]) -> LocatedBlockProto {
     cluster.write_local(name, content);
     cluster.dfs(&["-put", name, "/"]).ok();
@@ -132,7 +133,7 @@ fn a_reader_with_a_token_gets_exactly_its_block_and_cannot_write() {
     let slot = Some((holder.segment().0, 0));
     let mut kept = Vec::new();
     let other = put(&cluster, "other", &random.bytes(50_000));
-    // One replica shares an extent with others, and one has files of its own.
+    // One replica shares an extent with others, and the other has its own files.
     for length in [50_001, 3_000_321] {
         let content = random.bytes(length);
         let block = put(&cluster, &length.to_string(), &content);
@@ -159,7 +160,7 @@ fn a_reader_with_a_token_gets_exactly_its_block_and_cannot_write() {
             kept.push(file);
         }
     }
-    // The slot was used again, so the first replica's copy takes no memory any more.
+    // Reusing the slot must have freed the memory for the first replica's copy.
     assert!(kept[..2].iter().all(|file| content_of(file).is_empty()));
 }
 

@@ -1,4 +1,4 @@
-//! What daemons and clients refuse when they start, and how they say so. Also starting and stopping nodes.
+//! Tests the startup errors of daemons and clients, as well as starting and stopping nodes.
 
 use harness::{Output, SOON, TestCluster, daemon, eventually, hadal, run, take_turn};
 use std::process::Command;
@@ -8,7 +8,7 @@ fn refuses(output: &Output, texts: &[&str]) {
     output.fails(1, texts);
 }
 
-/// The configuration of a node without its TCP ports.
+/// Returns a node's configuration with its TCP listeners disabled.
 fn without_tcp(config: &str) -> String {
     let without = |config: String, section| {
         let (on, off) = (
@@ -40,7 +40,7 @@ fn daemons_refuse_what_others_use_and_what_makes_no_sense() {
         ("datanode", "dn1"),
     ] {
         let config = cluster.config(id);
-        // With the same port.
+        // Try the same port as the running node.
         let address = format!("127.0.0.1:{}", port_of(id));
         cluster.write_local("same.toml", &config);
         refuses(
@@ -51,7 +51,7 @@ fn daemons_refuse_what_others_use_and_what_makes_no_sense() {
                 "is another process using the port?",
             ],
         );
-        // With another port, but the same directory.
+        // Try a different port with the same directory.
         let moved = without_tcp(&config).replace(&address, &format!("127.0.0.1:{spare}"));
         cluster.write_local("second.toml", moved);
         refuses(
@@ -88,7 +88,7 @@ fn daemons_refuse_what_others_use_and_what_makes_no_sense() {
             "No such file or directory",
         ],
     );
-    // With a directory that was not formatted.
+    // Try an unformatted directory.
     let (data, empty) = (cluster.data("nn1"), cluster.local("empty"));
     let address = format!("127.0.0.1:{}", port_of("nn1"));
     let config = without_tcp(&config)
@@ -103,7 +103,7 @@ fn daemons_refuse_what_others_use_and_what_makes_no_sense() {
             "hadal namenode -format",
         ],
     );
-    // The cluster was not affected.
+    // The running cluster must be unaffected.
     cluster.dfs(&["-mkdir", "/still"]).ok();
 }
 
@@ -139,7 +139,7 @@ fn clients_with_the_wrong_certificate_are_refused() {
     let cluster = TestCluster::start(1);
     let config = cluster.config("client");
     let tls = cluster.root().join("tls");
-    // A certificate with the same name, but from another authority.
+    // A certificate with the same name, but from a different CA.
     let foreign = cluster.local("foreign");
     let user = config
         .lines()
@@ -163,7 +163,7 @@ fn clients_with_the_wrong_certificate_are_refused() {
     // A DataNode's certificate instead of a user's.
     let as_datanode = config.replace(&format!("name = \"{user}\""), "name = \"dn1\"");
     cluster.write_local("datanode.toml", as_datanode);
-    // At the same time, as each of them retries until its window is over.
+    // Run the commands concurrently, because each one keeps retrying until its window expires.
     std::thread::scope(|scope| {
         for (file, texts) in [
             ("foreign.toml", ["foreign CA", "nn1"]),
@@ -209,7 +209,7 @@ fn every_node_can_be_killed_and_started_and_down_leaves_nothing() {
     assert_eq!(cluster.processes().len(), cluster.ids().len());
     cluster.dev(&["down"]).ok();
     assert_eq!(cluster.processes(), [""; 0]);
-    // Everything is there after a restart.
+    // All data survives a full restart.
     cluster.up().ok();
     assert_eq!(cluster.dfs(&["-cat", "/hello"]).ok().stdout, "hello\n");
 }

@@ -1,4 +1,4 @@
-//! `hadal dfs -tail -f` on a log that is rotated.
+//! Tests `hadal dfs -tail -f` on a log file that gets rotated.
 
 use harness::{SOON, TestCluster, eventually, take_turn};
 use std::fs::{File, read_to_string};
@@ -68,7 +68,7 @@ fn tail_goes_on_with_what_is_new_after_a_rotation_or_a_truncation() {
 
     cluster.dfs(&["-mv", "/log", "/log.1"]).ok();
     tail.await_remark("has become inaccessible: No such file or directory");
-    // Programs may write to the old file for a moment after it was renamed.
+    // Programs may keep writing to the old file briefly after it is renamed.
     cluster.dfs(&["-appendToFile", "three", "/log.1"]).ok();
     cluster.dfs(&["-put", "four", "/log"]).ok();
     tail.await_output("one\ntwo\nthree\nfour\n");

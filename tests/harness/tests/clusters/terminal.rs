@@ -1,9 +1,10 @@
-//! File names must not be able to control the terminal that shows them.
+//! Tests that file names cannot inject control sequences into the terminal that displays them.
 
 use harness::{TestCluster, hadal, run, take_turn};
 use std::process::Command;
 
-/// The standard output of `hadal ARGS` on a terminal (made by `script` of util-linux).
+/// Runs `hadal ARGS` on a pseudo-terminal, using util-linux's `script`, and returns its standard
+/// output.
 fn on_terminal(cluster: &TestCluster, args: &str) -> String {
     let line = format!("{} {args}", hadal().display());
     let mut script = Command::new("script");
@@ -31,7 +32,7 @@ fn names_with_control_characters_are_masked_on_a_terminal_only() {
     }
     let shown = on_terminal(&cluster, "--quiet fsck / -files");
     assert!(!shown.contains(['\u{1b}', '\u{7}', '\u{9b}']), "{shown:?}");
-    // Programs get the names unchanged.
+    // Names are left unchanged when the output is not a terminal.
     let listed = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;
     assert_eq!(listed, format!("{name}\n"));
     let masked = cluster.dfs(&["-ls", "-q", "-C", "/"]).ok().stdout;

@@ -1,5 +1,6 @@
-//! A cluster with three NameNodes. The active one dies again and again, images reach all of them, a JournalNode that
-//! lost its directory votes again, and damaged images and foreign NameNodes are refused. All tests share one cluster.
+//! Tests a cluster with three NameNodes: repeated crashes of the active NameNode, image
+//! distribution, recovery of a wiped JournalNode, and rejection of corrupt images and foreign
+//! NameNodes. All cases share one cluster.
 
 use harness::{
     BUSY, Load, Roles, SOON, TestClient, TestCluster, daemon, eventually, hadal, processes, run,
@@ -13,19 +14,19 @@ use std::process::Command;
 use std::time::Instant;
 
 const NAMENODES: [&str; 3] = ["nn1", "nn2", "nn3"];
-/// A standby makes images all the time, and uploads them at once.
+/// Settings that make a standby checkpoint constantly and upload each image immediately.
 const EAGER: [(&str, &str); 3] = [
     ("checkpoint_txns", "100"),
     ("checkpoint_period", "\"3s\""),
     ("checkpoint_check_period", "\"1s\""),
 ];
-/// No more images are made.
+/// Settings that effectively disable checkpoints.
 const CALM: [(&str, &str); 2] = [
     ("checkpoint_txns", "1000000"),
     ("checkpoint_period", "\"1h\""),
 ];
 
-/// The images of a NameNode, by name.
+/// Returns a NameNode's images, keyed by file name.
 fn images(cluster: &TestCluster, id: &str) -> BTreeMap<String, PathBuf> {
     let entries = std::fs::read_dir(cluster.data(id).join("images"));
     let entries = entries.into_iter().flatten().flatten();
@@ -47,7 +48,7 @@ fn three_namenodes_outlive_each_other() {
     let cluster = TestCluster::start_with(3, 1);
     let client = TestClient::new(&cluster);
     let roles = Roles::new(&cluster, &client);
-    // The NameNodes use these settings after their next restart, which is when they are killed.
+    // These settings take effect when each NameNode is killed and restarted.
     for id in NAMENODES {
         cluster.configure(id, &EAGER);
     }
@@ -80,7 +81,7 @@ fn three_namenodes_outlive_each_other() {
     a_panic_leaves_no_process(cluster);
 }
 
-/// A failed test ends every process that it started.
+/// Checks that a failing test kills every process it started.
 fn a_panic_leaves_no_process(cluster: TestCluster) {
     let root = cluster.root();
     no_other_daemon(&cluster);
@@ -92,7 +93,8 @@ fn a_panic_leaves_no_process(cluster: TestCluster) {
     assert_eq!(processes(&root), [""; 0]);
 }
 
-/// No process runs besides the daemons in the configuration: the election needs no other one.
+/// Checks that only the configured daemons are running, since leader election needs no extra
+/// process.
 fn no_other_daemon(cluster: &TestCluster) {
     let mut running: Vec<String> = cluster
         .processes()
@@ -116,8 +118,8 @@ fn no_other_daemon(cluster: &TestCluster) {
     assert_eq!(running, expected);
 }
 
-/// A JournalNode loses its directory while clients write. It gets all edits from its peers and votes again, so another
-/// one may then fail.
+/// Wipes a JournalNode's directory while clients are writing. The node recovers all edits from its
+/// peers and votes again, after which another JournalNode can fail.
 fn a_wiped_journalnode_votes_again(cluster: &TestCluster, load: &Load<'_>) {
     cluster.kill_node("jn3");
     std::fs::rename(cluster.data("jn3"), cluster.local("lost")).expect("its directory");
@@ -143,10 +145,11 @@ fn a_wiped_journalnode_votes_again(cluster: &TestCluster, load: &Load<'_>) {
     cluster.start_node("jn1");
 }
 
-/// Every NameNode has images. The active one makes none, and has exact copies of a standby's.
+/// Checks that every NameNode has images. The active NameNode does not create any, so its images
+/// must be exact copies of a standby's.
 fn images_reach_all(cluster: &TestCluster, active: &str) {
     eventually("an image of a standby is at the active", SOON, || {
-        // The load has ended, so this makes an edit for the next image.
+        // The load has stopped, so generate an edit to trigger the next checkpoint.
         cluster.dfs(&["-touchz", "/touched"]).ok();
         let all = NAMENODES.map(|id| (id, images(cluster, id)));
         let at_active = images(cluster, active);
@@ -154,7 +157,7 @@ fn images_reach_all(cluster: &TestCluster, active: &str) {
         let shared = at_active.iter().find_map(|(name, path)| {
             let others = all.iter().filter(|(id, _)| *id != active);
             let twin = others.filter_map(|(_, images)| images.get(name)).next()?;
-            // One of the two files may just have been replaced by a newer image.
+            // Either file may have just been replaced by a newer image.
             Some(std::fs::read(path).ok()? == std::fs::read(twin).ok()?)
         });
         match (everywhere, shared) {
@@ -175,8 +178,8 @@ fn rot(path: &PathBuf) {
     std::fs::write(path, bytes).expect("an image");
 }
 
-/// A damaged image is not given to other NameNodes. A NameNode starts from one only if it has no other. The standbys no
-/// longer make images here.
+/// Checks that a corrupt image is never served to other NameNodes, and that a NameNode starts from
+/// another image if it has one. Checkpoints on the standbys are disabled from here on.
 fn rotten_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     let (active, standby) = roles.settled();
     for id in &standby {
@@ -209,7 +212,7 @@ fn rotten_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     fetch().ok();
     assert!(fetched.join(older).exists());
     assert!(!fetched.join(newest).exists(), "a rotten image");
-    // If no intact image is left, nothing is installed, and the error says why.
+    // If no intact image is left, nothing is installed and the error explains why.
     rot(&here[older]);
     let refused = fetch();
     assert_ne!(refused.code, 0, "{}", refused.stdout);
@@ -220,7 +223,7 @@ fn rotten_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
         rot(path);
     }
 
-    // A standby whose newest image is damaged starts from the previous one, and says so.
+    // A standby whose latest image is corrupt logs the problem and starts from the previous image.
     let own = images(cluster, &standby[0]);
     let (name, path) = own.last_key_value().expect("an image");
     cluster.kill_node(&standby[0]);
@@ -235,13 +238,13 @@ fn rotten_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     }
 }
 
-/// The configuration names a NameNode of another cluster. An order to hand the active role to it is refused with that
-/// reason, and the cluster continues to work.
+/// Replaces a configured NameNode with one from another cluster. A failover to it is rejected with
+/// an error that explains the mismatch, and the cluster keeps working.
 fn a_stranger_is_refused(cluster: &TestCluster, roles: &Roles<'_>) {
     let (active, standby) = roles.settled();
     let stranger = &standby[1];
     cluster.kill_node(stranger);
-    // It has its own namespace, with its own directory and journal.
+    // The foreign NameNode has its own namespace, directory and journal.
     let dir = cluster.local("stranger");
     let own = cluster.data(stranger).display().to_string();
     let config = cluster.config(stranger);
@@ -304,7 +307,8 @@ fn a_stranger_is_refused(cluster: &TestCluster, roles: &Roles<'_>) {
     cluster.dfs(&["-mkdir", "/undisturbed"]).ok();
     daemon_of_it.kill().expect("it runs");
     daemon_of_it.wait().expect("it ends");
-    // A directory that it wrote is refused in this cluster.
+    // The foreign NameNode's directory is also rejected when used with this cluster's
+    // configuration.
     let mixed = cluster
         .config(stranger)
         .replace(&own, &dir.display().to_string());

@@ -1,4 +1,4 @@
-//! Traces that follow a client's calls through all kinds of nodes.
+//! Tests that a trace follows a client's calls through every kind of node.
 
 use harness::{TestCluster, eventually, run, take_turn};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -24,7 +24,7 @@ fn receive(mut stream: &TcpStream) -> std::io::Result<ExportTraceServiceRequest>
     Ok(ExportTraceServiceRequest::decode(&body[..])?)
 }
 
-/// Starts an OTLP collector. Returns its URL and the spans that it receives.
+/// Starts an OTLP collector. Returns its URL and the list that received spans are added to.
 fn collector() -> (String, Arc<Mutex<Vec<Span>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -49,7 +49,7 @@ fn collector() -> (String, Arc<Mutex<Vec<Span>>>) {
     (url, spans)
 }
 
-/// The names of a span and its descendants, in the order in which they began.
+/// Formats the names of a span and its descendants, ordered by start time.
 fn outline(span: &Span, all: &[Span]) -> String {
     let mut children: Vec<_> = all
         .iter()
