@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn all_who_wait_are_woken_and_an_old_mark_does_not_wait() {
+    fn notify_wakes_all_waiters_and_old_mark_returns_immediately() {
         let (notify, task) = (Notify::new(), Arc::default());
         let mark = notify.mark();
         let mut waits = [(); 2].map(|()| (Box::pin(notify.changed(mark)), Arc::<Task>::default()));
@@ -96,7 +96,7 @@ mod tests {
     /// were all retained, a NameNode that serves only reads would slow down with every read,
     /// because it is waiting for a commit the whole time.
     #[test]
-    fn a_wait_keeps_its_last_waker_and_none_when_it_is_dropped() {
+    fn wait_keeps_only_latest_waker_and_releases_it_on_drop() {
         let notify = Notify::new();
         let tasks: [Arc<Task>; 10] = Default::default();
         let is_kept = |task: &&Arc<Task>| Arc::strong_count(task) > 1;

@@ -23,11 +23,11 @@ static PROCESSORS: LazyLock<Option<CpuSet>> = LazyLock::new(|| sched_getaffinity
 /// a CPU quota.
 static PARALLELISM: LazyLock<usize> = LazyLock::new(|| {
     // The result depends on the calling thread's affinity, so query it from an unpinned thread.
-    let asking = std::thread::spawn(|| {
+    let probe = std::thread::spawn(|| {
         Cores.unpin_thread();
         std::thread::available_parallelism().map_or(1, usize::from)
     });
-    asking.join().unwrap_or(1)
+    probe.join().unwrap_or(1)
 });
 
 /// The number of CPUs in the machine, whether or not this process may use them.
@@ -119,7 +119,7 @@ mod tests {
 
     /// Every piece runs, and none runs on the waiting thread.
     #[test]
-    fn every_piece_is_done_elsewhere() {
+    fn every_piece_runs_on_another_thread() {
         let runtime = tokio::runtime::Builder::new_current_thread().build();
         let pieces = async {
             let piece = |n: u64| Cores.compute(move || (n * n, std::thread::current().id()));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn the_system_tells_how_many_threads_want_to_run() {
+    fn runnable_threads_are_parsed_from_loadavg() {
         assert_eq!(runnable("0.61 0.54 0.38 3/412 11206\n"), Some(3));
         assert_eq!(runnable(""), None);
         let load = std::fs::read_to_string("/proc/loadavg").unwrap();

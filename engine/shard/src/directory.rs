@@ -42,7 +42,7 @@ pub(crate) fn create_all(path: &Path) -> Result<(), DiskError> {
             Ok(()) => {}
             // If the directory already existed and its parent cannot be opened or synced, it
             // belongs to the system and is already durable.
-            Err(source) if !created && is_refused(&source) => {}
+            Err(source) if !created && is_denied_or_unsupported(&source) => {}
             Err(source) => return Err(DiskError::new(DiskOp::Sync, above, source)),
         }
     }
@@ -51,7 +51,7 @@ pub(crate) fn create_all(path: &Path) -> Result<(), DiskError> {
 
 /// Returns whether the error means that opening or syncing the directory is not permitted or not
 /// supported, as opposed to the sync having failed.
-fn is_refused(error: &io::Error) -> bool {
+fn is_denied_or_unsupported(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
     matches!(
         error.kind(),

@@ -24,14 +24,14 @@ use std::rc::Rc;
 #[derive(Clone, Debug)]
 pub struct ShardDisk {
     pool: Pool,
-    on_its_thread: PhantomData<Rc<()>>,
+    _not_send: PhantomData<Rc<()>>,
 }
 
 impl ShardDisk {
     pub(crate) fn new(pool: Pool) -> Self {
         Self {
             pool,
-            on_its_thread: PhantomData,
+            _not_send: PhantomData,
         }
     }
 

@@ -96,7 +96,7 @@ impl<N: Net> Env for ShardEnv<N> {
     }
 
     fn serves(&self) {
-        systemd::tell_ready();
+        systemd::notify_ready();
     }
 
     fn stuck_shard(&self) -> Option<String> {

@@ -47,11 +47,11 @@ impl ShardFile {
         range: &Range<usize>,
         offset: u64,
     ) -> Result<(), DiskError> {
-        let refuse =
+        let reject =
             |text: String| Err(self.error(op, io::Error::new(io::ErrorKind::InvalidInput, text)));
         let capacity = buf.as_ref().len();
         if range.start > range.end || range.end > capacity {
-            return refuse(format!(
+            return reject(format!(
                 "range {range:?} does not lie within the buffer of {capacity} bytes"
             ));
         }
@@ -59,13 +59,13 @@ impl ShardFile {
             .ok()
             .and_then(|length| offset.checked_add(length));
         if end.is_none_or(|end| i64::try_from(end).is_err()) {
-            return refuse(format!("offset {offset} is past the largest file"));
+            return reject(format!("offset {offset} is past the largest file"));
         }
         let aligned = range.start.is_multiple_of(ALIGN)
             && range.end.is_multiple_of(ALIGN)
             && offset.is_multiple_of(ALIGN as u64);
         if self.direct && !aligned {
-            return refuse(format!(
+            return reject(format!(
                 "range {range:?} at offset {offset} is not aligned to {ALIGN} bytes, as direct I/O must be"
             ));
         }
@@ -140,7 +140,7 @@ impl ShardFile {
 
 /// Maps the three error codes that mean "cannot reserve space" to a single error. `EINVAL` cannot
 /// have another cause here, because the range is never empty and the file is a regular file.
-fn explain_refusal(source: io::Error) -> io::Error {
+fn explain_unsupported(source: io::Error) -> io::Error {
     match source.raw_os_error() {
         Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::EINVAL) => io::Error::new(
             io::ErrorKind::Unsupported,
@@ -203,7 +203,7 @@ impl File for ShardFile {
         }
         submitted(self.file.fallocate(offset, length, 0))
             .await
-            .map_err(|source| self.error(DiskOp::Allocate, explain_refusal(source)))
+            .map_err(|source| self.error(DiskOp::Allocate, explain_unsupported(source)))
     }
 
     fn is_cached(&self, range: Range<u64>) -> bool {

@@ -147,12 +147,12 @@ mod tests {
     }
 
     #[test]
-    fn work_that_disturbs_nobody_never_pauses() {
+    fn uncontended_work_never_pauses() {
         assert_eq!(work(i64::MAX, Duration::ZERO).0, 100);
     }
 
     #[test]
-    fn beside_others_work_takes_its_share_in_short_pieces() {
+    fn contended_work_uses_its_share_in_short_bursts() {
         for nth in [1, 100] {
             let (percent, longest) = work(nth, Duration::ZERO);
             assert!((24..=26).contains(&percent), "{percent} %");
@@ -161,13 +161,13 @@ mod tests {
     }
 
     #[test]
-    fn pauses_that_end_late_do_not_starve_it() {
+    fn overrunning_pauses_do_not_starve_the_work() {
         let (percent, _) = work(1, SLACK);
         assert!((24..=26).contains(&percent), "{percent} %");
     }
 
     #[test]
-    fn gentle_work_has_a_lower_priority() {
+    fn work_runs_at_lower_priority() {
         let runtime = tokio::runtime::Builder::new_current_thread().build();
         // SAFETY: The call takes only integer arguments.
         let priority = || unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };

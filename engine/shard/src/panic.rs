@@ -60,7 +60,7 @@ fn on_panic(info: &PanicHookInfo<'_>) {
     let place = info
         .location()
         .map_or_else(|| "an unknown place".to_owned(), ToString::to_string);
-    end_after_panic(&format!("panicked at {place}: {}", message(info.payload())));
+    exit_after_panic(&format!("panicked at {place}: {}", message(info.payload())));
 }
 
 fn message(payload: &(dyn Any + Send)) -> &str {
@@ -73,7 +73,7 @@ fn message(payload: &(dyn Any + Send)) -> &str {
     }
 }
 
-fn end_after_panic(what: &str) -> ! {
+fn exit_after_panic(what: &str) -> ! {
     let task = TASK.try_with(Cell::get).unwrap_or("unknown");
     let thread = std::thread::current();
     let text = format!(
@@ -115,6 +115,6 @@ pub(crate) async fn guard_task(name: &'static str, task: impl Future<Output = ()
     .await;
     if let Err(payload) = ended {
         TASK.set(name);
-        end_after_panic(&format!("panicked: {}", message(&*payload)));
+        exit_after_panic(&format!("panicked: {}", message(&*payload)));
     }
 }

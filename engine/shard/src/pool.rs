@@ -43,10 +43,10 @@ const CLASSES: [usize; 5] = [ALIGN, 64 << 10, 256 << 10, 1 << 20, HUGE_BYTES];
 /// class while any of its buffers is in use.
 #[derive(Clone)]
 pub struct Pool {
-    shared: Arc<Shared>,
+    shared: Arc<PoolInner>,
 }
 
-struct Shared {
+struct PoolInner {
     bound_bytes: usize,
     /// One permit per free page ([`ALIGN`] bytes). Permits are granted in FIFO order, so that small
     /// requests cannot starve a large one.
@@ -96,7 +96,7 @@ impl Slabs {
     fn take(&mut self, class: usize, bound_bytes: usize) -> (usize, usize, NonNull<u8>) {
         let number = match self.with_room[class].first() {
             Some(number) => *number,
-            None => self.cut(class, bound_bytes),
+            None => self.add_slab(class, bound_bytes),
         };
         let slab = self.slabs[number].as_mut().expect("a listed slab exists");
         let slot = slab.free.pop().expect("a listed slab has a free buffer");
@@ -109,7 +109,7 @@ impl Slabs {
 
     /// Creates a slab for `class`. Maps new memory, or reassigns an unused slab from another class
     /// if the mapped memory has reached the bound.
-    fn cut(&mut self, class: usize, bound_bytes: usize) -> usize {
+    fn add_slab(&mut self, class: usize, bound_bytes: usize) -> usize {
         let full = self.mapped_bytes + HUGE_BYTES > bound_bytes;
         let number = match self.unused.first() {
             Some(number) if full => {
@@ -136,7 +136,7 @@ impl Slabs {
         number
     }
 
-    fn give_back(&mut self, number: usize, slot: usize, bound_bytes: usize) {
+    fn release(&mut self, number: usize, slot: usize, bound_bytes: usize) {
         let slab = self.slabs[number]
             .as_mut()
             .expect("a slab outlives its buffers");
@@ -162,7 +162,7 @@ impl Pool {
     #[must_use]
     pub fn new(bound_bytes: usize) -> Self {
         let bound_bytes = bound_bytes.max(HUGE_BYTES) / ALIGN * ALIGN;
-        let shared = Shared {
+        let shared = PoolInner {
             bound_bytes,
             pages: Semaphore::new(bound_bytes / ALIGN),
             reserved: Semaphore::new(RESERVED_PAGES),
@@ -203,14 +203,14 @@ impl Pool {
             (self.shared.pages.acquire_many(pages).await, false)
         };
         permit.expect("the semaphore is never closed").forget();
-        let (start, home) = match class {
+        let (start, backing) = match class {
             Some(class) => {
                 let (slab, slot, start) = self.shared.slabs().take(class, bound_bytes);
-                (start, Home::Slab { slab, slot })
+                (start, Backing::Slab { slab, slot })
             }
             None => {
                 let region = Region::map(bytes);
-                (region.at(0), Home::Own(region))
+                (region.at(0), Backing::Own(region))
             }
         };
         ShardBuf {
@@ -218,7 +218,7 @@ impl Pool {
             bytes,
             charged,
             reserved,
-            home,
+            backing,
             pool: Arc::clone(&self.shared),
         }
     }
@@ -245,7 +245,7 @@ impl Pool {
     }
 }
 
-impl Shared {
+impl PoolInner {
     fn slabs(&self) -> MutexGuard<'_, Slabs> {
         self.slabs.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -261,10 +261,10 @@ impl fmt::Debug for Pool {
 }
 
 /// The origin of a buffer's memory, which determines how it is released.
-enum Home {
+enum Backing {
     Slab { slab: usize, slot: usize },
     Own(Region),
-    Gone,
+    Released,
 }
 
 /// A buffer from a [`Pool`], suitable for direct I/O. It can be dropped on any thread.
@@ -275,8 +275,8 @@ pub struct ShardBuf {
     charged: usize,
     /// Whether this buffer uses one of the reserved pages.
     reserved: bool,
-    home: Home,
-    pool: Arc<Shared>,
+    backing: Backing,
+    pool: Arc<PoolInner>,
 }
 
 // SAFETY: A buffer has exclusive ownership of its bytes, because the pool does not hand out a slot
@@ -335,14 +335,12 @@ impl Drop for ShardBuf {
     fn drop(&mut self) {
         // Return the memory before the permits, because the task that gets the permits takes the
         // memory immediately.
-        match std::mem::replace(&mut self.home, Home::Gone) {
-            Home::Slab { slab, slot } => {
-                self.pool
-                    .slabs()
-                    .give_back(slab, slot, self.pool.bound_bytes)
+        match std::mem::replace(&mut self.backing, Backing::Released) {
+            Backing::Slab { slab, slot } => {
+                self.pool.slabs().release(slab, slot, self.pool.bound_bytes)
             }
-            Home::Own(region) => drop(region),
-            Home::Gone => {}
+            Backing::Own(region) => drop(region),
+            Backing::Released => {}
         }
         if self.reserved {
             self.pool.reserved.add_permits(1);
@@ -370,9 +368,9 @@ mod tests {
     }
 
     #[test]
-    fn buffers_are_aligned_and_as_long_as_asked_rounded_up() {
+    fn buffers_are_aligned_and_rounded_up() {
         let pool = Pool::new(64 << 20);
-        for (asked, got) in [
+        for (requested, got) in [
             (0, 4096),
             (1, 4096),
             (4096, 4096),
@@ -381,7 +379,7 @@ mod tests {
             (1 << 20, 1 << 20),
             (5 << 20, 5 << 20),
         ] {
-            let mut buf = now(&pool, asked);
+            let mut buf = now(&pool, requested);
             assert_eq!(buf.as_ref().len(), got);
             assert_eq!(buf.as_ref().as_ptr().align_offset(ALIGN), 0);
             buf.as_mut().fill(0xA5);
@@ -412,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_freed_buffer_is_used_again() {
+    fn freed_buffer_is_reused() {
         let pool = Pool::new(8 << 20);
         let first = now(&pool, 65536).as_ref().as_ptr();
         assert_eq!(now(&pool, 65536).as_ref().as_ptr(), first);
@@ -420,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_of_one_class_serves_another_at_the_bound() {
+    fn slabs_are_reassigned_at_the_bound() {
         let pool = Pool::new(4 << 20);
         let small: Vec<_> = (0..1024).map(|_| now(&pool, 4096)).collect();
         assert_eq!(pool.used_bytes(), pool.bound_bytes());
@@ -466,7 +464,7 @@ mod tests {
     /// Single pages are still available when the pool is at its bound and other tasks are waiting
     /// for large buffers.
     #[test]
-    fn single_pages_are_left_when_the_bound_is_reached() {
+    fn single_pages_remain_available_at_the_bound() {
         let pool = Pool::new(4 << 20);
         let held: Vec<_> = (0..4).map(|_| now(&pool, 1 << 20)).collect();
         let mut large = Box::pin(pool.buf(1 << 20));
@@ -483,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bound_follows_from_the_streams_that_may_be_open() {
+    fn bound_scales_with_stream_limit() {
         let (least, gib) = (256 << 20, 1 << 30);
         assert_eq!(pool_bytes_for(64, 16 * gib, least), least);
         assert_eq!(pool_bytes_for(1024, 16 * gib, least), gib);
@@ -493,7 +491,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "raise the shard's buffer pool")]
-    fn a_buffer_that_can_never_be_had_is_refused() {
+    fn request_larger_than_the_bound_panics() {
         drop(Pool::new(4 << 20).buf(5 << 20).now_or_never());
     }
 }

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_of_the_ring_say_how_to_mend_them() {
+    fn ring_errors_suggest_a_fix() {
         let text = |errno| StartError::from_ring(io::Error::from_raw_os_error(errno)).to_string();
         assert!(text(libc::ENOSYS).contains("seccomp"));
         assert!(text(libc::EPERM).contains("sysctl kernel.io_uring_disabled=0"));

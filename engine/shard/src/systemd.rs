@@ -4,19 +4,19 @@
 use sd_notify::NotifyState;
 
 /// Reports that the process is ready to serve, which lets `systemctl start` return.
-pub(crate) fn tell_ready() {
-    tell(NotifyState::Ready);
+pub(crate) fn notify_ready() {
+    send_state(NotifyState::Ready);
 }
 
 /// Reports that no shard is stuck. If the unit sets `WatchdogSec`, systemd restarts it after that
 /// long without this notification.
-pub(crate) fn tell_alive() {
+pub(crate) fn notify_alive() {
     if sd_notify::watchdog_enabled().is_some() {
-        tell(NotifyState::Watchdog);
+        send_state(NotifyState::Watchdog);
     }
 }
 
-fn tell(state: NotifyState<'_>) {
+fn send_state(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!("systemd cannot be told about this process: {error}");
     }

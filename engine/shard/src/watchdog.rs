@@ -30,7 +30,7 @@ struct Beat {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Report {
     Stuck(Duration),
-    Runs(Duration),
+    Resumed(Duration),
 }
 
 impl Beat {
@@ -47,7 +47,7 @@ impl Beat {
     fn beat(&mut self, now: Instant) -> Option<Report> {
         let silent = now.saturating_duration_since(self.at);
         self.at = now;
-        std::mem::take(&mut self.is_reported).then_some(Report::Runs(silent))
+        std::mem::take(&mut self.is_reported).then_some(Report::Resumed(silent))
     }
 }
 
@@ -59,7 +59,7 @@ impl Watched {
                 "shard {name} is stuck: one of its tasks has blocked all others for {} ms",
                 silent.as_millis()
             ),
-            Some(Report::Runs(silent)) => {
+            Some(Report::Resumed(silent)) => {
                 tracing::warn!("shard {name} runs again after {} ms", silent.as_millis());
             }
             None => {}
@@ -134,7 +134,7 @@ fn check_all(now: Instant) {
         shard.update(|last| last.check(now));
     }
     if stuck_shard().is_none() {
-        systemd::tell_alive();
+        systemd::notify_alive();
     }
 }
 
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_start_while_the_log_is_written() {
+    fn shards_can_start_while_watchdog_is_logging() {
         let start = Instant::now();
         let last = Mutex::new(Beat {
             at: start,
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stuck_shard_is_named_once_and_again_when_it_runs() {
+    fn stuck_shard_is_reported_once_and_again_on_resume() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut last = Beat {
@@ -202,7 +202,7 @@ mod tests {
         assert_eq!(last.check(at(2)), None);
         assert_eq!(last.check(at(4)), Some(Report::Stuck(at(4) - start)));
         assert_eq!(last.check(at(5)), None, "reported already");
-        assert_eq!(last.beat(at(6)), Some(Report::Runs(at(6) - start)));
+        assert_eq!(last.beat(at(6)), Some(Report::Resumed(at(6) - start)));
         assert_eq!(last.beat(at(7)), None);
         assert_eq!(last.check(at(8)), None);
     }

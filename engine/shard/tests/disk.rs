@@ -31,7 +31,7 @@ async fn read(disk: &ShardDisk, file: &ShardFile, bytes: usize, offset: u64) -> 
 }
 
 #[test]
-fn what_is_written_directly_and_durably_is_read_back() {
+fn direct_durable_writes_read_back() {
     let dir = dir();
     on_shard(async |shard| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
@@ -79,7 +79,7 @@ fn a_read_is_short_only_at_the_end_of_the_file() {
 }
 
 #[test]
-fn a_range_of_the_buffer_is_what_moves() {
+fn only_the_given_buffer_range_is_transferred() {
     let dir = dir();
     on_shard(async |shard| {
         let disk = shard.disk();
@@ -105,7 +105,7 @@ fn a_range_of_the_buffer_is_what_moves() {
 }
 
 #[test]
-fn misaligned_direct_io_and_ranges_outside_the_buffer_are_refused_by_name() {
+fn misaligned_and_out_of_bounds_io_is_rejected_with_a_reason() {
     let dir = dir();
     on_shard(async |shard| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
@@ -154,7 +154,7 @@ fn misaligned_direct_io_and_ranges_outside_the_buffer_are_refused_by_name() {
 }
 
 #[test]
-fn a_full_file_system_is_told_apart() {
+fn full_file_system_is_detected() {
     on_shard(async |shard| {
         let disk = shard.disk();
         let file = disk
@@ -171,7 +171,7 @@ fn a_full_file_system_is_told_apart() {
 
 /// The kernel reports a lost write only once, and the next sync would succeed.
 #[test]
-fn a_file_whose_sync_failed_once_never_reports_a_successful_one() {
+fn sync_failure_is_sticky() {
     let dir = dir();
     on_shard(async |shard| {
         let disk = shard.disk();
@@ -203,7 +203,7 @@ fn descriptor_of(path: &Path) -> RawFd {
 }
 
 #[test]
-fn a_file_system_without_direct_io_is_named_as_the_cause() {
+fn missing_direct_io_support_is_explained() {
     on_shard(async |shard| {
         let opened = shard
             .disk()
@@ -216,7 +216,7 @@ fn a_file_system_without_direct_io_is_named_as_the_cause() {
 }
 
 #[test]
-fn opening_creates_when_it_should_and_only_then() {
+fn open_creates_file_only_when_requested() {
     let dir = dir();
     on_shard(async |shard| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
@@ -249,7 +249,7 @@ fn opening_creates_when_it_should_and_only_then() {
 }
 
 #[test]
-fn reserved_space_reads_as_zero_and_truncation_cuts() {
+fn reserved_space_reads_as_zero_and_truncate_shrinks_file() {
     let dir = dir();
     on_shard(async |shard| {
         let disk = shard.disk();
@@ -281,7 +281,7 @@ fn reserved_space_reads_as_zero_and_truncation_cuts() {
 }
 
 #[test]
-fn directories_are_made_listed_renamed_and_removed() {
+fn directories_are_created_listed_renamed_and_removed() {
     let dir = dir();
     on_shard(async |shard| {
         let (disk, deep) = (shard.disk(), dir.path().join("a/b/c"));
@@ -356,7 +356,7 @@ fn directories_are_made_listed_renamed_and_removed() {
 }
 
 #[test]
-fn a_locked_directory_is_refused_to_a_second_opener() {
+fn locked_directory_cannot_be_locked_again() {
     let dir = dir();
     on_shard(async |shard| {
         let (disk, path) = (shard.disk(), dir.path().join("in_use.lock"));
@@ -368,7 +368,7 @@ fn a_locked_directory_is_refused_to_a_second_opener() {
 }
 
 #[test]
-fn at_the_bound_of_the_pool_a_task_waits_until_another_thread_drops_the_bytes() {
+fn full_pool_blocks_until_another_thread_drops_a_buffer() {
     let options = ShardOptions::new("small").buffer_pool_bytes(2 << 20);
     run_on_this_thread(options, async |shard| {
         let (disk, pool) = (shard.disk().clone(), shard.disk().pool().clone());
@@ -388,7 +388,7 @@ fn at_the_bound_of_the_pool_a_task_waits_until_another_thread_drops_the_bytes() 
 }
 
 #[test]
-fn the_buffer_of_a_dropped_operation_comes_back_when_the_kernel_is_done_with_it() {
+fn canceled_operation_releases_buffer_after_completion() {
     let dir = dir();
     on_shard(async |shard| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));

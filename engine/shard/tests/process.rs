@@ -46,7 +46,7 @@ fn outcome(role: &str) -> (Option<i32>, String) {
 }
 
 #[test]
-fn a_panic_in_any_task_of_a_shard_ends_the_process() {
+fn panic_in_any_shard_task_terminates_the_process() {
     for (role, task, text) in [
         ("task", "fragile", "task broke"),
         ("library", "main", "library broke"),
@@ -63,7 +63,7 @@ fn a_panic_in_any_task_of_a_shard_ends_the_process() {
 }
 
 #[test]
-fn stop_ends_the_process_with_its_code_and_reason() {
+fn stop_exits_with_code_and_reason() {
     let (code, stderr) = outcome("stop");
     assert_eq!(code, Some(3), "{stderr}");
     assert!(
@@ -73,7 +73,7 @@ fn stop_ends_the_process_with_its_code_and_reason() {
 }
 
 #[test]
-fn a_lock_holds_against_another_process_until_that_ends() {
+fn lock_is_held_until_owning_process_exits() {
     let dir = dir();
     let path = dir.path().join("in_use.lock");
     let mut holder = child_process(path.to_str().unwrap()).spawn().unwrap();
@@ -93,7 +93,7 @@ fn a_lock_holds_against_another_process_until_that_ends() {
 }
 
 #[test]
-fn a_shard_that_cannot_be_pinned_says_so() {
+fn pinning_failure_is_reported() {
     let error = Shard::spawn(ShardOptions::new("astray").pinned(1023), |_| async {})
         .map(drop)
         .unwrap_err();
@@ -111,7 +111,7 @@ fn a_shard_that_cannot_be_pinned_says_so() {
 }
 
 #[test]
-fn a_pinned_shard_runs_where_it_was_told_and_gives_its_result_back() {
+fn pinned_shard_runs_on_its_cpu_and_returns_its_result() {
     fn processors() -> Vec<usize> {
         let set = nix::sched::sched_getaffinity(nix::unistd::Pid::from_raw(0)).unwrap();
         let all = 0..nix::sched::CpuSet::count();
@@ -131,7 +131,7 @@ fn a_pinned_shard_runs_where_it_was_told_and_gives_its_result_back() {
 }
 
 #[test]
-fn clocks_go_on_and_random_numbers_differ() {
+fn clocks_advance_and_random_numbers_differ() {
     let shard = Shard::spawn(ShardOptions::new("clock"), |shard| async move {
         let env = shard.env(NoNet);
         let before = env.now();

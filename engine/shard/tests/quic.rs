@@ -38,7 +38,7 @@ fn endpoint(server: Option<ServerConfig>) -> Endpoint {
 }
 
 #[test]
-fn bytes_that_came_over_quic_are_written_through_the_ring_of_the_same_thread() {
+fn quic_data_is_written_through_the_same_threads_ring() {
     let dir = dir();
     let key = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let certificate: CertificateDer<'static> = key.cert.into();

@@ -28,7 +28,7 @@ const SLICE: Duration = Duration::from_micros(20);
 const LONGEST_WRITE: Duration = Duration::from_secs(20);
 
 #[test]
-fn a_thousand_writes_complete_beside_a_task_that_is_always_ready() {
+fn writes_complete_while_another_task_is_always_ready() {
     let dir = dir();
     on_shard(async |shard| {
         let disk = shard.disk();

@@ -21,10 +21,10 @@ fn quinns_tasks_and_the_main_future_run_when_a_task_yields() {
     on_shard(async |shard| {
         let env = shard.env(NoNet);
         let (sent, seen) = (Arc::new(AtomicBool::new(false)), Rc::new(Cell::new(false)));
-        let (of_task, of_main) = (Arc::clone(&sent), Rc::clone(&seen));
+        let (task_ran, main_ran) = (Arc::clone(&sent), Rc::clone(&seen));
         let waker = Rc::new(Cell::new(None));
         let wake_main = Rc::clone(&waker);
-        let giver = env.clone();
+        let yielder = env.clone();
         let (done, mut ended) = tokio::sync::oneshot::channel();
         env.spawn("yields", async move {
             // Spawn this the way quinn spawns a connection's driver.
@@ -33,9 +33,9 @@ fn quinns_tasks_and_the_main_future_run_when_a_task_yields() {
             let main: Option<std::task::Waker> = wake_main.take();
             main.expect("the main future waits").wake();
             for _ in 0..TIMES {
-                giver.yield_now().await;
+                yielder.yield_now().await;
             }
-            let sent = done.send((of_task.load(Ordering::Relaxed), of_main.get()));
+            let sent = done.send((task_ran.load(Ordering::Relaxed), main_ran.get()));
             assert!(sent.is_ok(), "the main future waits");
         });
         let mut first = true;

@@ -82,13 +82,13 @@ impl<S: Subscriber> Layer<S> for RecentLog {
     }
 }
 
-/// Returns up to `most` of the most recent lines that match `wanted`, newest first.
-pub fn recent_log(most: usize, wanted: impl Fn(&LogLine) -> bool) -> Vec<LogLine> {
+/// Returns up to `limit` of the most recent lines that match `wanted`, newest first.
+pub fn recent_log(limit: usize, wanted: impl Fn(&LogLine) -> bool) -> Vec<LogLine> {
     let lines = lines();
     let newest = lines.kept.iter().rev();
     newest
         .filter(|line| wanted(line))
-        .take(most)
+        .take(limit)
         .cloned()
         .collect()
 }
@@ -99,7 +99,7 @@ mod tests {
     use tracing_subscriber::layer::SubscriberExt;
 
     #[test]
-    fn lines_of_the_log_are_remembered_with_their_fields() {
+    fn log_lines_are_recorded_with_their_fields() {
         let log = tracing_subscriber::registry().with(RecentLog);
         tracing::subscriber::with_default(log, || {
             tracing::warn!(volume = 3, "a disk is slow");
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn old_lines_make_room_and_long_ones_are_cut() {
+    fn old_lines_are_evicted_and_long_lines_are_truncated() {
         let mut lines = Lines::new();
         for _ in 0..=LINES_MAX {
             lines.push(0, Level::INFO, "é".repeat(LINE_BYTES_MAX));

@@ -189,20 +189,20 @@ pub async fn retain<D: Disk>(
     let Some(newest) = images.first() else {
         return Ok(None);
     };
-    let mut doomed: Vec<_> = images
+    let mut obsolete: Vec<_> = images
         .iter()
         .skip(keep)
         .map(|image| image_name(image.txid))
         .collect();
     for entry in disk.read_dir(directory).await? {
         if unfinished(&entry.name).is_some_and(|txid| txid <= newest.txid) {
-            doomed.push(entry.name);
+            obsolete.push(entry.name);
         }
     }
-    for name in &doomed {
+    for name in &obsolete {
         disk.remove_file(&directory.join(name)).await?;
     }
-    if !doomed.is_empty() {
+    if !obsolete.is_empty() {
         disk.sync_dir(directory).await?;
     }
     Ok(images

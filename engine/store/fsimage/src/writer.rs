@@ -112,7 +112,7 @@ impl<D: Disk> Sink<D> {
 }
 
 /// The section being written.
-struct Current {
+struct OpenSection {
     info: SectionInfo,
     digest: Xxh3,
     chunks: u32,
@@ -133,7 +133,7 @@ pub struct ImageWriter<D: Disk> {
     version: FormatVersion,
     txid: TxId,
     sections: Vec<SectionInfo>,
-    current: Option<Current>,
+    current: Option<OpenSection>,
 }
 
 impl<D: Disk> ImageWriter<D> {
@@ -216,7 +216,7 @@ impl<D: Disk> ImageWriter<D> {
             digest: [0; 16],
             offset: self.sink.length(),
         };
-        self.current = Some(Current {
+        self.current = Some(OpenSection {
             info,
             digest: Xxh3::new(),
             chunks: 0,
@@ -235,9 +235,9 @@ impl<D: Disk> ImageWriter<D> {
         let mut rest = &content[..];
         while !rest.is_empty() {
             let current = self.current.as_mut().expect("a section was started");
-            let (taken, behind) = rest.split_at(rest.len().min(CHUNK_LEN - current.chunk.len()));
+            let (taken, remainder) = rest.split_at(rest.len().min(CHUNK_LEN - current.chunk.len()));
             current.chunk.extend_from_slice(taken);
-            rest = behind;
+            rest = remainder;
             if current.chunk.len() == CHUNK_LEN {
                 self.seal_chunk();
                 self.sink.flush_most(0).await?;

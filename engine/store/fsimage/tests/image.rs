@@ -81,7 +81,7 @@ async fn write(disk: &MemDisk, txid: u64, size: usize) -> Result<ImageInfo, Imag
 
 /// The version 1 encoding must never change, because existing disks use it.
 #[test]
-fn the_bytes_of_an_image_are_fixed() {
+fn image_encoding_is_stable() {
     let disk = new_disk();
     let namespace = NamespaceInfo {
         cluster_id: ClusterId("CID-1".into()),
@@ -134,7 +134,7 @@ async fn read(image: &Image<MemDisk>, id: SectionId) -> Result<Vec<u8>, ImageErr
 }
 
 /// Reads all sections in one pass.
-async fn read_at_once(image: &Image<MemDisk>) -> Result<Vec<(SectionId, Vec<u8>)>, ImageError> {
+async fn read_single_pass(image: &Image<MemDisk>) -> Result<Vec<(SectionId, Vec<u8>)>, ImageError> {
     let mut contents = image.contents();
     let mut all: Vec<(SectionId, Vec<u8>)> = Vec::new();
     while let Some((id, piece)) = contents.next().await? {
@@ -178,11 +178,11 @@ fn a_published_image_is_read_back() {
         assert_eq!(info.namespace, namespace());
         assert_eq!(info.length, disk.content(published(42)).len() as u64);
         run(&disk, check_content(&loaded.image, 42, size));
-        let at_once = run(&disk, read_at_once(&loaded.image)).unwrap();
+        let single_pass = run(&disk, read_single_pass(&loaded.image)).unwrap();
         let written = sections(42, size).into_iter();
         let written = written.filter(|(_, _, content)| !content.is_empty());
         assert!(
-            at_once
+            single_pass
                 .into_iter()
                 .eq(written.map(|(id, _, content)| (id, content)))
         );
@@ -200,7 +200,7 @@ fn a_published_image_is_read_back() {
 /// NameNodes with the same namespace get the same content digest, regardless of section order and
 /// the contents of side sections.
 #[test]
-fn the_compared_digest_depends_on_the_content_alone() {
+fn content_digest_depends_only_on_content() {
     let digests = |edit: &dyn Fn(&mut Sections)| {
         let disk = new_disk();
         run(&disk, async {
@@ -240,7 +240,7 @@ fn the_compared_digest_depends_on_the_content_alone() {
 /// An image from another namespace indicates an operator mistake, so it causes an error instead of
 /// being skipped.
 #[test]
-fn an_image_of_another_namespace_is_refused() {
+fn image_from_another_namespace_is_rejected() {
     let disk = new_disk();
     run(&disk, write(&disk, 1, 10)).unwrap();
     let refused = run(&disk, newest(&disk, directory(), 8)).err();
@@ -256,7 +256,7 @@ fn an_image_of_another_namespace_is_refused() {
 
 /// If the newest images are corrupt, an older one is loaded and the corrupt ones are reported.
 #[test]
-fn an_unreadable_image_is_passed_over_and_reported() {
+fn unreadable_image_is_skipped_and_reported() {
     let disk = new_disk();
     assert!(
         run(&disk, newest(&disk, directory(), NAMESPACE))
@@ -443,7 +443,7 @@ fn a_received_image_is_verified_before_it_is_published() {
 /// rejected each time, and every fifth case also checks single-pass reading. Reading an individual
 /// section must return either the correct bytes or an error.
 #[test]
-fn damage_anywhere_in_an_image_is_noticed() {
+fn corruption_anywhere_in_an_image_is_detected() {
     let disk = new_disk();
     run(&disk, write(&disk, 3, 300)).unwrap();
     let whole = disk.content(published(3));
@@ -467,10 +467,11 @@ fn damage_anywhere_in_an_image_is_noticed() {
             );
             tried.set(tried.get() + 1);
             if tried.get().is_multiple_of(5) {
-                let at_once = async |image: Image<MemDisk>| read_at_once(&image).await.map(drop);
+                let single_pass =
+                    async |image: Image<MemDisk>| read_single_pass(&image).await.map(drop);
                 assert!(
                     matches!(
-                        newest_read(&rotten, directory(), NAMESPACE, at_once).await,
+                        newest_read(&rotten, directory(), NAMESPACE, single_pass).await,
                         Err(ImageError::NoneReadable(_))
                     ),
                     "{} went unnoticed in one pass",
@@ -513,7 +514,7 @@ fn damage_anywhere_in_an_image_is_noticed() {
 /// exist: the new one if the checkpoint reported success, and otherwise either one. A published
 /// image must always be complete.
 #[test]
-fn a_crash_while_publishing_leaves_a_whole_image() {
+fn crash_while_publishing_leaves_a_complete_image() {
     let size = CHUNK_LEN / 2 + 1000;
     let before = new_disk();
     run(&before, write(&before, 10, size)).unwrap();
@@ -596,7 +597,7 @@ fn a_crash_while_publishing_leaves_a_whole_image() {
 /// A rollback image outlives any number of checkpoints and is kept until its upgrade ends. A
 /// NameNode never picks it as the image to start from.
 #[test]
-fn an_image_for_a_rollback_stays_until_the_upgrade_ends() {
+fn rollback_image_is_kept_until_the_upgrade_ends() {
     let disk = new_disk();
     run(&disk, async {
         let mut writer =

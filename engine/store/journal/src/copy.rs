@@ -3,7 +3,7 @@
 use crate::header::{HEADER_LEN, SegmentHeader, copy_name, finalised_name, in_progress_name};
 use crate::journal::Journal;
 use crate::segment::Segment;
-use crate::{Batch, Digest, JournalError, Place, SegmentInfo};
+use crate::{Batch, Digest, InstallAs, JournalError, SegmentInfo};
 use bytes::Bytes;
 use hadal_env::{ALIGN, Disk, DiskError, File, OpenOptions};
 use hadal_types::{Epoch, FormatVersion, TxId};
@@ -215,12 +215,12 @@ impl<D: Disk> Journal<D> {
     pub async fn install(
         &self,
         copy: SegmentCopy<D>,
-        place: Place,
+        install_as: InstallAs,
     ) -> Result<SegmentInfo, JournalError> {
         assert!(copy.finished, "an unfinished copy may be torn");
         let (first, last) = (copy.first, TxId(copy.next.0 - 1));
         let mut guard = self.exclusive().await?;
-        let there = self
+        let existing = self
             .inner
             .borrow()
             .segment(first)
@@ -230,9 +230,9 @@ impl<D: Disk> Journal<D> {
             // The file was removed by a purge or by a newer copy of the same segment.
             return Err(JournalError::NoSegment { first });
         }
-        let finalised = there.as_ref().filter(|info| info.finalised);
+        let finalised = existing.as_ref().filter(|info| info.finalised);
         if let Some(info) = finalised
-            && (place == Place::InProgress || info.last != Some(last))
+            && (install_as == InstallAs::InProgress || info.last != Some(last))
         {
             return Err(JournalError::AlreadyFinalised {
                 first,
@@ -241,21 +241,21 @@ impl<D: Disk> Journal<D> {
         }
         guard.arm("install of a copied segment");
         self.close(first, &mut guard);
-        let name = match place {
-            Place::Finalised => finalised_name(first, last),
-            Place::InProgress => in_progress_name(first),
+        let name = match install_as {
+            InstallAs::Finalised => finalised_name(first, last),
+            InstallAs::InProgress => in_progress_name(first),
         };
         self.disk
             .rename(&copy.path, &self.directory.join(name))
             .await?;
         self.disk.sync_dir(&self.directory).await?;
-        if place == Place::Finalised && there.is_some_and(|info| !info.finalised) {
+        if install_as == InstallAs::Finalised && existing.is_some_and(|info| !info.finalised) {
             self.disk
                 .remove_file(&self.directory.join(in_progress_name(first)))
                 .await?;
             self.disk.sync_dir(&self.directory).await?;
         }
-        let name_last = (place == Place::Finalised).then_some(last);
+        let name_last = (install_as == InstallAs::Finalised).then_some(last);
         self.inner
             .borrow_mut()
             .segments

@@ -64,7 +64,7 @@ pub struct Follower<D: Disk> {
     directory: PathBuf,
     namespace_id: u64,
     /// The segment that was read last, and the position in it.
-    place: Option<(Listed, Entry)>,
+    position: Option<(Listed, Entry)>,
 }
 
 impl<D: Disk> Follower<D> {
@@ -74,7 +74,7 @@ impl<D: Disk> Follower<D> {
             disk,
             directory,
             namespace_id,
-            place: None,
+            position: None,
         }
     }
 
@@ -89,10 +89,10 @@ impl<D: Disk> Follower<D> {
         if upto < from {
             return Ok(None);
         }
-        if let Some((listed, place)) = self.place.take()
-            && place.txid == from
+        if let Some((listed, position)) = self.position.take()
+            && position.txid == from
             && listed.last.is_none_or(|last| from <= last)
-            && let Some(batch) = self.read_at(listed, place, from, upto).await?
+            && let Some(batch) = self.read_at(listed, position, from, upto).await?
         {
             return Ok(Some(batch));
         }
@@ -123,12 +123,12 @@ impl<D: Disk> Follower<D> {
         let Some(header) = header else {
             return self.unreadable(*listed, listed.first);
         };
-        let place = Entry {
+        let position = Entry {
             txid: listed.first,
             offset: HEADER_LEN as u64,
             digest: header.digest_before,
         };
-        self.read_at(*listed, place, from, upto).await
+        self.read_at(*listed, position, from, upto).await
     }
 
     /// Opens a segment's file, or returns `None` if it no longer exists.
@@ -150,7 +150,7 @@ impl<D: Disk> Follower<D> {
     async fn read_at(
         &mut self,
         listed: Listed,
-        mut place: Entry,
+        mut position: Entry,
         from: TxId,
         upto: TxId,
     ) -> Result<Option<Batch>, JournalError> {
@@ -158,40 +158,40 @@ impl<D: Disk> Follower<D> {
             return Ok(None);
         };
         let upto = listed.last.map_or(upto, |last| upto.min(last));
-        let mut stream = Stream::at(&self.disk, &file, place.offset).await?;
+        let mut stream = Stream::at(&self.disk, &file, position.offset).await?;
         let mut taken = BytesMut::new();
-        let mut begin = place;
-        while place.txid <= upto && taken.len() < READ_BYTES_MAX {
-            let Some(length) = next_record(&mut stream, place.txid).await? else {
+        let mut begin = position;
+        while position.txid <= upto && taken.len() < READ_BYTES_MAX {
+            let Some(length) = next_record(&mut stream, position.txid).await? else {
                 break;
             };
             let record = &stream.rest()[..length];
-            let digest = chain_framed(&place.digest, record);
-            if place.txid >= from {
+            let digest = chain_framed(&position.digest, record);
+            if position.txid >= from {
                 taken.extend_from_slice(record);
             }
             stream.consume(length);
-            place = Entry {
-                txid: place.txid.next(),
+            position = Entry {
+                txid: position.txid.next(),
                 offset: stream.offset(),
                 digest,
             };
-            if place.txid == from {
-                begin = place;
+            if position.txid == from {
+                begin = position;
             }
         }
         if taken.is_empty() {
-            return self.unreadable(listed, place.txid);
+            return self.unreadable(listed, position.txid);
         }
-        self.place = Some((listed, place));
-        let last = TxId(place.txid.0 - 1);
+        self.position = Some((listed, position));
+        let last = TxId(position.txid.0 - 1);
         let records = Bytes::from(taken);
         Ok(Some(Batch::verified(
             records,
             begin.txid,
             begin.digest,
             last,
-            place.digest,
+            position.digest,
         )))
     }
 

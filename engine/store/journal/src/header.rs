@@ -150,7 +150,7 @@ mod tests {
 
     /// The version 1 encoding must never change, because existing disks use it.
     #[test]
-    fn the_bytes_of_a_header_are_fixed() {
+    fn header_encoding_is_stable() {
         let header = SegmentHeader {
             version: FormatVersion::OLDEST,
             namespace_id: 7,
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn names_parse_back() {
+    fn file_names_round_trip() {
         let (a, b) = (TxId(3), TxId(u64::MAX));
         assert_eq!(Name::parse(&in_progress_name(b)), Name::InProgress(b));
         assert_eq!(Name::parse(&finalised_name(a, b)), Name::Finalised(a, b));

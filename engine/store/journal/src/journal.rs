@@ -350,7 +350,7 @@ impl<D: Disk> Journal<D> {
     /// digest before it.
     pub(crate) async fn locate(&self, first: TxId, txid: TxId) -> Result<Entry, JournalError> {
         let file = self.file(first).await?;
-        let mut place = {
+        let mut position = {
             let inner = self.inner.borrow();
             let segment = inner.segment(first)?;
             if let (true, Some(digest), true) = (
@@ -366,7 +366,7 @@ impl<D: Disk> Journal<D> {
             }
             segment.index.nearest(txid)
         };
-        if place.is_none() {
+        if position.is_none() {
             let header = read_header(&self.disk, &file, first, self.options.namespace_id).await?;
             let header = header.ok_or(JournalError::Unreadable { first, from: first })?;
             let mut inner = self.inner.borrow_mut();
@@ -374,40 +374,40 @@ impl<D: Disk> Journal<D> {
             segment.info.writer_epoch = Some(header.writer_epoch);
             segment.info.digest_before = Some(header.digest_before);
             segment.index = Index::starting(&header);
-            place = segment.index.nearest(txid);
+            position = segment.index.nearest(txid);
         }
-        let mut place = place.ok_or(JournalError::NotHere {
+        let mut position = position.ok_or(JournalError::NotHere {
             txid,
             oldest: Some(first),
         })?;
-        if place.txid == txid {
-            return Ok(place);
+        if position.txid == txid {
+            return Ok(position);
         }
-        let mut stream = Stream::at(&self.disk, &file, place.offset).await?;
+        let mut stream = Stream::at(&self.disk, &file, position.offset).await?;
         let mut passed = Vec::new();
-        while place.txid < txid {
-            let length = crate::read::next_record(&mut stream, place.txid)
+        while position.txid < txid {
+            let length = crate::read::next_record(&mut stream, position.txid)
                 .await?
                 .ok_or(JournalError::Unreadable {
                     first,
-                    from: place.txid,
+                    from: position.txid,
                 })?;
-            let digest = crate::records::chain_framed(&place.digest, &stream.rest()[..length]);
+            let digest = crate::records::chain_framed(&position.digest, &stream.rest()[..length]);
             stream.consume(length);
-            place = Entry {
-                txid: place.txid.next(),
+            position = Entry {
+                txid: position.txid.next(),
                 offset: stream.offset(),
                 digest,
             };
-            passed.push(place);
+            passed.push(position);
         }
         let mut inner = self.inner.borrow_mut();
         if let Ok(segment) = inner.segment_mut(first) {
             passed
                 .into_iter()
-                .for_each(|place| segment.index.note(place));
+                .for_each(|position| segment.index.note(position));
         }
-        Ok(place)
+        Ok(position)
     }
 
     /// Returns the running digest after the durable record `txid`. This also works for the txid

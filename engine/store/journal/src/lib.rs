@@ -53,6 +53,6 @@ pub use records::{
     digest_after, frame,
 };
 pub use recovery::{End, Facts, RECOVERY, Row, Stop};
-pub use types::{Appended, Chunk, Options, Place, Purged, SegmentInfo, Start, Tail};
+pub use types::{Appended, Chunk, InstallAs, Options, Purged, SegmentInfo, Start, Tail};
 pub use view::{SegmentView, ViewError};
 pub use writer::QUEUE_BYTES_MAX;

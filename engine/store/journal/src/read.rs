@@ -66,21 +66,21 @@ impl<D: Disk> Journal<D> {
         {
             return Ok(Some(chunk(batch)));
         }
-        let place = self.locate(first, from).await?;
+        let position = self.locate(first, from).await?;
         let file = self.file(first).await?;
-        let base = place.offset / ALIGN as u64 * ALIGN as u64;
-        let skip = usize::try_from(place.offset - base).expect("within a block");
+        let base = position.offset / ALIGN as u64 * ALIGN as u64;
+        let skip = usize::try_from(position.offset - base).expect("within a block");
         let mut window = skip
             + max_bytes
                 .max(1)
-                .min(self.bytes_behind(first, place.offset)?);
+                .min(self.bytes_after(first, position.offset)?);
         loop {
             let wanted = window.next_multiple_of(ALIGN);
             let buf = self.disk.buf(wanted).await;
             let (read, buf) = file.read_at(buf, 0..wanted, base).await;
             let read = read?;
             let mut batch = Walk {
-                place,
+                position,
                 at: skip,
                 bytes: 0,
             };
@@ -94,12 +94,12 @@ impl<D: Disk> Journal<D> {
                     _ => return Err(JournalError::Unreadable { first, from }),
                 }
             }
-            let end = batch.place;
+            let end = batch.position;
             let framed = Bytes::from_owner(buf).slice(skip..batch.at);
             let batch = Batch::verified(
                 framed,
-                place.txid,
-                place.digest,
+                position.txid,
+                position.digest,
                 TxId(end.txid.0 - 1),
                 end.digest,
             );
@@ -114,11 +114,11 @@ impl<D: Disk> Journal<D> {
     /// Returns the maximum number of bytes worth reading from `offset`. Only zeros follow the last
     /// record, and a reader that is tailing the writer needs just a few hundred bytes. There is no
     /// limit if the segment has not been scanned.
-    fn bytes_behind(&self, first: TxId, offset: u64) -> Result<usize, JournalError> {
+    fn bytes_after(&self, first: TxId, offset: u64) -> Result<usize, JournalError> {
         let end = self.inner.borrow().segment(first)?.offset;
-        let behind = (end > 0).then(|| usize::try_from(end.saturating_sub(offset)).ok());
+        let remaining = (end > 0).then(|| usize::try_from(end.saturating_sub(offset)).ok());
         // Read at least one byte. The record's length field then determines how much more to read.
-        Ok(behind.flatten().unwrap_or(usize::MAX).max(1))
+        Ok(remaining.flatten().unwrap_or(usize::MAX).max(1))
     }
 
     /// Returns the first txid of the segment that holds `txid`, the last txid to read from it, and
@@ -156,7 +156,7 @@ impl<D: Disk> Journal<D> {
 /// A cursor over the records in a buffer.
 struct Walk {
     /// The file position after the records consumed so far.
-    place: Entry,
+    position: Entry,
     /// The same position, as an offset into the buffer.
     at: usize,
     /// The number of bytes consumed.
@@ -167,22 +167,22 @@ impl Walk {
     /// Consumes whole records, up to `limit` and `max_bytes`. If the buffer ends in the middle of a
     /// record, returns the number of bytes that record needs.
     fn walk(&mut self, buffer: &[u8], limit: TxId, max_bytes: usize) -> Option<usize> {
-        while self.place.txid <= limit {
+        while self.position.txid <= limit {
             let rest = &buffer[self.at..];
             let record = match parse(rest) {
-                Parsed::Record(record) if record.txid == self.place.txid => record,
+                Parsed::Record(record) if record.txid == self.position.txid => record,
                 Parsed::Short(needed) => return Some(needed),
                 _ => return None,
             };
             if self.bytes > 0 && self.bytes + record.length > max_bytes {
                 return None;
             }
-            let digest = chain_framed(&self.place.digest, &rest[..record.length]);
+            let digest = chain_framed(&self.position.digest, &rest[..record.length]);
             self.at += record.length;
             self.bytes += record.length;
-            self.place = Entry {
+            self.position = Entry {
                 txid: record.txid.next(),
-                offset: self.place.offset + record.length as u64,
+                offset: self.position.offset + record.length as u64,
                 digest,
             };
         }

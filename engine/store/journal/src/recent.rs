@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_batches_are_joined_and_everything_else_is_left_to_the_disk() {
+    fn only_whole_batches_are_served_from_cache() {
         let recent = filled(4, 10);
         let joined = recent.get(TxId(3), TxId(6), usize::MAX).unwrap();
         let verified = Batch::verify(joined.bytes().clone(), TxId(3), joined.digest_before());
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_batch_makes_room() {
+    fn oldest_batch_is_evicted() {
         for recent in [filled(BATCHES_MAX + 1, 10), filled(32, BYTES_MAX / 64)] {
             assert!(recent.get(TxId(1), TxId(2), usize::MAX).is_none());
             assert!(recent.get(TxId(3), TxId(4), usize::MAX).is_some());

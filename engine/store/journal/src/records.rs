@@ -369,7 +369,7 @@ mod tests {
 
     /// Pins format version 1. The record encoding and the log digest must never change.
     #[test]
-    fn record_bytes_and_digest_are_fixed() {
+    fn record_encoding_and_digest_are_stable() {
         let batch = Batch::frame(Epoch(7), TxId(1), EMPTY_DIGEST, ["mkdir", ""]).unwrap();
         let hex = |bytes: &[u8]| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
         assert_eq!(
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_come_back_and_bind_order_epoch_and_content() {
+    fn batches_round_trip_and_digest_covers_order_epoch_and_content() {
         let whole = Batch::frame(Epoch(3), TxId(5), [9; 16], [&b"a"[..], b"", &[1; 5000]]).unwrap();
         let again = Batch::verify(whole.bytes().clone(), TxId(5), [9; 16]).unwrap();
         assert_eq!(again, whole);
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_typed() {
+    fn invalid_batches_return_specific_errors() {
         let good = Batch::frame(Epoch(3), TxId(5), EMPTY_DIGEST, ["a", "b"]).unwrap();
         let verify = |bytes: &[u8], first| {
             Batch::verify(Bytes::copy_from_slice(bytes), TxId(first), EMPTY_DIGEST).unwrap_err()
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn random_bytes_are_refused() {
+    fn random_bytes_are_rejected() {
         let mut random = 88_172_645_463_325_252u64;
         for round in 0..200_000 {
             let mut bytes = Vec::new();

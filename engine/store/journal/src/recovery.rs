@@ -326,7 +326,7 @@ mod tests {
     /// The safety rules hold for the whole table: only an uncommitted gap is zeroed, a bad record
     /// is never zeroed, and a committed record is never classified as merely doubtful.
     #[test]
-    fn no_row_drops_a_record_that_may_count() {
+    fn no_row_drops_a_possibly_acknowledged_record() {
         for facts in all_facts() {
             let verdict = facts.row().verdict;
             if verdict == Verdict::Gap {

@@ -62,8 +62,8 @@ impl Index {
 
     /// Returns the nearest known position at or before record `txid`.
     pub(crate) fn nearest(&self, txid: TxId) -> Option<Entry> {
-        let behind = self.entries.partition_point(|entry| entry.txid <= txid);
-        let entry = *self.entries.get(behind.checked_sub(1)?)?;
+        let after = self.entries.partition_point(|entry| entry.txid <= txid);
+        let entry = *self.entries.get(after.checked_sub(1)?)?;
         match self.hint {
             Some(hint) if hint.txid <= txid && hint.txid > entry.txid => Some(hint),
             _ => Some(entry),
@@ -304,9 +304,9 @@ pub(crate) async fn scan<D: Disk>(
             }
         }
     };
-    let behind = stream.non_zero().await?;
+    let after = stream.non_zero().await?;
     if zero_head {
-        stop = match behind {
+        stop = match after {
             None => Stop::Zeros,
             Some((start, _)) if start / SECTOR > offset / SECTOR => Stop::Hole,
             Some(_) => Stop::Bad,
@@ -315,7 +315,7 @@ pub(crate) async fn scan<D: Disk>(
     let facts = Facts {
         finalised: name_last.is_some(),
         header_good: header.is_some(),
-        empty: next == first && behind.is_none(),
+        empty: next == first && after.is_none(),
         stop,
         length_legal: match &header {
             Some(header) => length_legal(length, header.initial_length),
@@ -331,7 +331,7 @@ pub(crate) async fn scan<D: Disk>(
         epochs,
         digest,
         offset,
-        data_end: behind.map_or(offset, |(_, end)| end),
+        data_end: after.map_or(offset, |(_, end)| end),
         length_legal: facts.length_legal,
         index,
     })
@@ -377,7 +377,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_span_of_what_is_not_zero_is_found_anywhere() {
+    fn non_zero_span_is_found_at_any_offset() {
         let mut bytes = vec![0u8; 1500];
         assert_eq!(non_zero_span(&bytes), None);
         assert_eq!(non_zero_span(&[]), None);
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn growth_passes_through_known_lengths() {
+    fn only_growth_steps_are_legal_lengths() {
         let initial = HEADER + (1 << 20);
         let mut length = initial;
         for _ in 0..20 {

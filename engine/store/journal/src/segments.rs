@@ -32,19 +32,19 @@ impl<D: Disk> Journal<D> {
     ) -> Result<Tail, JournalError> {
         assert!(first.0 > 0, "transactions count from 1");
         let mut guard = self.exclusive().await?;
-        if let Ok(there) = self.inner.borrow().segment(first) {
+        if let Ok(existing) = self.inner.borrow().segment(first) {
             let exists = JournalError::SegmentExists {
                 first,
-                finalised: there.info.finalised,
+                finalised: existing.info.finalised,
             };
-            if there.info.finalised {
+            if existing.info.finalised {
                 return Err(exists);
             }
             if start == Start::Fresh {
-                if let Some(from) = there.unreadable_from() {
+                if let Some(from) = existing.unreadable_from() {
                     return Err(JournalError::Unreadable { first, from });
                 }
-                if there.last() > first {
+                if existing.last() > first {
                     return Err(exists);
                 }
             }
@@ -333,13 +333,13 @@ impl<D: Disk> Journal<D> {
                 });
             }
         }
-        let place = self.locate(first, last.next()).await?;
+        let position = self.locate(first, last.next()).await?;
         let file = self.file(first).await?;
         guard.arm("cut of a segment");
         self.close(first, &mut guard);
         let length = file.length().await?;
         let data_end = self.inner.borrow().segment(first)?.data_end;
-        zero(&self.disk, &file, place.offset, data_end.min(length)).await?;
+        zero(&self.disk, &file, position.offset, data_end.min(length)).await?;
         // A length that is not one of the growth steps makes everything after the records doubtful.
         // Recovery has resolved that doubt as well, so restore a legal length.
         self.restore_length(first, &file).await?;

@@ -124,7 +124,7 @@ pub struct Purged {
 
 /// The state in which a copied segment is installed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Place {
+pub enum InstallAs {
     /// Finalized at the copy's last record.
     Finalised,
     /// In progress. Call [`crate::Journal::resume`] to open it for appending.

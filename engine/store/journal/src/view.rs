@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_is_read_to_its_zeros_or_to_the_first_damage() {
+    fn view_stops_at_trailing_zeros_or_first_corruption() {
         let mut bytes = segment(&[5, 6, 7]);
         assert_eq!(read(bytes.clone()), (vec![5, 6, 7], None));
         let end = bytes.len();

@@ -5,7 +5,7 @@ mod common;
 
 use common::*;
 use hadal_types::{Epoch, TxId};
-use store_journal::{EMPTY_DIGEST, End, JournalError, Place};
+use store_journal::{EMPTY_DIGEST, End, InstallAs, JournalError};
 
 async fn open_async(disk: &store_record::testing::MemDisk) -> MemJournal {
     try_open(disk, 0).await.unwrap()
@@ -14,7 +14,7 @@ async fn open_async(disk: &store_record::testing::MemDisk) -> MemJournal {
 /// A copy is verified against the digest that recovery chose, and it replaces a segment that has
 /// the same number of records but different ones.
 #[test]
-fn a_copy_replaces_other_records() {
+fn copy_replaces_divergent_records() {
     let disk = new_disk();
     let source = batch(2, 1, 4, EMPTY_DIGEST);
     run(&disk, async {
@@ -41,7 +41,7 @@ fn a_copy_replaces_other_records() {
         copy.finish(TxId(4), source.digest()).await.unwrap();
         let kept = journal.segment(TxId(1)).unwrap();
         assert_eq!(kept.digest, Some(digest(1, 4)), "not installed yet");
-        let info = journal.install(copy, Place::InProgress).await.unwrap();
+        let info = journal.install(copy, InstallAs::InProgress).await.unwrap();
         assert_eq!(
             (info.digest, info.writer_epoch, info.end),
             (Some(source.digest()), Some(Epoch(2)), Some(End::Clean))
@@ -81,7 +81,7 @@ fn a_copy_that_was_not_installed_is_dropped() {
 /// The number of records lost from a truncated file is unknown until recovery decides where the
 /// segment ends.
 #[test]
-fn a_cut_ends_the_doubt_about_a_truncated_file() {
+fn cut_resolves_a_truncated_file() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;
@@ -110,7 +110,7 @@ fn a_cut_ends_the_doubt_about_a_truncated_file() {
 /// A finalized copy replaces both an in-progress segment, whatever it contains, and a corrupt
 /// finalized segment.
 #[test]
-fn finalised_copies_replace_unfinished_and_damaged_segments() {
+fn finalized_copy_replaces_in_progress_and_corrupt_segments() {
     let disk = new_disk();
     let source = batch(1, 1, 50, EMPTY_DIGEST);
     run(&disk, async {
@@ -123,7 +123,7 @@ fn finalised_copies_replace_unfinished_and_damaged_segments() {
             .unwrap();
         copy.write(source.bytes().clone()).await.unwrap();
         copy.finish(TxId(50), source.digest()).await.unwrap();
-        let info = journal.install(copy, Place::Finalised).await.unwrap();
+        let info = journal.install(copy, InstallAs::Finalised).await.unwrap();
         assert!(info.finalised && info.end == Some(End::Clean) && journal.tail().is_none());
     });
     assert_eq!(disk.names(DIRECTORY).len(), 1);
@@ -148,7 +148,7 @@ fn finalised_copies_replace_unfinished_and_damaged_segments() {
             .unwrap();
         copy.write(source.bytes().clone()).await.unwrap();
         copy.finish(TxId(50), source.digest()).await.unwrap();
-        journal.install(copy, Place::Finalised).await.unwrap();
+        journal.install(copy, InstallAs::Finalised).await.unwrap();
         assert_eq!(read_all(&journal, 1, 99).await.unwrap().len(), 50);
     });
 }
@@ -188,15 +188,15 @@ fn a_purge_spares_a_copy_that_is_being_fetched() {
             if !finished {
                 copy.finish(TxId(3), source.digest()).await.unwrap();
             }
-            journal.install(copy, Place::Finalised).await.unwrap();
+            journal.install(copy, InstallAs::Finalised).await.unwrap();
             assert_eq!(read_all(&journal, 1, 9).await.unwrap().len(), 6);
             let purged = journal.purge(TxId(4)).await.unwrap();
             assert_eq!(purged.segments, [TxId(1)]);
-            let given_up = journal
+            let abandoned = journal
                 .begin_copy(TxId(2), Epoch(1), EMPTY_DIGEST)
                 .await
                 .unwrap();
-            drop(given_up);
+            drop(abandoned);
             journal.purge(TxId(4)).await.unwrap();
             let names = disk.names(DIRECTORY);
             let copies = names.iter().filter(|name| name.ends_with(".copy"));

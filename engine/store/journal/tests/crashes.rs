@@ -8,14 +8,14 @@ use futures_util::future::join_all;
 use hadal_types::{Epoch, TxId};
 use std::cell::Cell;
 use std::io::ErrorKind;
-use store_journal::{EMPTY_DIGEST, End, JournalError, Place, Start};
+use store_journal::{EMPTY_DIGEST, End, InstallAs, JournalError, Start};
 use store_record::testing::MemDisk;
 
 /// The progress that the writer in epoch 1 has observed.
 #[derive(Clone, Copy, Default, Debug)]
-struct Told {
+struct Progress {
     /// The last txid submitted, whether or not it was acknowledged.
-    handed: u64,
+    submitted: u64,
     appended: u64,
     finalised: u64,
     started: u64,
@@ -23,7 +23,7 @@ struct Told {
 
 /// Writes two segments with small and large appends that grow the files, and finalizes them. Then
 /// purges one, which becomes the spare, and starts a third segment from that spare.
-async fn workload(disk: &MemDisk, told: &Cell<Told>) -> Result<(), JournalError> {
+async fn workload(disk: &MemDisk, told: &Cell<Progress>) -> Result<(), JournalError> {
     let journal = try_open(disk, 0).await?;
     let result = write(&journal, told).await;
     if result.is_err() {
@@ -51,8 +51,8 @@ async fn workload(disk: &MemDisk, told: &Cell<Told>) -> Result<(), JournalError>
     result
 }
 
-async fn write(journal: &MemJournal, told: &Cell<Told>) -> Result<(), JournalError> {
-    let note = |change: &dyn Fn(&mut Told)| {
+async fn write(journal: &MemJournal, told: &Cell<Progress>) -> Result<(), JournalError> {
+    let note = |change: &dyn Fn(&mut Progress)| {
         let mut now = told.get();
         change(&mut now);
         told.set(now);
@@ -65,12 +65,12 @@ async fn write(journal: &MemJournal, told: &Cell<Told>) -> Result<(), JournalErr
         start(journal, 1, first).await?;
         note(&|told| told.started = first);
         for &(from, to) in batches {
-            note(&|told| told.handed = to);
+            note(&|told| told.submitted = to);
             append(journal, 1, from, to).await?;
             note(&|told| told.appended = to);
         }
         if first == 71 {
-            note(&|told| told.handed = 76);
+            note(&|told| told.submitted = 76);
             let mut digest = tail(journal).digest;
             let mut pipelined = Vec::new();
             for txid in 72..=76 {
@@ -113,7 +113,7 @@ fn bytes_of(first: u64, last: u64) -> u64 {
 
 /// Checks the journal after a fault: every acknowledged record is present, every record present was
 /// actually written, and the journal accepts new writes.
-fn check(disk: &MemDisk, told: Told, context: &str) {
+fn check(disk: &MemDisk, told: Progress, context: &str) {
     let journal = open(disk);
     let infos = journal.segments();
     let last = infos
@@ -128,13 +128,13 @@ fn check(disk: &MemDisk, told: Told, context: &str) {
             None | Some(End::Clean) => {}
             Some(End::Doubtful(from)) => {
                 assert!(
-                    !info.finalised && from.0 > told.appended && from.0 <= told.handed,
+                    !info.finalised && from.0 > told.appended && from.0 <= told.submitted,
                     "{context}: acknowledged and unreadable, or doubt about nothing: {told:?}, {info:?}"
                 );
                 let bytes = |last| bytes_of(info.first.0, last);
                 let bound = info.doubtful_bytes.expect("a crash leaves the length");
                 assert!(
-                    bound > bytes(from.0 - 1) && bound <= bytes(told.handed),
+                    bound > bytes(from.0 - 1) && bound <= bytes(told.submitted),
                     "{context}: the doubt ends at {bound}: {told:?}, {info:?}"
                 );
             }
@@ -278,11 +278,11 @@ fn a_crash_while_closing_a_gap_loses_nothing() {
     let mut bytes = disk.content(in_progress(1));
     bytes[end..end.next_multiple_of(512)].fill(0);
     disk.set_content(in_progress(1), bytes);
-    let told = Told {
+    let told = Progress {
         appended: 10,
-        handed: 400,
+        submitted: 400,
         started: 1,
-        ..Told::default()
+        ..Progress::default()
     };
     let mut crashes = 0;
     for k in 0.. {
@@ -307,7 +307,7 @@ fn a_crash_while_closing_a_gap_loses_nothing() {
 /// After a crash during recovery's truncation, the doubtful records are either still doubtful or
 /// gone.
 #[test]
-fn a_crash_while_cutting_leaves_the_doubt_or_the_cut() {
+fn crash_during_cut_leaves_records_doubtful_or_removed() {
     let disk = new_disk();
     run(&disk, async {
         let journal = try_open(&disk, 0).await.unwrap();
@@ -334,11 +334,11 @@ fn a_crash_while_cutting_leaves_the_doubt_or_the_cut() {
             );
             check(
                 &disk,
-                Told {
+                Progress {
                     appended: 9,
-                    handed: 100,
+                    submitted: 100,
                     started: 1,
-                    ..Told::default()
+                    ..Progress::default()
                 },
                 &format!("crash in operation {k}"),
             );
@@ -361,7 +361,11 @@ fn a_crash_while_replacing_leaves_one_whole_segment() {
         append(&journal, 1, 1, 80).await.unwrap();
     });
     let source = batch(2, 1, 50, EMPTY_DIGEST);
-    for how in [Some(Place::InProgress), Some(Place::Finalised), None] {
+    for how in [
+        Some(InstallAs::InProgress),
+        Some(InstallAs::Finalised),
+        None,
+    ] {
         let (mut old, mut new) = (0, 0);
         for k in 0.. {
             let disk = base.fork();
@@ -404,7 +408,7 @@ fn a_crash_while_replacing_leaves_one_whole_segment() {
                     let expected = how.map_or(EMPTY_DIGEST, |_| source.digest());
                     assert_eq!(
                         (info.digest, info.finalised),
-                        (Some(expected), how == Some(Place::Finalised))
+                        (Some(expected), how == Some(InstallAs::Finalised))
                     );
                 }
             });

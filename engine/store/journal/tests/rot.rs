@@ -35,7 +35,7 @@ fn written(finalise: bool) -> (MemDisk, PathBuf) {
 
 /// Opens the corrupt journal and returns its view of the segment, verifying every record that it
 /// serves.
-fn look(disk: &MemDisk, committed: u64) -> SegmentInfo {
+fn inspect(disk: &MemDisk, committed: u64) -> SegmentInfo {
     let journal = open_committed(disk, committed);
     let info = journal.segment(TxId(1)).expect("the name is there");
     let readable = match info.end.expect("scanned") {
@@ -79,7 +79,7 @@ fn every_flipped_bit_is_detected() {
         for bit in 0..whole.len() * 8 {
             let rotten = disk.fork();
             flip(&rotten, &path, bit);
-            let info = look(&rotten, 0);
+            let info = inspect(&rotten, 0);
             if unchanged(&info) {
                 let sector = if finalise {
                     used
@@ -122,13 +122,13 @@ fn every_flipped_bit_is_detected() {
 /// A flipped bit at or below the committed txid makes the record damaged. Above the committed txid,
 /// the record is only doubtful.
 #[test]
-fn the_commit_mark_tells_rot_from_doubt() {
+fn committed_txid_distinguishes_damaged_from_doubtful() {
     let (disk, path) = written(false);
     let first_half = 4096 + batch(1, 1, 15, EMPTY_DIGEST).bytes().len();
     flip(&disk, &path, (first_half + 40) * 8);
-    assert_eq!(look(&disk.fork(), 15).end, Some(End::Doubtful(TxId(16))));
-    assert_eq!(look(&disk.fork(), 16).end, Some(End::Damaged(TxId(16))));
-    assert_eq!(look(&disk, LAST).end, Some(End::Damaged(TxId(16))));
+    assert_eq!(inspect(&disk.fork(), 15).end, Some(End::Doubtful(TxId(16))));
+    assert_eq!(inspect(&disk.fork(), 16).end, Some(End::Damaged(TxId(16))));
+    assert_eq!(inspect(&disk, LAST).end, Some(End::Damaged(TxId(16))));
 }
 
 /// Truncates the file at every byte offset.
@@ -141,7 +141,7 @@ fn every_truncation_is_detected() {
         for length in 0..whole.len() {
             let cut = disk.fork();
             cut.set_content(&path, whole[..length].to_vec());
-            let info = look(&cut, 0);
+            let info = inspect(&cut, 0);
             if unchanged(&info) {
                 assert!(length >= used, "cut at {length} went unnoticed");
             } else {
@@ -202,7 +202,7 @@ fn every_misplaced_sector_is_detected() {
                 bytes[to..to + 512].copy_from_slice(&source[at..at + 512]);
                 let strayed = disk.fork();
                 strayed.set_content(&path, bytes.clone());
-                let info = look(&strayed, 0);
+                let info = inspect(&strayed, 0);
                 let reported = matches!(info.end, Some(End::Doubtful(_) | End::Damaged(_)))
                     || info.closed_gap.is_some();
                 if !unchanged(&info) && !reported {
@@ -301,7 +301,7 @@ fn a_lost_header_is_damage_unless_the_segment_is_empty() {
 
 /// A zero-filled file with a segment's name is not parsed as edits.
 #[test]
-fn zeros_are_no_records() {
+fn zeros_are_not_parsed_as_records() {
     let disk = new_disk();
     disk.set_content(in_progress(7), vec![0; 3000]);
     disk.set_content(finalised(1, 6), vec![0; 8192]);
@@ -319,7 +319,7 @@ fn zeros_are_no_records() {
 
 /// A newer format version is rejected with a specific error, not mistaken for corruption.
 #[test]
-fn an_unknown_version_is_named() {
+fn unknown_version_is_reported() {
     let (disk, path) = written(false);
     let mut bytes = disk.content(&path);
     bytes[8] = 9;

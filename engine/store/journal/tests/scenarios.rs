@@ -60,7 +60,7 @@ fn appends_survive_a_reopen_and_read_back() {
 /// A reader that is tailing the writer requests as much data as possible. That must not cause the
 /// preallocated zeros to be read.
 #[test]
-fn a_reader_at_the_end_costs_what_is_there() {
+fn tailing_reader_does_not_read_preallocated_zeros() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;
@@ -113,7 +113,7 @@ fn queued_batches_share_a_write() {
 /// A batch that does not continue the log is rejected with a specific error, and nothing is
 /// written.
 #[test]
-fn batches_out_of_sequence_are_refused() {
+fn out_of_sequence_batches_are_rejected() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;
@@ -150,7 +150,7 @@ fn batches_out_of_sequence_are_refused() {
 
 /// Finalizing past the last written record is rejected, even after a restart.
 #[test]
-fn a_segment_is_finalised_only_where_it_ends() {
+fn segment_is_finalized_only_at_its_last_txid() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;
@@ -231,7 +231,7 @@ fn a_missing_segment_cannot_be_finalised() {
 /// A segment may start while an older one is still in progress, even if the records between them
 /// are missing.
 #[test]
-fn a_segment_may_start_behind_a_gap() {
+fn segment_may_start_after_a_gap() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;
@@ -277,7 +277,7 @@ fn a_segment_may_start_behind_a_gap() {
 /// A segment may be started again if it holds only its first record, but not if it holds more or is
 /// finalized.
 #[test]
-fn a_start_may_be_repeated_over_one_record() {
+fn segment_with_one_record_may_be_started_again() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;
@@ -359,7 +359,7 @@ fn a_restart_replaces_dropped_records() {
 
 /// Segments from another namespace are rejected with a specific error.
 #[test]
-fn segments_of_another_namespace_are_refused() {
+fn segments_from_another_namespace_are_rejected() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;
@@ -393,7 +393,7 @@ fn segments_of_another_namespace_are_refused() {
 /// A purge removes whole segments below the limit, stale copies and temporary files, and nothing
 /// else.
 #[test]
-fn a_purge_removes_only_what_lies_below() {
+fn purge_removes_only_segments_below_the_limit() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;
@@ -455,7 +455,7 @@ fn a_purge_removes_only_what_lies_below() {
 
 /// Appends never wait for a sweep to delete purged files or create a spare.
 #[test]
-fn appends_go_on_beside_a_sweep() {
+fn appends_continue_during_a_sweep() {
     let disk = new_disk();
     let mut last = 0;
     run(&disk, async {
@@ -489,7 +489,7 @@ fn appends_go_on_beside_a_sweep() {
 
 /// Having no room for a spare is not an error, and appends continue.
 #[test]
-fn a_full_disk_costs_only_the_spare() {
+fn no_room_for_a_spare_does_not_block_appends() {
     let mut refused = 0;
     for k in 0..4 {
         let disk = new_disk();
@@ -625,7 +625,7 @@ fn operations_wait_for_queued_batches() {
 /// Canceling an append in the middle of its write leaves the outcome unknown, so the journal
 /// accepts no more writes.
 #[test]
-fn an_abandoned_write_is_final() {
+fn canceled_write_poisons_the_journal() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;
@@ -647,7 +647,7 @@ fn an_abandoned_write_is_final() {
 
 /// Long records can span the reader's chunks, and the segment grows to fit them.
 #[test]
-fn long_records() {
+fn long_records_are_written_and_read_back() {
     let disk = new_disk();
     run(&disk, async {
         let journal = open_async(&disk).await;

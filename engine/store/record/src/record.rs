@@ -54,7 +54,7 @@ pub enum RecordError {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
+enum RecordState {
     Ready,
     Poisoned,
     Unreadable,
@@ -75,7 +75,7 @@ pub struct Record<D: Disk> {
     disk: D,
     sequence: u64,
     why: Why,
-    state: State,
+    state: RecordState,
 }
 
 /// Reads the record at `path` without modifying it, so that one process can watch a record that
@@ -168,10 +168,10 @@ impl<D: Disk> Record<D> {
             disk: disk.clone(),
             sequence: 0,
             why: decision.why,
-            state: State::Ready,
+            state: RecordState::Ready,
         };
         let Some(slot) = good else {
-            record.state = State::Unreadable;
+            record.state = RecordState::Unreadable;
             return Ok((record, Contents::Unreadable));
         };
         record.sequence = slot.sequence;
@@ -217,7 +217,7 @@ impl<D: Disk> Record<D> {
             disk: disk.clone(),
             sequence: 0,
             why: Why::Settled,
-            state: State::Ready,
+            state: RecordState::Ready,
         };
         let empty = Slot {
             sequence: 0,
@@ -241,13 +241,13 @@ impl<D: Disk> Record<D> {
     /// reopening it can determine which.
     pub async fn store(&mut self, payload: &[u8]) -> Result<(), RecordError> {
         match self.state {
-            State::Ready => {}
-            State::Poisoned => {
+            RecordState::Ready => {}
+            RecordState::Poisoned => {
                 return Err(RecordError::Poisoned {
                     path: self.path.clone(),
                 });
             }
-            State::Unreadable => {
+            RecordState::Unreadable => {
                 return Err(RecordError::Unreadable {
                     path: self.path.clone(),
                 });
@@ -263,13 +263,13 @@ impl<D: Disk> Record<D> {
             sequence: self.sequence + 1,
             payload: payload.to_vec(),
         };
-        self.state = State::Poisoned;
+        self.state = RecordState::Poisoned;
         // Write A and then B, never both at once, so that a crash leaves at least one of them
         // intact.
         self.write_slot(&slot, 0).await?;
         self.write_slot(&slot, 1).await?;
         self.sequence = slot.sequence;
-        self.state = State::Ready;
+        self.state = RecordState::Ready;
         Ok(())
     }
 

@@ -283,7 +283,7 @@ mod tests {
 
     /// The encoding must never change, because existing disks use it.
     #[test]
-    fn the_bytes_of_a_slot_are_fixed() {
+    fn slot_encoding_is_stable() {
         let slot = Slot {
             sequence: 7,
             payload: b"promise".to_vec(),
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn slot_is_bound_to_file_and_place() {
+    fn slot_is_bound_to_file_and_position() {
         let slot = Slot {
             sequence: 7,
             payload: b"promise".to_vec(),
@@ -322,7 +322,7 @@ mod tests {
 
     /// An out-of-range payload length is rejected, even if the checksum matches.
     #[test]
-    fn a_false_length_is_refused() {
+    fn invalid_length_is_rejected() {
         let slot = Slot {
             sequence: 3,
             payload: vec![7; 100],

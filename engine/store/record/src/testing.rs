@@ -58,14 +58,14 @@ impl Change {
 }
 
 #[derive(Clone, Default)]
-struct Node {
+struct Inode {
     visible: Vec<u8>,
     durable: Vec<u8>,
     /// The changes made since `durable`, in order. The flag marks changes that survive any crash.
     changes: Vec<(Change, bool)>,
 }
 
-impl Node {
+impl Inode {
     fn change(&mut self, change: Change, durable: bool) {
         change.apply(&mut self.visible, || true);
         self.changes.push((change, durable));
@@ -111,8 +111,8 @@ impl NameChange {
 }
 
 #[derive(Clone, Default)]
-struct State {
-    nodes: Vec<Node>,
+struct DiskState {
+    nodes: Vec<Inode>,
     names: BTreeMap<PathBuf, usize>,
     durable_names: BTreeMap<PathBuf, usize>,
     name_changes: Vec<NameChange>,
@@ -128,7 +128,7 @@ struct State {
 
 /// An in-memory disk. Clones are handles to the same disk.
 #[derive(Clone, Default)]
-pub struct MemDisk(Rc<RefCell<State>>);
+pub struct MemDisk(Rc<RefCell<DiskState>>);
 
 /// An open file.
 pub struct MemFile {
@@ -354,7 +354,7 @@ impl MemDisk {
     pub fn set_content(&self, path: impl AsRef<Path>, content: Vec<u8>) {
         let mut state = self.0.borrow_mut();
         let path = path.as_ref().to_owned();
-        let node = Node {
+        let node = Inode {
             visible: content.clone(),
             durable: content,
             changes: Vec::new(),
@@ -419,7 +419,7 @@ impl MemDisk {
         &self,
         op: DiskOp,
         path: &Path,
-        act: impl FnOnce(&mut State) -> io::Result<T>,
+        act: impl FnOnce(&mut DiskState) -> io::Result<T>,
     ) -> Result<T, DiskError> {
         match self.turn().await {
             Turn::Go => {
@@ -470,7 +470,7 @@ impl Disk for MemDisk {
                         Err(not_found())
                     }
                     (None, _) => {
-                        state.nodes.push(Node::default());
+                        state.nodes.push(Inode::default());
                         let node = state.nodes.len() - 1;
                         state.names.insert(path.to_owned(), node);
                         state

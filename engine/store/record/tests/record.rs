@@ -82,7 +82,7 @@ fn every_flipped_bit_is_repaired() {
 
 /// Corruption in both slots is never mistaken for "nothing was promised".
 #[test]
-fn damage_to_both_slots_is_never_taken_for_empty() {
+fn corruption_of_both_slots_is_not_mistaken_for_empty() {
     for payloads in [&[][..], &[b"epoch 42".as_slice()][..]] {
         let disk = stored(payloads);
         let whole = disk.content(PATH);
@@ -282,7 +282,7 @@ fn no_crash_loses_a_store() {
 
 /// Canceling a store partway through poisons the record and leaves either version on disk.
 #[test]
-fn an_abandoned_store_is_final() {
+fn canceled_store_poisons_the_record() {
     let disk = stored(&[b"1"]);
     disk.run(async {
         let (mut record, _) = open(&disk).await.unwrap();

@@ -47,7 +47,7 @@ pub async fn verify_file<D: Disk>(disk: &D, path: &Path) -> Result<Vec<StoredRep
             outcome: VerifyOutcome::Corrupt { chunk: 0 },
         }]);
     };
-    let good = pass(disk, &replica, None).await?;
+    let good = scan_replica(disk, &replica, None).await?;
     let header = replica.header;
     Ok(vec![StoredReplica {
         block: Some(block_of(&header)),
@@ -73,7 +73,7 @@ pub async fn compute_checksums<D: Disk>(
     let copy = disk.open(out, OpenOptions::create_new()).await?;
     let pages = read(disk, &replica.meta, 0, 2 * PAGE).await?;
     write::<D>(&copy, pages, 2 * PAGE, 0).await?;
-    pass(disk, &replica, Some(&copy)).await?;
+    scan_replica(disk, &replica, Some(&copy)).await?;
     copy.truncate(replica.geometry.meta_end(replica.header.length))
         .await?;
     copy.sync_data().await?;
@@ -179,7 +179,7 @@ async fn open<D: Disk>(disk: &D, path: &Path) -> Result<Option<Opened<D>>, Store
 
 /// Reads a replica's data and returns the length of the prefix that matches its checksums. If `out`
 /// is given, continues past any mismatch and writes new checksums to `out`.
-async fn pass<D: Disk>(
+async fn scan_replica<D: Disk>(
     disk: &D,
     replica: &Opened<D>,
     out: Option<&D::File>,

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stores_on_one_disk_do_not_promise_the_same_room() {
+    fn stores_on_one_disk_do_not_reserve_the_same_space() {
         let (lake, pond) = {
             let space = DiskSpace::default();
             (space.clone(), space)

@@ -125,7 +125,7 @@ impl World {
 }
 
 #[derive(Default)]
-struct Shared {
+struct TestDiskState {
     world: RefCell<World>,
     locks: RefCell<BTreeSet<PathBuf>>,
     operations: Cell<u64>,
@@ -142,7 +142,7 @@ struct Shared {
 
 /// An in-memory disk. Clones refer to the same disk.
 #[derive(Clone, Default)]
-pub(crate) struct TestDisk(Rc<Shared>);
+pub(crate) struct TestDisk(Rc<TestDiskState>);
 
 /// Selects which unsynced changes survive a crash.
 #[derive(Clone, Copy, Debug)]
@@ -295,9 +295,9 @@ impl TestDisk {
     }
 
     fn found(world: World) -> Self {
-        Self(Rc::new(Shared {
+        Self(Rc::new(TestDiskState {
             world: RefCell::new(world),
-            ..Shared::default()
+            ..TestDiskState::default()
         }))
     }
 

@@ -16,7 +16,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use store_journal::{Batch, Journal, JournalError, Place, SegmentCopy, Start};
+use store_journal::{Batch, InstallAs, Journal, JournalError, SegmentCopy, Start};
 use store_record::Record;
 
 /// The directory's format version, which follows that of the namespace. Every edit starts with its
@@ -195,9 +195,9 @@ impl<D: Disk> Directory<D> {
                 let copy =
                     copy.ok_or_else(|| format!("the copy of segment {} is gone", segment.first))?;
                 let place = if segment.finalized {
-                    Place::Finalised
+                    InstallAs::Finalised
                 } else {
-                    Place::InProgress
+                    InstallAs::InProgress
                 };
                 let installed = self.formatted()?.install(copy, place).await;
                 installed.map_err(text).map(|_| ())

@@ -226,9 +226,9 @@ impl FileHeader {
         if layout.as_bytes() == [0; FILE_HEADER] {
             return Found::Empty;
         }
-        let is_sound =
+        let is_valid =
             layout.crc == crc_of(layout) && layout.magic == FILE_MAGIC && layout.version == VERSION;
-        let (Some(state), true) = (StoredState::parse(layout.state), is_sound) else {
+        let (Some(state), true) = (StoredState::parse(layout.state), is_valid) else {
             return Found::Damaged(None);
         };
         Found::Valid(Self {
@@ -394,11 +394,11 @@ impl SlotHeader {
     /// it unchanged and returns `false`.
     pub(crate) fn set_upgrade(header: &mut [u8], upgrade: Option<TxId>) -> bool {
         let (layout, _) = SlotLayout::mut_from_prefix(header).expect("a whole header");
-        let is_sound = layout.crc == crc_of(layout);
-        if is_sound {
+        let is_valid = layout.crc == crc_of(layout);
+        if is_valid {
             Self::seal(layout, upgrade);
         }
-        is_sound
+        is_valid
     }
 
     /// Decodes the header of the slot at `place`. `header` must contain the entire header.
@@ -413,11 +413,11 @@ impl SlotHeader {
             extent: layout.extent.get(),
             slot: layout.slot.get(),
         };
-        let is_sound = layout.crc == crc_of(layout)
+        let is_valid = layout.crc == crc_of(layout)
             && layout.magic == SLOT_MAGIC
             && layout.version == VERSION
             && found_place == place;
-        let (Some(state), true) = (StoredState::parse(layout.state), is_sound) else {
+        let (Some(state), true) = (StoredState::parse(layout.state), is_valid) else {
             return Found::Damaged(None);
         };
         let block = Block {
@@ -549,7 +549,7 @@ mod tests {
 
     /// The version 1 encoding must never change, because existing disks use it.
     #[test]
-    fn the_bytes_of_a_file_header_are_fixed() {
+    fn file_header_encoding_is_stable() {
         let mut sector = [0xee; 512];
         header().encode(&mut sector);
         assert_eq!(FileHeader::decode(&sector), Found::Valid(header()));
@@ -566,7 +566,7 @@ mod tests {
     /// The encoding of tail records and slots must never change either. Their checksums are salted
     /// with the block ID and position.
     #[test]
-    fn the_bytes_of_tails_and_slots_are_fixed() {
+    fn tail_and_slot_encodings_are_stable() {
         let hex =
             |bytes: &[u8]| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
         let mut page = vec![0xee; 4096];
@@ -593,7 +593,7 @@ mod tests {
 
     /// Flipping any single bit of a header or tail page never yields a different valid record.
     #[test]
-    fn headers_notice_every_flipped_bit() {
+    fn every_flipped_header_bit_is_detected() {
         let mut sector = [0; 512];
         header().encode(&mut sector);
         for bit in 0..512 * 8 {
@@ -618,7 +618,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_header_in_another_place_is_damaged() {
+    fn misplaced_slot_header_is_corrupt() {
         let slot = slot(9000, 4096, &[5, 6, 7]);
         let mut bytes = vec![1; 4096];
         slot.encode(&mut bytes);

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn slot_classes_take_what_fits_data_and_checksums() {
+    fn slot_class_must_fit_both_data_and_checksums() {
         assert_eq!(
             SlotClass::for_length(65536, 4096, 1 << 20),
             Some(SlotClass(2))
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn default_buffers_fit_the_pools_size_class_of_1_mib() {
+    fn default_buffers_fit_in_1_mib_size_class() {
         let options = crate::StoreOptions::default();
         for chunk in [512, 4096, 65536] {
             let geometry = Geometry::new(chunk, options.group_bytes).unwrap();

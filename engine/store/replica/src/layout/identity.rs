@@ -62,10 +62,10 @@ impl VolumeIdentity {
             .filter_map(|line| line.split_once('='))
             .collect();
         let field = |key| fields.get(key).copied().ok_or("a line is missing");
-        let number = |key| number_of(field(key)?);
+        let number = |key| parse_number(field(key)?);
         let uuid = |key| u128::from_str_radix(field(key)?, 16).map_err(|_| "an id is malformed");
         Ok(Self {
-            format: FormatVersion(number_of(field("format")?)?),
+            format: FormatVersion(parse_number(field("format")?)?),
             datanode: DatanodeUuid(uuid("datanode")?),
             storage: StorageUuid(uuid("storage")?),
             namespace: NamespaceInfo {
@@ -130,7 +130,7 @@ impl VolumeIdentity {
     }
 }
 
-fn number_of<T: FromStr>(text: &str) -> Result<T, &'static str> {
+fn parse_number<T: FromStr>(text: &str) -> Result<T, &'static str> {
     text.parse().map_err(|_| "a number is malformed")
 }
 
@@ -183,7 +183,7 @@ mod tests {
 
     /// The version 1 format must never change, because existing disks use it.
     #[test]
-    fn the_text_is_fixed() {
+    fn version_1_format_is_stable() {
         let identity = VolumeIdentity {
             format: FormatVersion::OLDEST,
             datanode: DatanodeUuid(5),
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn an_edited_or_cut_identity_is_refused() {
+    fn edited_or_truncated_identity_is_rejected() {
         let identity = VolumeIdentity {
             format: FormatVersion::OLDEST,
             datanode: DatanodeUuid(5),

@@ -20,10 +20,10 @@ pub(crate) struct Candidate<D: Disk> {
     /// Set for a slot whose header says FINALIZED but whose data does not fully pass verification.
     pub(crate) overstated: bool,
     pub(crate) durable: u64,
-    pub(crate) home: Place<D>,
+    pub(crate) home: CandidateLocation<D>,
 }
 
-pub(crate) enum Place<D: Disk> {
+pub(crate) enum CandidateLocation<D: Disk> {
     Slot(Rc<Extent<D>>, u32),
     File(Box<FileFound>),
 }
@@ -47,6 +47,6 @@ pub(crate) fn classify_file<D: Disk>(found: FileFound) -> Candidate<D> {
         intact: found.evidence.data == Data::All,
         overstated: false,
         durable: found.durable,
-        home: Place::File(Box::new(found)),
+        home: CandidateLocation::File(Box::new(found)),
     }
 }

@@ -1,6 +1,6 @@
 //! Scans and classifies extent slots at startup.
 
-use super::candidate::{Candidate, Place};
+use super::candidate::{Candidate, CandidateLocation};
 use super::table::{Data, Decision, Evidence, Header, Home, decide};
 use super::unreadable::Unreadable;
 use crate::layout::format::{Found, SlotHeader, StoredState, verified};
@@ -223,7 +223,7 @@ pub(crate) async fn classify_slot<D: Disk>(
     }
     let (settled, intact) = (evidence.settled, evidence.data == Data::All);
     let overstated = matches!(evidence.header, Header::Valid(StoredState::Finalized)) && !intact;
-    let home = Place::Slot(extent, slot);
+    let home = CandidateLocation::Slot(extent, slot);
     Ok(SlotVerdict::Candidate(Candidate {
         block,
         geometry,

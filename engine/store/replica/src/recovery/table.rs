@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_sound_version_counts() {
+    fn newest_valid_version_wins() {
         let version = |decision, sequence, settled| Version {
             decision,
             sequence,

@@ -47,7 +47,7 @@ pub(crate) struct TailRef {
 
 /// The state of a [`ReplicaFile`] as plain data that can be sent to another shard.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FileFacts {
+pub(crate) struct FileSnapshot {
     data_length: u64,
     meta_length: u64,
     in_place: u64,
@@ -161,8 +161,8 @@ impl<D: Disk> ReplicaFile<D> {
         }
     }
 
-    pub(crate) fn facts(&self) -> FileFacts {
-        FileFacts {
+    pub(crate) fn snapshot(&self) -> FileSnapshot {
+        FileSnapshot {
             data_length: self.data_length.get(),
             meta_length: self.meta_length.get(),
             in_place: self.in_place.get(),
@@ -175,16 +175,16 @@ impl<D: Disk> ReplicaFile<D> {
         }
     }
 
-    pub(crate) fn set_facts(&self, facts: FileFacts) {
-        self.data_length.set(facts.data_length);
-        self.meta_length.set(facts.meta_length);
-        self.in_place.set(facts.in_place);
-        self.tail.set(facts.tail);
-        self.durable_tail.set(facts.durable_tail);
-        self.next_page.set(facts.next_page);
-        self.name_durable.set(facts.name_durable);
-        self.stale_beyond.set(facts.stale_beyond);
-        self.tail_floor.set(facts.tail_floor);
+    pub(crate) fn restore_snapshot(&self, snapshot: FileSnapshot) {
+        self.data_length.set(snapshot.data_length);
+        self.meta_length.set(snapshot.meta_length);
+        self.in_place.set(snapshot.in_place);
+        self.tail.set(snapshot.tail);
+        self.durable_tail.set(snapshot.durable_tail);
+        self.next_page.set(snapshot.next_page);
+        self.name_durable.set(snapshot.name_durable);
+        self.stale_beyond.set(snapshot.stale_beyond);
+        self.tail_floor.set(snapshot.tail_floor);
     }
 
     /// The combined size of both files on disk, in bytes.
@@ -349,7 +349,7 @@ impl<D: Disk> ReplicaFile<D> {
     }
 
     /// Truncates both files to the size needed for a replica of `length` bytes.
-    pub(crate) async fn cut_to(&self, length: u64) -> Result<(), StoreError> {
+    pub(crate) async fn truncate_to(&self, length: u64) -> Result<(), StoreError> {
         if self.data_length.get() > length {
             let data = self.open_data(Access::Cached).await?;
             self.dirty.set(true);

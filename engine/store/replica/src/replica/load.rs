@@ -77,7 +77,7 @@ impl<D: Disk> Body<D> {
         self.checksums = slot.checksums;
         self.fill = length as usize;
         self.gather = Some(buf);
-        self.cut_checksums();
+        self.truncate_checksums();
         Ok(())
     }
 
@@ -129,7 +129,7 @@ impl<D: Disk> Body<D> {
                 });
             }
             self.gather = Some(buf);
-            self.cut_checksums();
+            self.truncate_checksums();
         }
         if length < on_disk {
             file.stale_beyond.set(true);

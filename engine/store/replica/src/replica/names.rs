@@ -2,7 +2,7 @@
 //!
 //! Two files cannot be renamed atomically, so the data file's prefix is authoritative: `blk_`,
 //! `trash_`, `del_` or `bad_`. The meta file has the same name plus `.meta`. If a crash leaves the
-//! two names out of sync, [`reunite`] fixes the meta file's name at the next startup.
+//! two names out of sync, [`repair_meta_names`] fixes the meta file's name at the next startup.
 
 use crate::StoreError;
 use crate::volume::Volume;
@@ -58,7 +58,9 @@ fn block_of(name: &str) -> Option<&str> {
 
 /// Completes interrupted moves into and out of the trash, and removes orphaned meta files. Returns
 /// the updated directory listing.
-pub(crate) async fn reunite<D: Disk>(volume: &Volume<D>) -> Result<Vec<DirEntry>, StoreError> {
+pub(crate) async fn repair_meta_names<D: Disk>(
+    volume: &Volume<D>,
+) -> Result<Vec<DirEntry>, StoreError> {
     let dir = volume.replicas_dir();
     let listing = volume.check(volume.disk.read_dir(&dir).await)?;
     let files = listing.iter().filter(|entry| !entry.is_dir);

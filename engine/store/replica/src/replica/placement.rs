@@ -420,7 +420,7 @@ impl<D: Disk> Body<D> {
             // those are removed last.
             file.sync().await?;
         } else {
-            file.cut_to(length).await?;
+            file.truncate_to(length).await?;
         }
         self.copy_tail(replica, file).await?;
         let tail = file
@@ -443,7 +443,7 @@ impl<D: Disk> Body<D> {
         // read.
         if durable {
             self.sync_location(replica).await?;
-            file.cut_to(length).await?;
+            file.truncate_to(length).await?;
             let settled = FileHeader {
                 settled: true,
                 synced_length: length,
@@ -534,7 +534,7 @@ impl<D: Disk> Body<D> {
         replica: &Replica<D>,
         file: &Rc<ReplicaFile<D>>,
     ) -> Result<(), StoreError> {
-        file.cut_to(self.received()).await?;
+        file.truncate_to(self.received()).await?;
         let end = (self.submitted - self.group_start()) as usize;
         if end > 0 {
             let mut buf = self.acquire(replica, self.front).await?;
@@ -555,7 +555,7 @@ impl<D: Disk> Body<D> {
 
     /// Truncates the replica to `length` in memory, without touching the disk. Returns false if the
     /// part of the current group that would remain is no longer in the gather buffer.
-    pub(crate) fn cut_in_memory(&mut self, replica: &Replica<D>, length: u64) -> bool {
+    pub(crate) fn truncate_in_memory(&mut self, replica: &Replica<D>, length: u64) -> bool {
         let start = self.group_start();
         if length < start
             || length < self.submitted
@@ -566,14 +566,14 @@ impl<D: Disk> Body<D> {
         }
         self.cut |= length < self.received();
         self.fill = (length - start) as usize;
-        self.cut_checksums();
+        self.truncate_checksums();
         replica.meta.borrow_mut().received = length;
         true
     }
 
     /// Drops the checksums past `fill`. If the last chunk is now partial, recomputes its checksum
     /// from the gathered data.
-    pub(crate) fn cut_checksums(&mut self) {
+    pub(crate) fn truncate_checksums(&mut self) {
         let chunk = self.geometry.bytes_per_checksum;
         self.checksums.truncate(self.geometry.chunks(self.fill));
         if !self.fill.is_multiple_of(chunk) {

@@ -133,7 +133,7 @@ impl<D: Disk> ReplicaStore<D> {
                 data.map(|data| data && meta == Some(true))
             }
         };
-        if is_long_enough == Some(true) || !self.is_as_it_was(replica, &location) {
+        if is_long_enough == Some(true) || !self.is_unchanged(replica, &location) {
             return Ok(());
         }
         match (is_long_enough, &location) {
@@ -150,7 +150,7 @@ impl<D: Disk> ReplicaStore<D> {
 
     /// Returns whether `replica` is still the FINALIZED replica of its block, is in the same
     /// location, and is not being modified.
-    fn is_as_it_was(&self, replica: &Rc<Replica<D>>, location: &Location<D>) -> bool {
+    fn is_unchanged(&self, replica: &Rc<Replica<D>>, location: &Location<D>) -> bool {
         let here = self.inner.map.borrow().get(replica.id);
         here.is_some_and(|here| Rc::ptr_eq(&here, replica))
             && replica.state() == ReplicaState::Finalized

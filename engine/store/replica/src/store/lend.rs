@@ -98,6 +98,6 @@ async fn prepare<D: Disk>(file: &ReplicaFile<D>, length: u64) -> Result<Vec<u32>
             volume.check(handles.data.write_at(buf, stored, whole).await.0)?;
         }
     }
-    file.cut_to(length).await?;
+    file.truncate_to(length).await?;
     Ok(checksums)
 }

@@ -9,7 +9,7 @@
 //!
 //! A rejected operation has no effect.
 
-use super::writer::{Held, abandon_writer};
+use super::writer::{BodyGuard, abandon_writer};
 use crate::replica::Replica;
 use crate::replica::body::Body;
 use crate::{RecoveryInfo, ReplicaStore, ReplicaWriter, StoreError};
@@ -57,7 +57,7 @@ fn check_length<D: Disk>(replica: &Replica<D>, wanted: u64) -> Result<(), StoreE
 
 impl<D: Disk> ReplicaStore<D> {
     /// Locks a replica for modification.
-    async fn lock<'a>(&self, replica: &'a Rc<Replica<D>>) -> Result<Held<'a, D>, StoreError> {
+    async fn lock<'a>(&self, replica: &'a Rc<Replica<D>>) -> Result<BodyGuard<'a, D>, StoreError> {
         let mut held = replica.body.lock().await;
         replica.check_present()?;
         if held.as_ref().is_some_and(|body| body.broken) {
@@ -109,7 +109,7 @@ impl<D: Disk> ReplicaStore<D> {
     async fn reopen(
         &self,
         replica: &Rc<Replica<D>>,
-        held: &mut Held<'_, D>,
+        held: &mut BodyGuard<'_, D>,
         block: Block,
         new_stamp: GenerationStamp,
         expected_length: u64,
@@ -152,7 +152,7 @@ impl<D: Disk> ReplicaStore<D> {
     async fn open_body<'a>(
         &self,
         replica: &Replica<D>,
-        held: &'a mut Held<'_, D>,
+        held: &'a mut BodyGuard<'_, D>,
     ) -> Result<&'a mut Body<D>, StoreError> {
         if held.is_none() {
             let on_disk = replica.meta.borrow().on_disk;
@@ -165,12 +165,12 @@ impl<D: Disk> ReplicaStore<D> {
     async fn cut<'a>(
         &self,
         replica: &Replica<D>,
-        held: &'a mut Held<'_, D>,
+        held: &'a mut BodyGuard<'_, D>,
         length: u64,
     ) -> Result<&'a mut Body<D>, StoreError> {
         let body = self.open_body(replica, held).await?;
         body.drain(replica).await?;
-        if length < body.received() && !body.cut_in_memory(replica, length) {
+        if length < body.received() && !body.truncate_in_memory(replica, length) {
             body.flush(replica).await?;
             **held = Some(Box::new(Body::load(replica, length).await?));
         }

@@ -257,7 +257,7 @@ impl<D: Disk> ReplicaReader<D> {
         };
         let part = read.await?;
         if part.data.is_empty() {
-            return Err(cut(&self.replica, self.position, self.end));
+            return Err(truncated_error(&self.replica, self.position, self.end));
         }
         self.position = part.offset + part.data.len() as u64;
         if self.reads_ahead && self.position < self.end && self.cached_range().is_none() {
@@ -340,8 +340,8 @@ impl<D: Disk> ReplicaReader<D> {
                 match read_slot(&replica, &lease, position, end).await {
                     // This is not corruption. The replica was deleted or moved, and its slot was
                     // freed before the read.
-                    Err(StoreError::Corrupt { .. }) if !is_in(&replica, &lease) => {
-                        Err(cut(&replica, position, end))
+                    Err(StoreError::Corrupt { .. }) if !slot_holds_replica(&replica, &lease) => {
+                        Err(truncated_error(&replica, position, end))
                     }
                     read => read,
                 }
@@ -354,13 +354,13 @@ impl<D: Disk> ReplicaReader<D> {
 }
 
 /// Returns whether the slot still holds the replica.
-fn is_in<D: Disk>(replica: &Replica<D>, lease: &Rc<SlotLease<D>>) -> bool {
+fn slot_holds_replica<D: Disk>(replica: &Replica<D>, lease: &Rc<SlotLease<D>>) -> bool {
     let meta = replica.meta.borrow();
     !meta.gone && matches!(&meta.location, Location::Slot(at) if Rc::ptr_eq(at, lease))
 }
 
 /// Builds the error for a replica that no longer contains the requested range.
-fn cut<D: Disk>(replica: &Replica<D>, position: u64, end: u64) -> StoreError {
+fn truncated_error<D: Disk>(replica: &Replica<D>, position: u64, end: u64) -> StoreError {
     StoreError::OutOfRange {
         id: replica.id,
         offset: position,
@@ -479,7 +479,7 @@ async fn read_file<D: Disk>(
         let tail = file.tail.get().filter(|tail| tail.unit == position / unit);
         let Some(tail) = tail else {
             if replica.meta.borrow().on_disk <= position {
-                return Err(cut(replica, position, end));
+                return Err(truncated_error(replica, position, end));
             }
             return Err(StoreError::Corrupt {
                 id: file.id,
@@ -500,7 +500,7 @@ async fn read_file<D: Disk>(
         let start = tail.unit * unit;
         let stop = round_up(end, chunk).min(start + u64::from(tail.bytes));
         if stop <= position {
-            return Err(cut(replica, position, end));
+            return Err(truncated_error(replica, position, end));
         }
         record
             .checksums
@@ -536,7 +536,7 @@ async fn read_units<D: Disk>(
     let chunk = file.geometry.bytes_per_checksum as u64;
     let stop = part_end(file, position, round_up(end, chunk));
     if stop <= position {
-        return Err(cut(replica, position, end));
+        return Err(truncated_error(replica, position, end));
     }
     let checksums = file.read_checksums(position..stop).await?;
     let from = position / PAGE as u64 * PAGE as u64;

@@ -3,7 +3,7 @@
 //! at any restart without moving data.
 
 use crate::layout::geometry::{Geometry, SlotClass};
-use crate::replica::file::{FileFacts, ReplicaFile};
+use crate::replica::file::{FileSnapshot, ReplicaFile};
 use crate::replica::{Location, Meta, Replica};
 use crate::volume::counters::Counters;
 use crate::volume::slot_lease::SlotLease;
@@ -32,31 +32,31 @@ struct IdleReplica {
     acked: u64,
     durable: u64,
     geometry: Geometry,
-    place: Place,
+    place: IdleLocation,
 }
 
 #[derive(Debug)]
-enum Place {
+enum IdleLocation {
     Slot {
         class: SlotClass,
         extent: u32,
         slot: u32,
         overstated: Option<u64>,
     },
-    File(FileFacts),
+    File(FileSnapshot),
 }
 
 impl IdleReplica {
     fn of<D: Disk>(replica: &Replica<D>) -> Self {
         let meta = replica.meta.borrow();
         let place = match &meta.location {
-            Location::Slot(lease) => Place::Slot {
+            Location::Slot(lease) => IdleLocation::Slot {
                 class: lease.extent.class,
                 extent: lease.extent.number,
                 slot: lease.slot,
                 overstated: lease.overstated,
             },
-            Location::File(file) => Place::File(file.facts()),
+            Location::File(file) => IdleLocation::File(file.snapshot()),
             Location::Memory => unreachable!("a replica found at start is on disk"),
         };
         Self {
@@ -117,7 +117,7 @@ impl<D: Disk> ReplicaStore<D> {
         let store = Self::new(shard, volumes, options, counters);
         for (volume, replicas) in store.inner.volumes.iter().zip(replicas) {
             for replica in replicas {
-                if let Err(error) = store.take_in(volume, replica).await {
+                if let Err(error) = store.load_idle_replica(volume, replica).await {
                     volume.fail(&error);
                     break;
                 }
@@ -126,10 +126,14 @@ impl<D: Disk> ReplicaStore<D> {
         store
     }
 
-    async fn take_in(&self, volume: &Rc<Volume<D>>, found: IdleReplica) -> Result<(), StoreError> {
+    async fn load_idle_replica(
+        &self,
+        volume: &Rc<Volume<D>>,
+        found: IdleReplica,
+    ) -> Result<(), StoreError> {
         let IdleReplica { id, geometry, .. } = found;
         let location = match found.place {
-            Place::Slot {
+            IdleLocation::Slot {
                 class,
                 extent,
                 slot,
@@ -139,9 +143,9 @@ impl<D: Disk> ReplicaStore<D> {
                 let lease = SlotLease::counted(volume, &extent, slot, overstated);
                 Location::Slot(Rc::new(lease))
             }
-            Place::File(facts) => {
+            IdleLocation::File(snapshot) => {
                 let file = ReplicaFile::new(volume, id, volume.replica_path(id), geometry);
-                file.set_facts(facts);
+                file.restore_snapshot(snapshot);
                 Location::File(Rc::new(file))
             }
         };

@@ -5,7 +5,7 @@
 //! undo those writes.
 
 use crate::layout::format::Found;
-use crate::recovery::candidate::{Candidate, Place, classify_file};
+use crate::recovery::candidate::{Candidate, CandidateLocation, classify_file};
 use crate::recovery::inspect::{self, FileFound};
 use crate::recovery::slots::{SlotVerdict, classify_slot, scan_extents};
 use crate::recovery::table::{Decision, Header, Version, choose};
@@ -203,8 +203,8 @@ impl<D: Disk> ReplicaStore<D> {
                 what: kept.row,
             };
             match kept.home {
-                Place::Slot(..) => remove(volume, kept.home).await?,
-                Place::File(file) => {
+                CandidateLocation::Slot(..) => remove(volume, kept.home).await?,
+                CandidateLocation::File(file) => {
                     let name = format!("bad_{}_{}", id.0, volume.next_sequence());
                     let path = volume.replicas_dir().join(name);
                     names::rename(volume, &file.path, &path).await?;
@@ -229,7 +229,7 @@ impl<D: Disk> ReplicaStore<D> {
             _ => ReplicaState::Rwr,
         };
         let location = match kept.home {
-            Place::Slot(extent, slot) => {
+            CandidateLocation::Slot(extent, slot) => {
                 let overstated = kept.overstated.then_some(kept.sequence);
                 if !kept.settled {
                     // The header of the next slot write vouches for all earlier slots, so this slot
@@ -239,7 +239,7 @@ impl<D: Disk> ReplicaStore<D> {
                 let lease = SlotLease::found(volume, &extent, slot);
                 Location::Slot(Rc::new(lease.overstated(overstated)))
             }
-            Place::File(found) => {
+            CandidateLocation::File(found) => {
                 let settled = found.evidence.settled;
                 let file = found.into_file(volume, kept.block.length);
                 if !settled {
@@ -292,8 +292,8 @@ async fn make_durable<D: Disk>(
     candidate: &Candidate<D>,
 ) -> Result<(), StoreError> {
     match &candidate.home {
-        Place::Slot(extent, _) => extent.sync(volume).await,
-        Place::File(found) => {
+        CandidateLocation::Slot(extent, _) => extent.sync(volume).await,
+        CandidateLocation::File(found) => {
             for path in [found.path.clone(), meta_path(&found.path)] {
                 let file = match volume.disk.open(&path, OpenOptions::write()).await {
                     Err(error) if error.is_not_found() => continue,
@@ -306,10 +306,15 @@ async fn make_durable<D: Disk>(
     }
 }
 
-async fn remove<D: Disk>(volume: &Rc<Volume<D>>, home: Place<D>) -> Result<(), StoreError> {
+async fn remove<D: Disk>(
+    volume: &Rc<Volume<D>>,
+    home: CandidateLocation<D>,
+) -> Result<(), StoreError> {
     match home {
-        Place::Slot(extent, slot) => SlotLease::found(volume, &extent, slot).detach().await,
-        Place::File(file) => {
+        CandidateLocation::Slot(extent, slot) => {
+            SlotLease::found(volume, &extent, slot).detach().await
+        }
+        CandidateLocation::File(file) => {
             names::remove(volume, &file.path).await?;
             volume.sync_replicas_dir().await
         }
@@ -324,7 +329,7 @@ async fn list_files<D: Disk>(
 ) -> Result<Vec<FileFound>, StoreError> {
     let dir = volume.replicas_dir();
     let mut ids = Vec::new();
-    let listing = names::reunite(volume).await?;
+    let listing = names::repair_meta_names(volume).await?;
     for entry in &listing {
         let id = entry
             .name

@@ -8,7 +8,7 @@
 
 use crate::layout::format::StoredState;
 use crate::layout::geometry::PAGE;
-use crate::recovery::candidate::{Candidate, Place, classify_file};
+use crate::recovery::candidate::{Candidate, CandidateLocation, classify_file};
 use crate::recovery::inspect;
 use crate::recovery::slots::{SlotFound, SlotVerdict, classify_slot, read_headers};
 use crate::recovery::table::Decision;
@@ -35,8 +35,8 @@ const COPY_BYTES: usize = 1 << 20;
 const SLOTS_AT_ONCE: usize = 32;
 /// Number of replicas to inspect concurrently, and the maximum number held in memory between
 /// inspection and restoration.
-const LOOKS_AT_ONCE: usize = 8;
-const LOOKED_AT_MAX: usize = 4_096;
+const INSPECTIONS_AT_ONCE: usize = 8;
+const INSPECTED_MAX: usize = 4_096;
 
 fn file_path<D: Disk>(volume: &Volume<D>, upgrade: TxId, id: BlockId, sequence: u64) -> PathBuf {
     let name = file_name(upgrade, id, sequence);
@@ -45,12 +45,12 @@ fn file_path<D: Disk>(volume: &Volume<D>, upgrade: TxId, id: BlockId, sequence: 
 
 /// The range of generation stamps that a rollback discarded.
 #[derive(Clone, Copy, Debug)]
-struct GivenUp {
+struct DiscardedStamps {
     after: GenerationStamp,
     last: GenerationStamp,
 }
 
-impl GivenUp {
+impl DiscardedStamps {
     /// Ranks the versions of a block by how well they match the rolled-back namespace. Best is the
     /// newest version written after the rollback, then the newest version from before the upgrade,
     /// and then the version that changed least during the upgrade. Within one generation stamp, a
@@ -165,47 +165,52 @@ impl<D: Disk> ReplicaStore<D> {
 
     /// Restores this shard's replicas from the trash after `upgrade` was rolled back, and returns
     /// how many were restored. `last_stamp` is the last generation stamp of the restored namespace.
-    /// The stamps after it, up to `given_up`, were issued before the rollback and are now
+    /// The stamps after it, up to `discarded`, were issued before the rollback and are now
     /// discarded. If a block has several versions, the newest one without a discarded stamp is
     /// kept. If a crash interrupts this call, the next call finishes the work.
     pub async fn bring_back(
         &self,
         upgrade: TxId,
         last_stamp: GenerationStamp,
-        given_up: GenerationStamp,
+        discarded: GenerationStamp,
     ) -> usize {
-        let given_up = GivenUp {
+        let discarded = DiscardedStamps {
             after: last_stamp,
-            last: given_up,
+            last: discarded,
         };
-        let mut back = 0;
+        let mut restored = 0;
         for volume in self.inner.volumes.iter().filter(|it| !it.is_failed()) {
-            match self.bring_back_on(volume, upgrade, given_up).await {
-                Ok(count) => back += count,
+            match self.restore_volume(volume, upgrade, discarded).await {
+                Ok(count) => restored += count,
                 Err(error) => volume.fail(&error),
             }
         }
         self.forget_failed();
-        back
+        restored
     }
 
-    async fn bring_back_on(
+    async fn restore_volume(
         &self,
         volume: &Rc<Volume<D>>,
         upgrade: TxId,
-        given_up: GivenUp,
+        discarded: DiscardedStamps,
     ) -> Result<usize, StoreError> {
         let trash = volume.shared.take_trash(upgrade, |id| self.owns(id));
         if trash.is_empty() {
             return Ok(0);
         }
         let unreadable = &Unreadable::default();
-        let mut back = 0;
-        for some in trash.chunks(LOOKED_AT_MAX) {
-            let looks = some.iter().map(|trashed| look(volume, unreadable, trashed));
+        let mut restored = 0;
+        for some in trash.chunks(INSPECTED_MAX) {
+            let inspections = some
+                .iter()
+                .map(|trashed| inspect_trashed(volume, unreadable, trashed));
             // Finish all inspections before the next step. A pending inspection holds a buffer, and
             // the next step needs buffers too.
-            let found: Vec<_> = stream::iter(looks).buffered(LOOKS_AT_ONCE).collect().await;
+            let found: Vec<_> = stream::iter(inspections)
+                .buffered(INSPECTIONS_AT_ONCE)
+                .collect()
+                .await;
             let mut blocks: BTreeMap<BlockId, Vec<_>> = BTreeMap::new();
             for (trashed, found) in some.iter().zip(found) {
                 let versions = blocks.entry(trashed.id).or_default();
@@ -213,17 +218,17 @@ impl<D: Disk> ReplicaStore<D> {
             }
             let returns = blocks
                 .into_values()
-                .map(|versions| self.restore_block(volume, versions, given_up));
+                .map(|versions| self.restore_block(volume, versions, discarded));
             let mut returns = stream::iter(returns).buffer_unordered(SLOTS_AT_ONCE);
             while let Some(count) = returns.next().await {
-                back += count?;
+                restored += count?;
             }
         }
         for extent in volume.extents() {
             extent.sync(volume).await?;
         }
         volume.sync_replicas_dir().await?;
-        Ok(back)
+        Ok(restored)
     }
 
     /// Tries to restore each version of a block in turn. Returns the number of versions restored.
@@ -231,20 +236,20 @@ impl<D: Disk> ReplicaStore<D> {
         &self,
         volume: &Rc<Volume<D>>,
         versions: Vec<(Trashed, Option<Candidate<D>>)>,
-        given_up: GivenUp,
+        discarded: DiscardedStamps,
     ) -> Result<usize, StoreError> {
-        let mut back = 0;
+        let mut restored = 0;
         for (trashed, found) in versions {
             match found {
                 Some(found) => {
-                    let is_back = self.restore(volume, trashed, found, given_up).await?;
-                    back += usize::from(is_back);
+                    let is_restored = self.restore(volume, trashed, found, discarded).await?;
+                    restored += usize::from(is_restored);
                 }
                 // This version is corrupt, so discard it.
                 None => remove(volume, trashed).await?,
             }
         }
-        Ok(back)
+        Ok(restored)
     }
 
     /// Restores one replica to the map, unless the existing replica is a better match. The caller
@@ -254,11 +259,11 @@ impl<D: Disk> ReplicaStore<D> {
         volume: &Rc<Volume<D>>,
         trashed: Trashed,
         mut found: Candidate<D>,
-        given_up: GivenUp,
+        discarded: DiscardedStamps,
     ) -> Result<bool, StoreError> {
         let id = found.block.id;
         if let Ok(live) = self.find(id) {
-            if given_up.fitness(&live.block()) >= given_up.fitness(&found.block) {
+            if discarded.fitness(&live.block()) >= discarded.fitness(&found.block) {
                 remove(volume, trashed).await?;
                 return Ok(false);
             }
@@ -266,11 +271,11 @@ impl<D: Disk> ReplicaStore<D> {
             self.collect(deleted).await?;
         }
         match &mut found.home {
-            Place::Slot(extent, slot) => {
+            CandidateLocation::Slot(extent, slot) => {
                 let lease = SlotLease::counted(volume, extent, *slot, None);
                 lease.mark(id, None).await?;
             }
-            Place::File(file) => {
+            CandidateLocation::File(file) => {
                 let path = volume.replica_path(id);
                 names::rename(volume, &file.path, &path).await?;
                 file.path = path;
@@ -425,7 +430,7 @@ async fn write_copy<D: Disk>(
 }
 
 /// Inspects a replica in the trash in the same way as at startup. Returns `None` if it is corrupt.
-async fn look<D: Disk>(
+async fn inspect_trashed<D: Disk>(
     volume: &Rc<Volume<D>>,
     unreadable: &Unreadable,
     trashed: &Trashed,

@@ -31,7 +31,7 @@ impl<D: Disk> ReplicaWriter<D> {
         }
     }
 
-    async fn hold(&self) -> Result<Held<'_, D>, StoreError> {
+    async fn hold(&self) -> Result<BodyGuard<'_, D>, StoreError> {
         let held = self.replica.body.lock().await;
         self.replica.volume.alive()?;
         if !self.is_current() || held.is_none() {
@@ -153,12 +153,12 @@ impl<D: Disk> ReplicaWriter<D> {
     }
 }
 
-pub(crate) type Held<'a, D> = MutexGuard<'a, Option<Box<Body<D>>>>;
+pub(crate) type BodyGuard<'a, D> = MutexGuard<'a, Option<Box<Body<D>>>>;
 
 /// Stops a writer after a failed write, usually caused by a full disk, and frees its buffers. The
 /// replica keeps the data that is already on disk. The rest is lost, but it was never acknowledged
 /// as flushed.
-pub(crate) async fn abandon_writer<D: Disk>(replica: &Replica<D>, held: &mut Held<'_, D>) {
+pub(crate) async fn abandon_writer<D: Disk>(replica: &Replica<D>, held: &mut BodyGuard<'_, D>) {
     if let Some(body) = held.as_mut() {
         // In-flight writes own buffers, so wait for them to finish. Their results do not matter.
         let _ = body.drain(replica).await;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// The guarantees that the store has given for one block.
 #[derive(Clone, Default)]
-struct Promise {
+struct Guarantee {
     /// The block's contents, as they will be once the current operation completes.
     content: Vec<u8>,
     /// The previous contents, which are also acceptable while an operation is in progress.
@@ -27,9 +27,9 @@ struct Promise {
     deleted: bool,
 }
 
-type Ledger = RefCell<BTreeMap<u64, Promise>>;
+type Ledger = RefCell<BTreeMap<u64, Guarantee>>;
 
-fn note(ledger: &Ledger, n: u64, change: impl FnOnce(&mut Promise)) {
+fn note(ledger: &Ledger, n: u64, change: impl FnOnce(&mut Guarantee)) {
     change(ledger.borrow_mut().entry(n).or_default());
 }
 
@@ -42,8 +42,11 @@ async fn write_on(
     how: &str,
 ) -> Result<(), StoreError> {
     let (data, from) = {
-        let promise = &ledger.borrow()[&n];
-        (promise.content.clone(), writer.info().block.length as usize)
+        let guarantee = &ledger.borrow()[&n];
+        (
+            guarantee.content.clone(),
+            writer.info().block.length as usize,
+        )
     };
     send(writer, &data, from, to).await?;
     match how {
@@ -82,9 +85,9 @@ async fn create_on(
     data: Vec<u8>,
 ) -> Result<Writer, StoreError> {
     note(ledger, n, |p| {
-        *p = Promise {
+        *p = Guarantee {
             content: data,
-            ..Promise::default()
+            ..Guarantee::default()
         }
     });
     store.create_rbw(id(n), gs(10), chunk(512)).await
@@ -254,7 +257,7 @@ const COURSES: [Course; 2] = [Course::Everything, Course::Pipelines];
 async fn check(
     disk: &TestDisk,
     options: StoreOptions,
-    promises: &BTreeMap<u64, Promise>,
+    guarantees: &BTreeMap<u64, Guarantee>,
     alive: bool,
     case: &str,
 ) {
@@ -263,7 +266,7 @@ async fn check(
         report.corrupt.is_empty() && report.damaged_slots == 0,
         "{case}: {report:?}"
     );
-    for (&n, p) in promises {
+    for (&n, p) in guarantees {
         let info = store.get(id(n));
         let least = if p.deleting {
             0
@@ -346,7 +349,7 @@ fn run(
     course: Course,
     options: StoreOptions,
     fault: Option<(u64, Fault)>,
-) -> (TestDisk, BTreeMap<u64, Promise>, bool, u64) {
+) -> (TestDisk, BTreeMap<u64, Guarantee>, bool, u64) {
     let disk = TestDisk::default();
     block_on(async {
         let (store, _) = open(&disk, options).await;
@@ -355,13 +358,13 @@ fn run(
             disk.inject(after, fault);
         }
         let ledger = Ledger::default();
-        let through = match course {
+        let completed = match course {
             Course::Everything => scenario(&store, &ledger).await.is_ok(),
             Course::Pipelines => pipelines(&store, &ledger).await.is_ok(),
         };
         let operations = disk.operations() - start;
         drop(store);
-        (disk, ledger.into_inner(), through, operations)
+        (disk, ledger.into_inner(), completed, operations)
     })
 }
 
@@ -369,14 +372,14 @@ fn run(
 /// surviving changes. With more, it tries 32 random subsets. It also tears changes at 512-byte
 /// boundaries.
 #[test]
-fn a_power_failure_at_any_operation_breaks_no_promise() {
+fn guarantees_hold_after_power_failure_at_any_operation() {
     for (course, options) in courses() {
-        let (_, _, through, operations) = run(course, options, None);
-        assert!(through && operations > 100, "{operations} operations");
+        let (_, _, completed, operations) = run(course, options, None);
+        assert!(completed && operations > 100, "{operations} operations");
         let mut cases = 0;
         for k in 0..operations {
-            let (disk, promises, through, _) = run(course, options, Some((k, Fault::Crash)));
-            assert!(!through, "a crash is noticed");
+            let (disk, guarantees, completed, _) = run(course, options, Some((k, Fault::Crash)));
+            assert!(!completed, "a crash is noticed");
             let pending = disk.unsynced();
             let masks: Vec<u64> = if pending <= 6 {
                 (0..1 << pending).collect()
@@ -399,7 +402,7 @@ fn a_power_failure_at_any_operation_breaks_no_promise() {
                 block_on(check(
                     &disk.after_crash(keep),
                     options,
-                    &promises,
+                    &guarantees,
                     false,
                     &case,
                 ));
@@ -413,11 +416,11 @@ fn a_power_failure_at_any_operation_breaks_no_promise() {
 /// Kills the process at every operation. Writes that the kernel has completed are kept, so hflushed
 /// bytes must survive as well.
 #[test]
-fn flushed_bytes_survive_the_death_of_the_process() {
+fn flushed_bytes_survive_process_crash() {
     for (course, options) in courses() {
         let (_, _, _, operations) = run(course, options, None);
         for k in 0..operations {
-            let (disk, promises, ..) = run(course, options, Some((k, Fault::Crash)));
+            let (disk, guarantees, ..) = run(course, options, Some((k, Fault::Crash)));
             let case = format!(
                 "{course:?}, small {}, operation {k}, killed",
                 options.small_bytes
@@ -425,7 +428,7 @@ fn flushed_bytes_survive_the_death_of_the_process() {
             block_on(check(
                 &disk.after_crash(Keep::All),
                 options,
-                &promises,
+                &guarantees,
                 true,
                 &case,
             ));
@@ -438,11 +441,11 @@ fn flushed_bytes_survive_the_death_of_the_process() {
 /// page cache, including the directory entries of extents, must be durable before the second
 /// depends on it. A third process must verify again anything that the first left torn.
 #[test]
-fn a_second_crash_breaks_no_promise() {
+fn guarantees_hold_after_second_crash() {
     for (course, options) in courses() {
         let (_, _, _, operations) = run(course, options, None);
         for k in 0..operations {
-            let (disk, promises, ..) = run(course, options, Some((k, Fault::Crash)));
+            let (disk, guarantees, ..) = run(course, options, Some((k, Fault::Crash)));
             for first in [Keep::Cached, Keep::Torn(k), Keep::Torn(k + 1000)] {
                 let between = disk.after_crash(first);
                 let later = content(98, 900);
@@ -463,7 +466,7 @@ fn a_second_crash_breaks_no_promise() {
                             read.unwrap_or_else(|error| panic!("{case}: {error}, {report:?}"));
                         assert!(read == later, "{case}: other bytes");
                     });
-                    block_on(check(&found, options, &promises, false, &case));
+                    block_on(check(&found, options, &guarantees, false, &case));
                 }
             }
         }
@@ -474,7 +477,7 @@ fn a_second_crash_breaks_no_promise() {
 /// freed slot, and then the power fails. The slot was freed only in the page cache, and it must not
 /// come back with the old header and the new data.
 #[test]
-fn a_slot_freed_by_a_killed_process_is_free_before_it_is_written() {
+fn slot_freed_by_killed_process_is_synced_before_reuse() {
     let (one, other) = (content(1, 9000), content(2, 9000));
     for k in 0.. {
         let disk = TestDisk::default();
@@ -494,7 +497,7 @@ fn a_slot_freed_by_a_killed_process_is_free_before_it_is_written() {
         }
         for j in 0.. {
             let between = disk.after_crash(Keep::Cached);
-            let through = block_on(async {
+            let completed = block_on(async {
                 let (store, _) = open(&between, small()).await;
                 between.inject(j, Fault::Crash);
                 let Ok(mut writer) = store.create_rbw(id(2), gs(1), chunk(512)).await else {
@@ -503,7 +506,7 @@ fn a_slot_freed_by_a_killed_process_is_free_before_it_is_written() {
                 let sent = send(&mut writer, &other, 0, other.len()).await;
                 sent.is_ok() && writer.finish(true).await.is_ok()
             });
-            if through {
+            if completed {
                 break;
             }
             for seed in 0..200 {
@@ -524,14 +527,14 @@ fn a_slot_freed_by_a_killed_process_is_free_before_it_is_written() {
 /// Fails each operation in turn with an I/O error or a disk-full error, then crashes the machine.
 /// Every acknowledgment must hold, and no replica may end up in the wrong state.
 #[test]
-fn a_failed_disk_operation_is_reported_and_breaks_no_promise() {
+fn disk_errors_are_reported_and_guarantees_hold() {
     for (course, options) in courses() {
         let (_, _, _, operations) = run(course, options, None);
         for k in 0..operations {
             for fault in [Fault::Error, Fault::Full] {
-                let (disk, promises, through, _) = run(course, options, Some((k, fault)));
+                let (disk, guarantees, completed, _) = run(course, options, Some((k, fault)));
                 assert!(
-                    !through || fault == Fault::Full,
+                    !completed || fault == Fault::Full,
                     "operation {k} failed, and that was not reported"
                 );
                 for keep in [
@@ -548,7 +551,7 @@ fn a_failed_disk_operation_is_reported_and_breaks_no_promise() {
                     block_on(check(
                         &disk.after_crash(keep),
                         options,
-                        &promises,
+                        &guarantees,
                         alive,
                         &case,
                     ));
@@ -560,10 +563,10 @@ fn a_failed_disk_operation_is_reported_and_breaks_no_promise() {
 
 /// Fails each disk operation of startup in turn. The next startup must find all of the data.
 #[test]
-fn a_failed_start_loses_nothing() {
+fn failed_startup_loses_no_data() {
     for (course, options) in courses() {
-        let (disk, promises, through, _) = run(course, options, None);
-        assert!(through);
+        let (disk, guarantees, completed, _) = run(course, options, None);
+        assert!(completed);
         let crashed = disk.after_crash(Keep::All);
         let mut k = 0;
         loop {
@@ -583,7 +586,7 @@ fn a_failed_start_loses_nothing() {
             block_on(check(
                 &disk.after_crash(Keep::All),
                 options,
-                &promises,
+                &guarantees,
                 true,
                 &format!("start, operation {k}"),
             ));
@@ -594,7 +597,7 @@ fn a_failed_start_loses_nothing() {
 }
 
 /// The state of a block in a random history.
-enum Now {
+enum BlockPhase {
     Absent,
     Open(Box<Writer>, u64),
     Closed(u64),
@@ -605,24 +608,24 @@ async fn step(
     store: &Store,
     ledger: &Ledger,
     n: u64,
-    now: Now,
+    now: BlockPhase,
     rng: &mut Rng,
-) -> Result<Now, StoreError> {
+) -> Result<BlockPhase, StoreError> {
     let length = ledger.borrow().get(&n).map_or(0, |p| p.content.len());
     match now {
-        Now::Absent => {
+        BlockPhase::Absent => {
             let data = content(rng.next(), rng.below(40_000) as usize);
             let writer = create_on(ledger, store, n, data).await?;
-            Ok(Now::Open(Box::new(writer), 10))
+            Ok(BlockPhase::Open(Box::new(writer), 10))
         }
-        Now::Open(mut writer, stamp) => {
+        BlockPhase::Open(mut writer, stamp) => {
             let known = writer.info().block.length as usize;
             match rng.below(8) {
                 0..4 => {
                     let to = known + rng.below((length - known) as u64 + 1) as usize;
                     let how = ["", "flush", "sync", "rest"][rng.below(4) as usize];
                     write_on(ledger, &mut writer, n, to, how).await?;
-                    Ok(Now::Open(writer, stamp))
+                    Ok(BlockPhase::Open(writer, stamp))
                 }
                 4 => {
                     if rng.below(2) == 0 {
@@ -634,18 +637,18 @@ async fn step(
                         .await?;
                     let acked = writer.info().block.length as usize;
                     note(ledger, n, |p| assert!(acked >= p.flushed));
-                    Ok(Now::Open(Box::new(writer), next))
+                    Ok(BlockPhase::Open(Box::new(writer), next))
                 }
                 5 => {
                     store
                         .bump_generation_stamp(id(n), gs(stamp), gs(stamp + 1))
                         .await?;
-                    Ok(Now::Open(writer, stamp + 1))
+                    Ok(BlockPhase::Open(writer, stamp + 1))
                 }
                 6 => {
                     write_on(ledger, &mut writer, n, length, "").await?;
                     finish_on(ledger, *writer, n, stamp).await?;
-                    Ok(Now::Closed(stamp))
+                    Ok(BlockPhase::Closed(stamp))
                 }
                 _ => {
                     drop(writer);
@@ -653,7 +656,7 @@ async fn step(
                 }
             }
         }
-        Now::Closed(stamp) => match rng.below(5) {
+        BlockPhase::Closed(stamp) => match rng.below(5) {
             0 | 1 => {
                 let before = ledger.borrow()[&n].content.clone();
                 let mut grown = before.clone();
@@ -664,7 +667,7 @@ async fn step(
                 let writer = store
                     .append(block(n, stamp, length as u64), gs(stamp + 1), 1 << 20)
                     .await?;
-                Ok(Now::Open(Box::new(writer), stamp + 1))
+                Ok(BlockPhase::Open(Box::new(writer), stamp + 1))
             }
             2 => cut(store, ledger, n, stamp, rng).await,
             3 => {
@@ -675,7 +678,7 @@ async fn step(
                 note(ledger, n, |p| {
                     (p.busy, p.finalized) = (false, Some(stamp + 1))
                 });
-                Ok(Now::Closed(stamp + 1))
+                Ok(BlockPhase::Closed(stamp + 1))
             }
             _ => {
                 note(ledger, n, |p| p.deleting = true);
@@ -684,7 +687,7 @@ async fn step(
                 if rng.below(2) == 0 {
                     store.collect(deleted).await?;
                 }
-                Ok(Now::Absent)
+                Ok(BlockPhase::Absent)
             }
         },
     }
@@ -697,7 +700,7 @@ async fn cut(
     n: u64,
     stamp: u64,
     rng: &mut Rng,
-) -> Result<Now, StoreError> {
+) -> Result<BlockPhase, StoreError> {
     note(ledger, n, |p| p.busy = true);
     let info = store
         .init_recovery(id(n), gs(stamp), gs(stamp + 1))
@@ -716,12 +719,12 @@ async fn cut(
     note(ledger, n, |p| {
         (p.before, p.busy, p.finalized, p.synced) = (None, false, Some(stamp + 1), to as usize);
     });
-    Ok(Now::Closed(stamp + 1))
+    Ok(BlockPhase::Closed(stamp + 1))
 }
 
 /// Runs random histories on a few blocks and crashes at a random operation.
 #[test]
-fn a_crash_in_a_random_history_breaks_no_promise() {
+fn guarantees_hold_after_crash_in_random_history() {
     let mut crashes = 0;
     for seed in 0..1500 {
         let mut rng = Rng(seed);
@@ -731,10 +734,10 @@ fn a_crash_in_a_random_history_breaks_no_promise() {
         block_on(async {
             let (store, _) = open(&disk, options).await;
             disk.inject(rng.below(150), Fault::Crash);
-            let mut blocks = [Now::Absent, Now::Absent, Now::Absent];
+            let mut blocks = [BlockPhase::Absent, BlockPhase::Absent, BlockPhase::Absent];
             for _ in 0..40 {
                 let n = rng.below(3);
-                let now = std::mem::replace(&mut blocks[n as usize], Now::Absent);
+                let now = std::mem::replace(&mut blocks[n as usize], BlockPhase::Absent);
                 match step(&store, &ledger, n + 1, now, &mut rng).await {
                     Ok(next) => blocks[n as usize] = next,
                     Err(StoreError::Disk(_) | StoreError::VolumeFailed { .. }) => {
@@ -745,7 +748,7 @@ fn a_crash_in_a_random_history_breaks_no_promise() {
                 }
             }
         });
-        let promises = ledger.into_inner();
+        let guarantees = ledger.into_inner();
         for keep in [
             Keep::All,
             Keep::Mask(0),
@@ -757,7 +760,7 @@ fn a_crash_in_a_random_history_breaks_no_promise() {
             block_on(check(
                 &disk.after_crash(keep),
                 options,
-                &promises,
+                &guarantees,
                 matches!(keep, Keep::All),
                 &case,
             ));

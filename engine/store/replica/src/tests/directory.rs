@@ -50,7 +50,7 @@ async fn filled(options: StoreOptions) -> (TestDisk, Store) {
 /// A replica whose file was removed behind the store's back is dropped from the map and reported
 /// once. Other replicas are unaffected.
 #[test]
-fn a_missing_file_leaves_the_map_and_is_named() {
+fn replica_with_missing_file_is_dropped_and_reported() {
     block_on(async {
         let (disk, store) = filled(files_only()).await;
         disk.remove(&file(2));
@@ -69,7 +69,7 @@ fn a_missing_file_leaves_the_map_and_is_named() {
 /// A replica whose file or extent was truncated behind the store's back is reported as short and
 /// fails verification.
 #[test]
-fn a_short_file_or_extent_is_suspect_and_bad() {
+fn truncated_file_or_extent_is_reported_and_fails_verification() {
     for options in [small(), files_only()] {
         block_on(async {
             let (disk, store) = filled(options).await;
@@ -98,7 +98,7 @@ fn a_short_file_or_extent_is_suspect_and_bad() {
 
 /// Checks the test disk itself: adding a file must not replace an existing one.
 #[test]
-fn a_file_put_on_the_disk_replaces_no_other() {
+fn test_disk_put_does_not_replace_other_files() {
     block_on(async {
         let disk = TestDisk::default();
         let made = disk.open(Path::new("/made"), OpenOptions::create()).await;
@@ -110,7 +110,7 @@ fn a_file_put_on_the_disk_replaces_no_other() {
 
 /// A file whose block is not in the map is reported and left alone. A lost extent is also reported.
 #[test]
-fn an_extra_file_and_a_lost_extent_are_named() {
+fn extra_file_and_lost_extent_are_reported() {
     block_on(async {
         let (disk, store) = filled(files_only()).await;
         let copy = disk.edit(&file(1), |bytes| bytes.clone());
@@ -134,7 +134,7 @@ fn an_extra_file_and_a_lost_extent_are_named() {
 
 /// A FINALIZED replica whose file is missing is reported as corrupt when it is read.
 #[test]
-fn a_missing_file_is_bad_when_it_is_verified() {
+fn replica_with_missing_file_fails_verification() {
     block_on(async {
         let (disk, store) = filled(files_only()).await;
         disk.remove(&file(3));

@@ -9,7 +9,7 @@ use hadal_env::{Disk, File, OpenOptions};
 /// Data reads back unchanged for any length and chunk size, from both slots and files, before and
 /// after a restart.
 #[test]
-fn what_was_written_is_read_back() {
+fn written_data_reads_back_unchanged() {
     for options in [small(), files_only()] {
         for bytes_per_checksum in [512, 4096, 400] {
             let disk = TestDisk::default();
@@ -155,7 +155,7 @@ fn a_large_replica_is_copied_once_and_flushed_once() {
 }
 
 #[test]
-fn a_wrong_chunk_is_refused_and_named() {
+fn corrupt_chunk_is_rejected_with_its_index() {
     block_on(async {
         let (store, _) = open(&TestDisk::default(), small()).await;
         let mut writer = store.create_rbw(id(1), gs(1), chunk(512)).await.unwrap();
@@ -228,7 +228,7 @@ fn resent_bytes_are_checked_and_skipped() {
 /// it ends mid-chunk. A replica copied from that reader can join the pipeline and ends up identical
 /// to the block.
 #[test]
-fn an_open_replica_is_readable_up_to_what_was_acknowledged() {
+fn open_replica_is_readable_up_to_acked_length() {
     for options in [small(), files_only()] {
         block_on(async {
             let (store, _) = open(&TestDisk::default(), options).await;
@@ -287,7 +287,7 @@ fn an_open_replica_is_readable_up_to_what_was_acknowledged() {
 }
 
 #[test]
-fn space_is_reserved_used_and_given_back() {
+fn space_is_reserved_used_and_released() {
     block_on(async {
         let disk = TestDisk::default();
         disk.set_room(400 << 10);
@@ -337,7 +337,7 @@ fn space_is_reserved_used_and_given_back() {
 
 /// A full disk fails the write but not the volume, and existing data stays readable.
 #[test]
-fn a_full_disk_is_out_of_space_and_nothing_else() {
+fn full_disk_fails_the_write_but_not_the_volume() {
     block_on(async {
         let disk = TestDisk::default();
         disk.set_room(150 << 10);
@@ -374,7 +374,7 @@ fn a_full_disk_is_out_of_space_and_nothing_else() {
 /// A flush that runs out of space has lost data, like any other failed flush. It fails the volume
 /// and is not retried.
 #[test]
-fn a_flush_without_space_fails_the_volume() {
+fn out_of_space_during_flush_fails_the_volume() {
     for options in [small(), files_only()] {
         let mut failed = 0;
         for after in 0..40 {
@@ -407,7 +407,7 @@ fn a_flush_without_space_fails_the_volume() {
 /// Bytes that were acknowledged without a flush become readable once the replica is flushed for a
 /// transfer.
 #[test]
-fn acknowledged_bytes_are_flushed_for_a_copy() {
+fn acked_bytes_are_flushed_for_transfer() {
     for options in [small(), files_only()] {
         block_on(async {
             let (store, _) = open(&TestDisk::default(), options).await;
@@ -426,7 +426,7 @@ fn acknowledged_bytes_are_flushed_for_a_copy() {
 
 /// A reader fails if the bytes it has yet to read are truncated away.
 #[test]
-fn a_reader_overtaken_by_a_truncation_ends() {
+fn reader_fails_after_concurrent_truncation() {
     for left in [1, 512, 20_000, 32_768, 33_000, 49_151] {
         block_on(async {
             let (store, _) = open(&TestDisk::default(), files_only()).await;
@@ -459,7 +459,7 @@ fn a_reader_overtaken_by_a_truncation_ends() {
 /// A reader fails if its slot is freed before the read. The error must not indicate corruption,
 /// because the replica was only deleted.
 #[test]
-fn a_reader_overtaken_by_a_deletion_is_not_told_of_corruption() {
+fn concurrent_deletion_is_not_reported_as_corruption() {
     block_on(async {
         let (store, _) = open(&TestDisk::default(), small()).await;
         put(&store, 1, 1, &content(1, 900), chunk(512)).await;
@@ -473,7 +473,7 @@ fn a_reader_overtaken_by_a_deletion_is_not_told_of_corruption() {
 
 /// A writer frees its buffers even if it cannot be finished or kept for recovery.
 #[test]
-fn a_writer_that_ends_in_an_error_keeps_no_buffer() {
+fn failed_writer_frees_its_buffers() {
     block_on(async {
         for n in 1..3 {
             let disk = TestDisk::default();
@@ -501,7 +501,7 @@ fn a_writer_that_ends_in_an_error_keeps_no_buffer() {
 /// An idle writer releases its buffer and later resumes correctly, regardless of what it has
 /// written and flushed, where its data is stored, and which operation comes next.
 #[test]
-fn an_idle_writer_keeps_no_buffer_and_goes_on() {
+fn idle_writer_frees_its_buffers_and_can_resume() {
     for options in [small(), files_only()] {
         for (before, flushes) in [
             (0, 0),
@@ -587,7 +587,7 @@ fn an_idle_writer_keeps_no_buffer_and_goes_on() {
 
 /// A deleted replica's slot is not reused while a reader still has it open.
 #[test]
-fn a_reader_outlives_the_replica_it_reads() {
+fn slot_is_not_reused_while_reader_is_open() {
     block_on(async {
         let (store, _) = open(&TestDisk::default(), small()).await;
         put(&store, 1, 1, &content(1, 9000), chunk(512)).await;
@@ -613,7 +613,7 @@ fn a_reader_outlives_the_replica_it_reads() {
 
 /// A call can be canceled at any point. The next call waits for any writes that it left in flight.
 #[test]
-fn calls_may_be_dropped_at_any_point() {
+fn writer_calls_are_cancel_safe() {
     for seed in 0..300 {
         let options = if seed % 2 == 0 { small() } else { files_only() };
         let disk = TestDisk::default();
@@ -654,7 +654,7 @@ fn calls_may_be_dropped_at_any_point() {
 
 /// A deletion can be canceled at any point and retried.
 #[test]
-fn a_dropped_deletion_can_be_repeated() {
+fn canceled_deletion_can_be_retried() {
     for options in [small(), files_only()] {
         for polls in 0..40 {
             let disk = TestDisk::default();
@@ -678,7 +678,7 @@ fn a_dropped_deletion_can_be_repeated() {
 
 /// `locate` finds a replica's data, whether it is in a file, a tail record or a slot.
 #[test]
-fn a_replica_is_located() {
+fn locate_finds_replica_data() {
     for (options, length) in [
         (small(), 5000),
         (small(), 100_000),
@@ -715,7 +715,7 @@ fn a_replica_is_located() {
 
 /// Taking a volume out of service removes its replicas. The other volume keeps serving.
 #[test]
-fn a_volume_can_be_taken_out_of_use() {
+fn volume_can_be_taken_out_of_service() {
     block_on(async {
         let disk = TestDisk::default();
         let (store, _) = ReplicaStore::open(

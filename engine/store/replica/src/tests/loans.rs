@@ -35,7 +35,7 @@ async fn borrow(disk: &TestDisk, store: &Store, data: &[u8]) -> Arc<Recorder> {
 }
 
 #[test]
-fn a_loan_is_the_block_and_ends_when_the_block_changes() {
+fn loan_matches_block_and_is_recalled_on_change() {
     for options in [small(), files_only()] {
         for length in [0, 700, 8192, 16_384, 40_001] {
             block_on(async {
@@ -71,7 +71,7 @@ fn a_loan_is_the_block_and_ends_when_the_block_changes() {
 }
 
 #[test]
-fn a_data_file_is_the_bare_block_and_its_end_is_repaired() {
+fn data_file_holds_raw_block_and_lending_repairs_its_tail() {
     block_on(async {
         let disk = TestDisk::default();
         let (store, _) = open(&disk, files_only()).await;
@@ -108,7 +108,7 @@ fn a_loan_has_the_stored_checksums() {
 }
 
 #[test]
-fn data_that_lost_their_meta_file_are_reported_and_kept() {
+fn data_file_without_meta_file_is_reported_and_kept() {
     block_on(async {
         let disk = TestDisk::default();
         let (store, _) = open(&disk, files_only()).await;

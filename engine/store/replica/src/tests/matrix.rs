@@ -40,7 +40,7 @@ async fn every_state(options: StoreOptions) -> Store {
 }
 
 /// Summarizes the result of an operation as a short label.
-fn word<T>(result: Result<T, StoreError>) -> &'static str {
+fn outcome_label<T>(result: Result<T, StoreError>) -> &'static str {
     match result {
         Ok(_) => "ok",
         Err(StoreError::NotFound { .. }) => "not found",
@@ -55,7 +55,7 @@ fn word<T>(result: Result<T, StoreError>) -> &'static str {
 /// Runs every operation on a replica in every state and expects the same results as HDFS. A
 /// rejected operation must have no effect.
 #[test]
-fn an_operation_runs_only_in_the_states_it_is_for() {
+fn operations_are_allowed_only_in_valid_states() {
     let neither = "unfinalised and non-RBW";
     // The columns are FINALIZED, TEMPORARY, RBW, RWR, RUR and absent.
     let rows: [(&str, [&str; 6]); 6] = [
@@ -113,14 +113,18 @@ fn an_operation_runs_only_in_the_states_it_is_for() {
                     let before = store.get(id(n));
                     let target = block(n, 10, LENGTH);
                     let answer = match *operation {
-                        "append" => word(store.append(target, gs(11), LENGTH).await),
-                        "recoverAppend" => word(store.recover_append(target, gs(11), LENGTH).await),
-                        "recoverClose" => word(store.recover_close(target, gs(11)).await),
-                        "recoverRbw" => {
-                            word(store.recover_rbw(id(n), gs(10), gs(11), 0, LENGTH).await)
+                        "append" => outcome_label(store.append(target, gs(11), LENGTH).await),
+                        "recoverAppend" => {
+                            outcome_label(store.recover_append(target, gs(11), LENGTH).await)
                         }
-                        "createRbw" => word(store.create_rbw(id(n), gs(10), chunk(512)).await),
-                        _ => word(store.create_temporary(id(n), gs(10), chunk(512)).await),
+                        "recoverClose" => outcome_label(store.recover_close(target, gs(11)).await),
+                        "recoverRbw" => {
+                            outcome_label(store.recover_rbw(id(n), gs(10), gs(11), 0, LENGTH).await)
+                        }
+                        "createRbw" => {
+                            outcome_label(store.create_rbw(id(n), gs(10), chunk(512)).await)
+                        }
+                        _ => outcome_label(store.create_temporary(id(n), gs(10), chunk(512)).await),
                     };
                     assert_eq!(
                         answer,
@@ -142,28 +146,28 @@ fn an_operation_runs_only_in_the_states_it_is_for() {
 /// A transfer replaces an older TEMPORARY or RBW replica, but never one that could be the last good
 /// replica.
 #[test]
-fn a_temporary_replica_is_replaced_by_a_newer_stamp_only() {
+fn temporary_replica_is_replaced_only_by_newer_stamp() {
     block_on(async {
         let store = every_state(small()).await;
         assert_eq!(
-            word(store.create_temporary(id(6), gs(10), chunk(512)).await),
+            outcome_label(store.create_temporary(id(6), gs(10), chunk(512)).await),
             "ok"
         );
         assert_eq!(
-            word(store.create_temporary(id(6), gs(10), chunk(512)).await),
+            outcome_label(store.create_temporary(id(6), gs(10), chunk(512)).await),
             "exists"
         );
         assert_eq!(
-            word(store.create_temporary(id(6), gs(11), chunk(512)).await),
+            outcome_label(store.create_temporary(id(6), gs(11), chunk(512)).await),
             "ok"
         );
         assert_eq!(
-            word(store.create_temporary(id(3), gs(11), chunk(512)).await),
+            outcome_label(store.create_temporary(id(3), gs(11), chunk(512)).await),
             "ok"
         );
         for n in [1, 4, 5] {
             assert_eq!(
-                word(store.create_temporary(id(n), gs(99), chunk(512)).await),
+                outcome_label(store.create_temporary(id(n), gs(99), chunk(512)).await),
                 "exists"
             );
         }
@@ -172,7 +176,7 @@ fn a_temporary_replica_is_replaced_by_a_newer_stamp_only() {
 
 /// An append that does not fit on the volume leaves the replica unchanged.
 #[test]
-fn an_append_without_room_changes_nothing() {
+fn append_without_space_has_no_effect() {
     block_on(async {
         let disk = TestDisk::default();
         disk.set_room(200 << 10);
@@ -197,7 +201,7 @@ fn an_append_without_room_changes_nothing() {
 /// If the generation stamp or length in a request does not match the replica, then either the
 /// request or the replica is stale.
 #[test]
-fn wrong_stamps_and_lengths_are_refused() {
+fn wrong_stamps_and_lengths_are_rejected() {
     block_on(async {
         let store = every_state(small()).await;
         let stale = |result: Result<Writer, StoreError>| {
@@ -285,7 +289,7 @@ fn only_a_newer_recovery_preempts_a_running_one() {
 
 /// Stale, TEMPORARY and missing replicas do not take part in recovery.
 #[test]
-fn unfit_replicas_take_no_part_in_recovery() {
+fn ineligible_replicas_are_excluded_from_recovery() {
     block_on(async {
         let store = every_state(small()).await;
         let low = store.init_recovery(id(1), gs(9), gs(9)).await;
@@ -312,7 +316,7 @@ fn unfit_replicas_take_no_part_in_recovery() {
 /// replica then becomes FINALIZED with the new generation stamp and length, whatever its original
 /// state, even after a restart.
 #[test]
-fn a_recovery_ends_only_with_its_own_id_and_length() {
+fn completing_recovery_requires_matching_id_and_length() {
     for options in [
         small(),
         StoreOptions {
@@ -358,7 +362,7 @@ fn a_recovery_ends_only_with_its_own_id_and_length() {
 
 /// Recovery, takeover and deletion all stop the writer. Recovery keeps the data received so far.
 #[test]
-fn a_writer_is_stopped_by_recovery_take_over_and_deletion() {
+fn recovery_takeover_and_deletion_stop_the_writer() {
     for options in [
         small(),
         StoreOptions {
@@ -427,7 +431,7 @@ fn a_writer_is_stopped_by_recovery_take_over_and_deletion() {
 
 /// Appends and closes repeatedly across restarts, with lost connections and generation stamp bumps.
 #[test]
-fn append_close_and_bump_over_restarts() {
+fn append_close_and_stamp_bump_survive_restarts() {
     for options in [
         small(),
         StoreOptions {

@@ -21,7 +21,7 @@ async fn stored(options: StoreOptions, data: &[u8]) -> (TestDisk, PathBuf, usize
 }
 
 #[test]
-fn damage_is_found_without_a_store() {
+fn corruption_is_detected_without_a_store() {
     for (options, length) in [
         (small(), 9_000),
         (files_only(), 9_000),
@@ -44,7 +44,7 @@ fn damage_is_found_without_a_store() {
 
 /// With the new meta file, the data passes verification as it is.
 #[test]
-fn checksums_are_computed_for_what_is_there() {
+fn checksums_are_recomputed_from_current_data() {
     block_on(async {
         let mut data = content(2, 50_000);
         let (disk, path, first) = stored(files_only(), &data).await;

@@ -29,7 +29,7 @@ async fn killed(options: StoreOptions, data: &[u8], bytes_per_checksum: u32) -> 
 /// After a restart, an RBW replica becomes an RWR replica with the flushed data. It is invisible to
 /// readers until block recovery.
 #[test]
-fn an_rbw_is_an_rwr_of_its_flushed_length_after_a_restart() {
+fn rbw_becomes_rwr_with_flushed_length_after_restart() {
     for options in [small(), files_only()] {
         for length in [0, 1, 515, 4096, 16_384, 20_000, 70_000] {
             block_on(async {
@@ -54,7 +54,7 @@ fn an_rbw_is_an_rwr_of_its_flushed_length_after_a_restart() {
 
 /// HDFS file checksums depend on the writer's CRC settings.
 #[test]
-fn the_writers_choice_of_a_crc_is_kept() {
+fn writer_crc_survives_restart() {
     for options in [small(), files_only()] {
         let chosen = [
             (CrcType::Crc32, 1),
@@ -114,7 +114,7 @@ fn synced_bytes_survive_a_kill_and_then_a_power_failure() {
 /// A slot's header vouches for all earlier slots. Startup must therefore sync any slots that a
 /// killed process left in the page cache before it writes a new one.
 #[test]
-fn slots_left_in_the_page_cache_are_durable_before_the_next_one_is() {
+fn startup_syncs_cached_slots_before_writing_new_ones() {
     for keep in (0..24)
         .map(Keep::Torn)
         .chain([Keep::Mask(0), Keep::Mask(0b10)])
@@ -147,7 +147,7 @@ fn slots_left_in_the_page_cache_are_durable_before_the_next_one_is() {
 /// If the last of 515 bytes is corrupt, the replica keeps 512 bytes, up to the end of the last
 /// valid chunk.
 #[test]
-fn an_rbw_with_a_bad_tail_ends_at_its_last_verified_chunk() {
+fn rbw_with_corrupt_tail_is_truncated_to_last_valid_chunk() {
     block_on(async {
         let data = content(1, 515);
         for options in [small(), files_only()] {
@@ -175,7 +175,7 @@ fn an_rbw_with_a_bad_tail_ends_at_its_last_verified_chunk() {
 
 /// An RBW replica loses its last chunk if that chunk's checksum is missing.
 #[test]
-fn a_chunk_without_its_checksum_does_not_count() {
+fn chunk_without_checksum_is_discarded() {
     block_on(async {
         let data = content(1, 32_768);
         let disk = killed(files_only(), &data, 4096).await;
@@ -233,7 +233,7 @@ fn leftovers_are_removed_and_finalized_replicas_stay() {
 
 /// Bytes acknowledged by hsync survive even if all unsynced writes are lost.
 #[test]
-fn synced_bytes_survive_the_loss_of_all_else() {
+fn synced_bytes_survive_loss_of_unsynced_writes() {
     for options in [small(), files_only()] {
         for (synced, more) in [
             (1, 600),
@@ -275,7 +275,7 @@ fn synced_bytes_survive_the_loss_of_all_else() {
 /// An RBW replica with corruption below its synced length is reported as corrupt rather than
 /// shortened. Otherwise, block recovery would truncate the other replicas to match it.
 #[test]
-fn an_rbw_below_its_synced_length_is_corrupt() {
+fn rbw_shorter_than_synced_length_is_corrupt() {
     block_on(async {
         let data = content(1, 30_000);
         let disk = TestDisk::default();
@@ -304,7 +304,7 @@ fn an_rbw_below_its_synced_length_is_corrupt() {
 
 /// Truncated bytes never reappear, no matter how the following append ends.
 #[test]
-fn truncated_bytes_do_not_return() {
+fn truncated_bytes_never_reappear() {
     for options in [small(), files_only()] {
         for (long, cut) in [
             (15_000, 1),
@@ -369,7 +369,7 @@ fn truncated_bytes_do_not_return() {
 }
 
 #[test]
-fn a_directory_of_somebody_else_or_in_use_is_refused_by_name() {
+fn foreign_or_locked_directory_is_rejected() {
     block_on(async {
         let disk = TestDisk::default();
         let (store, _) = open(&disk, small()).await;
@@ -487,7 +487,7 @@ fn a_failed_volume_leaves_the_others_serving() {
 
 /// If a block exists on two volumes, the newer replica is kept.
 #[test]
-fn a_block_on_two_volumes_is_kept_once() {
+fn block_on_two_volumes_keeps_newer_replica() {
     block_on(async {
         let disk = TestDisk::default();
         for (number, stamp) in [(1, 5), (2, 6)] {

@@ -42,7 +42,7 @@ async fn with_replica(options: StoreOptions, data: &[u8], bytes_per_checksum: u3
 /// Flips bits in a 64 KiB replica and its header while the store is open, both in a slot and in a
 /// file. Each read must either fail or return the correct data.
 #[test]
-fn every_flipped_bit_of_a_replica_is_noticed_when_read() {
+fn every_bit_flip_is_detected_on_read() {
     for small_bytes in [1 << 20, 0] {
         let options = StoreOptions {
             small_bytes,
@@ -85,7 +85,7 @@ fn every_flipped_bit_of_a_replica_is_noticed_when_read() {
 /// Bit flips are detected at the next startup or when the replica is read, by both readers and the
 /// scanner. A replica is never FINALIZED with the wrong length.
 #[test]
-fn every_flipped_bit_is_noticed_after_a_restart() {
+fn every_bit_flip_is_detected_after_restart() {
     for options in [small(), files_only()] {
         block_on(async {
             let data = content(1, 9000);
@@ -120,7 +120,7 @@ fn every_flipped_bit_is_noticed_after_a_restart() {
 /// A file truncated at any offset is reported as corrupt at the next startup, and is never loaded
 /// as a shorter replica.
 #[test]
-fn a_cut_file_is_never_a_shorter_replica() {
+fn truncated_file_is_never_loaded_as_shorter_replica() {
     block_on(async {
         let data = content(1, 40_000);
         let disk = with_replica(files_only(), &data, 512).await;
@@ -160,7 +160,7 @@ fn a_cut_file_is_never_a_shorter_replica() {
 /// Replaces each sector in turn with zeros, with a sector from another replica, and with a sector
 /// from another offset.
 #[test]
-fn lost_and_misdirected_sectors_are_noticed() {
+fn lost_and_misdirected_sectors_are_detected() {
     for options in [small(), files_only()] {
         block_on(async {
             let data = content(1, 15_000);
@@ -203,7 +203,7 @@ fn lost_and_misdirected_sectors_are_noticed() {
 /// If a misdirected write puts a whole group into another block, the group fails verification even
 /// though its checksums came with it.
 #[test]
-fn a_misdirected_group_does_not_verify() {
+fn misdirected_group_fails_verification() {
     block_on(async {
         let disk = TestDisk::default();
         let (store, _) = open(&disk, files_only()).await;
@@ -244,7 +244,7 @@ fn a_misdirected_group_does_not_verify() {
 /// A corrupt replica is excluded from block recovery regardless of its state. Otherwise, it could
 /// win over intact replicas that are in a worse state.
 #[test]
-fn a_rotten_replica_takes_no_part_in_recovery() {
+fn corrupt_replica_is_excluded_from_recovery() {
     for options in [small(), files_only()] {
         block_on(async {
             let disk = TestDisk::default();

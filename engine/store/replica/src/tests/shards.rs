@@ -54,7 +54,7 @@ const _: fn() = || {
 /// Restarts with a different number of shards each time. No replica moves, space accounting is
 /// unchanged, and the shards' reports add up to the report of a single shard.
 #[test]
-fn another_number_of_shards_moves_nothing() {
+fn changing_shard_count_moves_no_data() {
     for options in [small(), files_only()] {
         block_on(async {
             let disk = TestDisk::default();
@@ -93,7 +93,7 @@ fn another_number_of_shards_moves_nothing() {
 /// Several shards write, append and delete, and then the machine crashes, over many rounds. Each
 /// restart must find all acknowledged data, whatever the new number of shards.
 #[test]
-fn what_was_acknowledged_survives_crashes_between_numbers_of_shards() {
+fn acked_data_survives_crashes_and_shard_count_changes() {
     for seed in 0..60_u64 {
         block_on(async {
             let mut rng = Rng(seed);

@@ -26,7 +26,7 @@ async fn cut(store: &Store, length: u64, new_length: u64) -> Result<(), StoreErr
 }
 
 #[test]
-fn a_replica_that_was_set_aside_comes_back_as_it_was() {
+fn trashed_replica_is_restored_unchanged() {
     for options in [small(), files_only()] {
         for length in [1, 4_096, 9_000, 70_000] {
             block_on(async {
@@ -57,7 +57,7 @@ fn a_replica_that_was_set_aside_comes_back_as_it_was() {
 
 /// The file was open when the upgrade started, and was deleted before it was closed.
 #[test]
-fn an_open_replica_comes_back_with_all_it_had() {
+fn open_replica_is_restored_with_all_its_data() {
     for options in [small(), files_only()] {
         block_on(async {
             let disk = TestDisk::default();
@@ -75,7 +75,7 @@ fn an_open_replica_comes_back_with_all_it_had() {
 }
 
 #[test]
-fn truncated_bytes_come_back_if_the_cut_is_taken_back() {
+fn rolling_back_truncation_restores_bytes() {
     for options in [small(), files_only()] {
         for length in [9_000, 70_000] {
             // The namespace is rolled back to a point either before or after the truncation. In the
@@ -107,7 +107,7 @@ fn truncated_bytes_come_back_if_the_cut_is_taken_back() {
 /// Copying a replica can outlast the NameNode's recovery timeout. The NameNode then starts another
 /// recovery, which reuses the existing copy.
 #[test]
-fn a_repeated_cut_copies_the_replica_once() {
+fn retried_truncation_copies_replica_only_once() {
     for options in [small(), files_only()] {
         block_on(async {
             let disk = TestDisk::default();
@@ -128,7 +128,7 @@ fn a_repeated_cut_copies_the_replica_once() {
 }
 
 #[test]
-fn an_emptied_trash_gives_its_room_back() {
+fn emptying_trash_frees_space() {
     for options in [small(), files_only()] {
         block_on(async {
             let disk = TestDisk::default();
@@ -156,7 +156,7 @@ fn an_emptied_trash_gives_its_room_back() {
 /// A replica is truncated and then deleted. The power fails during those steps, and again while the
 /// replica is being restored.
 #[test]
-fn no_power_failure_loses_what_can_come_back() {
+fn trash_survives_power_failures() {
     let keeps = [Keep::Mask(0), Keep::Torn(1), Keep::Torn(2), Keep::All];
     for options in [small(), files_only()] {
         for keep in keeps {

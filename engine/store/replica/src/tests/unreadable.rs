@@ -22,7 +22,7 @@ async fn with_replicas(options: StoreOptions, count: u64, length: usize) -> Test
 /// If a replica file's header or tail is unreadable, that replica is reported and its file is
 /// quarantined, while the other replicas are still served. The next startup no longer sees it.
 #[test]
-fn an_unreadable_sector_costs_one_file() {
+fn unreadable_sector_affects_only_one_file() {
     for bytes in [0..512, 4096..4608, 4 * 4096..4 * 4096 + 1] {
         block_on(async {
             let disk = with_replicas(files_only(), 4, 20_001).await;
@@ -49,7 +49,7 @@ fn an_unreadable_sector_costs_one_file() {
 /// If one slot's header is unreadable, the other slots in the same read are still found, and the
 /// bad slot is not reused.
 #[test]
-fn an_unreadable_sector_costs_one_slot() {
+fn unreadable_sector_affects_only_one_slot() {
     block_on(async {
         let disk = with_replicas(small(), 6, 3_000).await;
         let (path, data) = {
@@ -76,7 +76,7 @@ fn an_unreadable_sector_costs_one_slot() {
 /// Startup must read the data of an open replica. If the data is unreadable, the replica is
 /// corrupt.
 #[test]
-fn unreadable_data_of_an_open_slot_is_a_corrupt_replica() {
+fn open_replica_with_unreadable_slot_data_is_corrupt() {
     block_on(async {
         let disk = TestDisk::default();
         let (store, _) = open(&disk, small()).await;

@@ -9,11 +9,11 @@ use std::task::{Poll, Waker};
 /// If that caller is canceled, another one takes over.
 #[derive(Debug, Default)]
 pub(crate) struct GroupSync {
-    state: RefCell<State>,
+    state: RefCell<FlushState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct FlushState {
     started: u64,
     done: u64,
     running: bool,
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_leader_hands_over() {
+    fn follower_takes_over_from_dropped_leader() {
         let (sync, flushes) = (GroupSync::default(), Cell::new(0));
         let mut leader = Box::pin(sync.run(|| async {
             std::future::pending::<()>().await;

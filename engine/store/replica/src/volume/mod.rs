@@ -18,7 +18,7 @@ use group_sync::GroupSync;
 use hadal_env::{Disk, DiskError, DiskOp, File};
 use hadal_types::{BlockId, DigestKey, DigestTree, FormatVersion, StorageUuid};
 use loans::Loans;
-use shared::Shared;
+use shared::SharedVolumeState;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -40,7 +40,7 @@ pub(crate) struct VolumeParts {
     pub(crate) dir: PathBuf,
     pub(crate) storage: StorageUuid,
     pub(crate) digest_key: DigestKey,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedVolumeState>,
 }
 
 /// Open extents, by class and number.
@@ -55,7 +55,7 @@ pub(crate) struct Volume<D: Disk> {
     pub(crate) options: StoreOptions,
     pub(crate) counters: Rc<Counters>,
     pub(crate) digest_key: DigestKey,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedVolumeState>,
     /// The shard that owns this handle.
     pub(crate) shard: u16,
     replicas_sync: GroupSync,
@@ -107,7 +107,7 @@ impl<D: Disk> Volume<D> {
             dir: spec.dir.clone(),
             storage,
             digest_key: DigestKey::new(&identity.namespace),
-            shared: Arc::new(Shared::new(spec.space.clone())),
+            shared: Arc::new(SharedVolumeState::new(spec.space.clone())),
         };
         Ok(Self::new(disk, parts, 0, options, counters, Some(lock)))
     }
@@ -167,7 +167,7 @@ impl<D: Disk> Volume<D> {
     /// returns that one, because all writers of an extent must share one [`GroupSync`].
     pub(crate) fn add_extent(&self, extent: Extent<D>) -> Rc<Extent<D>> {
         let (class, number) = (extent.class, extent.number);
-        self.shared.know_extent(class, number);
+        self.shared.register_extent(class, number);
         let mut extents = self.extents.borrow_mut();
         let open = extents.entry((class, number));
         open.or_insert_with(|| Rc::new(extent)).clone()

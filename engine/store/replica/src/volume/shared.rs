@@ -13,7 +13,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 /// The shared state of one volume. The mutex is locked only when a small replica acquires or
 /// releases a slot, never per packet.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct SharedVolumeState {
     /// The reason the volume failed. Once set, it is never cleared.
     failed: OnceLock<String>,
     sequence: AtomicU64,
@@ -44,7 +44,7 @@ struct Slots {
 /// A number reserved for a new extent. Unless [`Self::keep`] is called, the number is released on
 /// drop, so that the next attempt reuses any file that this attempt left behind.
 pub(crate) struct ExtentNumber<'a> {
-    shared: &'a Shared,
+    shared: &'a SharedVolumeState,
     class: SlotClass,
     pub(crate) number: u32,
     before: u32,
@@ -66,7 +66,7 @@ impl Drop for ExtentNumber<'_> {
     }
 }
 
-impl Shared {
+impl SharedVolumeState {
     pub(crate) fn new(space: DiskSpace) -> Self {
         Self {
             failed: OnceLock::new(),
@@ -159,7 +159,7 @@ impl Shared {
     }
 
     /// Records that an extent with this number exists.
-    pub(crate) fn know_extent(&self, class: SlotClass, extent: u32) {
+    pub(crate) fn register_extent(&self, class: SlotClass, extent: u32) {
         let mut slots = self.slots();
         let next = slots.next_extent.entry(class).or_default();
         *next = (*next).max(extent + 1);

@@ -243,13 +243,13 @@ fn every_mutating_call_runs_once() {
     };
     client.once("create with block", create_with_block("/d/g0"));
     let (path, inode) = ("/d/f", status.inode);
-    let given_up = added(client.once("add block", add(path, inode, None))).block;
+    let abandoned = added(client.once("add block", add(path, inode, None))).block;
     client.once(
         "abandon block",
         Request::AbandonBlock {
             path: path.into(),
             inode,
-            block: given_up,
+            block: abandoned,
         },
     );
     let block = added(client.once("add block", add(path, inode, None))).block;

@@ -113,7 +113,7 @@ impl Log {
     }
 
     pub(super) fn waiting_bytes(&self) -> usize {
-        self.window.bytes_behind(self.committed.txid)
+        self.window.bytes_after(self.committed.txid)
     }
 
     pub(super) fn append(

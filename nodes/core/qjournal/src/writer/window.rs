@@ -46,7 +46,7 @@ impl Window {
     }
 
     /// Returns the total size of the batches after `txid`.
-    pub(super) fn bytes_behind(&self, txid: TxId) -> usize {
+    pub(super) fn bytes_after(&self, txid: TxId) -> usize {
         let behind = self
             .batches
             .partition_point(|kept| last_of(&kept.batch) <= txid);
@@ -98,7 +98,7 @@ mod tests {
         assert_eq!(window.holding(TxId(3)).unwrap().first, TxId(1));
         assert_eq!(window.holding(TxId(9)).unwrap().first, TxId(5));
         assert!(window.holding(TxId(10)).is_none());
-        assert_eq!(window.bytes_behind(TxId(3)), 200);
+        assert_eq!(window.bytes_after(TxId(3)), 200);
         window.trim(TxId(0), TxId(4), 1000);
         assert_eq!(
             window.len(),
