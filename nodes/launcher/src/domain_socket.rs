@@ -24,7 +24,7 @@ use tokio::net::UnixStream;
 /// Maximum number of readers served concurrently. Additional readers wait in the socket's backlog.
 const READERS_MAX: u32 = 256;
 /// Time limit for a reader to present its ticket.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TICKET_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Opens the socket under a random name, so that other processes cannot guess it or claim it first.
 /// If this fails, readers fall back to the network.
@@ -78,7 +78,8 @@ async fn serve<E: Env>(env: E, reads: LocalReads, listener: tokio::net::UnixList
         let (served, gone) = (Rc::clone(&readers), Rc::clone(&left));
         let (reads, clock, limit) = (reads.clone(), env.clone(), Rc::clone(&refusal_limit));
         env.spawn("local reader", async move {
-            let handed = tokio::time::timeout(PATIENCE, hand_out(&clock, &reads, stream)).await;
+            let handed =
+                tokio::time::timeout(TICKET_TIMEOUT, hand_out(&clock, &reads, stream)).await;
             if let Ok(Err(error)) = handed
                 && let Some(left_out) = limit.admit(clock.now())
             {

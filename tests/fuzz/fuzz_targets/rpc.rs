@@ -40,7 +40,7 @@ fn frames(buffer: &mut BytesMut) -> (Vec<Frame>, usize) {
                 return (found, buffer.len());
             }
             Err(error) => {
-                drop(error.last_words());
+                drop(error.final_response());
                 return (found, usize::MAX);
             }
         }
@@ -51,7 +51,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut buffer = BytesMut::from(bytes);
     match take_preamble(&mut buffer) {
         Ok(_) => {}
-        Err(error) => drop(error.last_words()),
+        Err(error) => drop(error.final_response()),
     }
     let mut whole = BytesMut::from(bytes);
     let (found, left) = frames(&mut whole);

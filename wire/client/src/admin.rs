@@ -1,8 +1,8 @@
 //! Calls that operators and the balancer make to a single node.
 
 use crate::dfs::DistributedFileSystem;
-use crate::error::{Attempt, ClientError};
-use crate::namenode::STILL_THERE_MS;
+use crate::error::{AttemptError, ClientError};
+use crate::namenode::LIVENESS_CHECK_MS;
 use hadal_env::{Expect, Runtime, until};
 use hadal_proto::admin::{Request, Response};
 use hadal_proto::client::ReplicaTarget;
@@ -39,7 +39,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         let mut attempt = pin!(async {
             let client = shared.peers.admin(address, expect).await?;
             let client = connected.get_or_init(|| client);
-            Ok::<_, Attempt>(client.call(request).await?)
+            Ok::<_, AttemptError>(client.call(request).await?)
         });
         let may_take_minutes = matches!(
             request,
@@ -52,17 +52,17 @@ impl<R: Runtime> DistributedFileSystem<R> {
         {
             let now = shared.runtime.now();
             let status = client.call(&Request::GetStatus);
-            let answer = until(&shared.runtime, now.after_ms(STILL_THERE_MS), status).await;
+            let answer = until(&shared.runtime, now.after_ms(LIVENESS_CHECK_MS), status).await;
             if !matches!(answer, Some(Ok(_))) {
                 break;
             }
-            let next = now.after_ms(STILL_THERE_MS);
+            let next = now.after_ms(LIVENESS_CHECK_MS);
             outcome = until(&shared.runtime, next, attempt.as_mut()).await;
         }
         let reason = match outcome {
             Some(Ok(response)) => return Ok(response),
-            Some(Err(Attempt::Fault(fault))) => return Err(fault.into()),
-            Some(Err(Attempt::Net(reason))) => reason,
+            Some(Err(AttemptError::Fault(fault))) => return Err(fault.into()),
+            Some(Err(AttemptError::Net(reason))) => reason,
             None => format!("no answer within {} ms", shared.options.failover.window_ms),
         };
         let node = expect.name.as_deref().unwrap_or("any");
@@ -104,7 +104,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         let expect = Expect::node(Role::Datanode, proxy.name.clone());
         let attempt = async {
             let client = self.shared.peers.transfer(address, &expect).await?;
-            Ok::<_, Attempt>(client.call(&request).await?)
+            Ok::<_, AttemptError>(client.call(&request).await?)
         };
         match attempt.await {
             Ok(transfer::Response::Done) => Ok(()),
@@ -112,8 +112,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
                 let message = format!("{} does not answer ReplaceBlock", other.name());
                 Err(Fault::new(FaultClass::BadRequest, message).into())
             }
-            Err(Attempt::Fault(fault)) => Err(fault.into()),
-            Err(Attempt::Net(reason)) => Err(unreachable(reason)),
+            Err(AttemptError::Fault(fault)) => Err(fault.into()),
+            Err(AttemptError::Net(reason)) => Err(unreachable(reason)),
         }
     }
 
@@ -137,7 +137,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         };
         let attempt = async {
             let client = shared.peers.transfer(address, &expect).await?;
-            Ok::<_, Attempt>(client.call(&transfer::Request::GetDatanodeInfo).await?)
+            Ok::<_, AttemptError>(client.call(&transfer::Request::GetDatanodeInfo).await?)
         };
         let reason = match until(&shared.runtime, deadline, attempt).await {
             Some(Ok(transfer::Response::DatanodeInfo { info })) => return Ok(info),
@@ -145,8 +145,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
                 let message = format!("{} does not answer GetDatanodeInfo", other.name());
                 return Err(ClientError::Protocol(message));
             }
-            Some(Err(Attempt::Fault(fault))) => return Err(fault.into()),
-            Some(Err(Attempt::Net(reason))) => reason,
+            Some(Err(AttemptError::Fault(fault))) => return Err(fault.into()),
+            Some(Err(AttemptError::Net(reason))) => reason,
             None => format!("no answer within {window_ms} ms"),
         };
         Err(ClientError::Unreachable {
@@ -177,7 +177,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         let attempt = async {
             let conn = shared.peers.connect(address, &expect).await?;
             let answer = CallClient::<QjournalProtocol>::call_once(&conn, &request).await;
-            Ok::<_, Attempt>(answer?)
+            Ok::<_, AttemptError>(answer?)
         };
         let reason = match until(&shared.runtime, deadline, attempt).await {
             Some(Ok(qjournal::Response::State { state })) => return Ok(state),
@@ -185,8 +185,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
                 let message = format!("{} does not answer GetState", other.name());
                 return Err(ClientError::Protocol(message));
             }
-            Some(Err(Attempt::Fault(fault))) => return Err(fault.into()),
-            Some(Err(Attempt::Net(reason))) => reason,
+            Some(Err(AttemptError::Fault(fault))) => return Err(fault.into()),
+            Some(Err(AttemptError::Net(reason))) => reason,
             None => format!("no answer within {window_ms} ms"),
         };
         Err(ClientError::Unreachable {

@@ -1,7 +1,7 @@
 //! The client's background task, which drives call streams and renews leases.
 
-use crate::dfs::Shared;
-use crate::error::Attempt;
+use crate::dfs::ClientInner;
+use crate::error::AttemptError;
 use futures_channel::{mpsc, oneshot};
 use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
@@ -23,15 +23,15 @@ pub(crate) const OPEN_QUEUE: usize = 256;
 pub(crate) enum Open<C> {
     Client(
         C,
-        oneshot::Sender<Result<CallClient<ClientProtocol>, Attempt>>,
+        oneshot::Sender<Result<CallClient<ClientProtocol>, AttemptError>>,
     ),
     Transfer(
         C,
-        oneshot::Sender<Result<CallClient<TransferProtocol>, Attempt>>,
+        oneshot::Sender<Result<CallClient<TransferProtocol>, AttemptError>>,
     ),
     Admin(
         C,
-        oneshot::Sender<Result<CallClient<AdminProtocol>, Attempt>>,
+        oneshot::Sender<Result<CallClient<AdminProtocol>, AttemptError>>,
     ),
 }
 
@@ -41,7 +41,7 @@ pub(crate) enum Open<C> {
 /// [`connect`](crate::connect) spawns it for you.
 pub struct Background<R: Runtime> {
     pub(crate) runtime: R,
-    pub(crate) shared: Weak<Shared<R>>,
+    pub(crate) shared: Weak<ClientInner<R>>,
     pub(crate) opens: mpsc::Receiver<Open<<R::Net as Net>::Conn>>,
     pub(crate) first_opened: mpsc::Receiver<()>,
 }
@@ -98,7 +98,7 @@ async fn drive_streams<R: Runtime>(mut opens: mpsc::Receiver<Open<<R::Net as Net
 /// but at most 30 seconds.
 async fn renew_leases<R: Runtime>(
     runtime: R,
-    shared: Weak<Shared<R>>,
+    shared: Weak<ClientInner<R>>,
     mut first_opened: mpsc::Receiver<()>,
 ) {
     // Wait for the first open file, because the server's lease limits are unknown until then.
@@ -118,7 +118,7 @@ async fn renew_leases<R: Runtime>(
     }
 }
 
-async fn renew<R: Runtime>(shared: &Shared<R>, files: &[InodeId]) {
+async fn renew<R: Runtime>(shared: &ClientInner<R>, files: &[InodeId]) {
     for files in files.chunks(RENEWED_FILES_MAX) {
         let request = Request::RenewLease {
             files: files.to_vec(),

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checksums_do_not_depend_on_how_data_is_cut() {
+    fn checksums_are_independent_of_buffer_boundaries() {
         let data: Bytes = (0..5000u32).map(|n| (n * 7) as u8).collect();
         let whole = compute(std::slice::from_ref(&data), 512);
         assert_eq!(whole.len(), 10 * 4);

@@ -32,7 +32,7 @@ const RENEWAL_MAX_MS: u64 = 30_000;
 const OPENING_WAIT_MS: u64 = 10;
 
 /// The state shared by all clones of a client.
-pub(crate) struct Shared<R: Runtime> {
+pub(crate) struct ClientInner<R: Runtime> {
     pub(crate) runtime: R,
     pub(crate) options: ClientOptions,
     pub(crate) namenodes: Namenodes<R>,
@@ -47,7 +47,7 @@ pub(crate) struct Shared<R: Runtime> {
     renewal_ms: AtomicU64,
 }
 
-impl<R: Runtime> Shared<R> {
+impl<R: Runtime> ClientInner<R> {
     pub(crate) fn renewal_period_ms(&self) -> u64 {
         self.renewal_ms.load(Ordering::Relaxed)
     }
@@ -64,7 +64,7 @@ impl<R: Runtime> Shared<R> {
 /// rejects it, or [`ClientError::Unreachable`] if no NameNode responds within the retry window.
 /// Individual methods document only the errors that are specific to them.
 pub struct DistributedFileSystem<R: Runtime> {
-    pub(crate) shared: Arc<Shared<R>>,
+    pub(crate) shared: Arc<ClientInner<R>>,
 }
 
 impl<R: Runtime> Clone for DistributedFileSystem<R> {
@@ -113,7 +113,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         let (writers, first_opened) = Writers::new();
         // Set the low bit, because an ID of 0 means "no client".
         let id = (u128::from(runtime.random_u64()) << 64) | u128::from(runtime.random_u64()) | 1;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ClientInner {
             namenodes: Namenodes::new(
                 runtime.clone(),
                 options.clone(),
@@ -180,7 +180,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         let mut reclaiming = None;
         loop {
             let opening = shared.writers.begin();
-            let fault = match shared.namenodes.ask_active(request.clone()).await {
+            let fault = match shared.namenodes.send_to_active(request.clone()).await {
                 Ok(reply) => return Ok((reply, opening)),
                 Err(ClientError::Fault(fault)) => fault,
                 Err(error) => return Err(error),
@@ -203,11 +203,11 @@ impl<R: Runtime> DistributedFileSystem<R> {
 
     /// Returns whether one of this client's streams is writing the file.
     async fn is_written_here(&self, inode: InodeId) -> bool {
-        let Shared {
+        let ClientInner {
             writers, runtime, ..
         } = &*self.shared;
         let mark = writers.mark();
-        while writers.unanswered(mark) {
+        while writers.has_pending_before(mark) {
             runtime
                 .sleep_until(runtime.now().after_ms(OPENING_WAIT_MS))
                 .await;

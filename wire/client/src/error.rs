@@ -136,12 +136,12 @@ impl From<ClientError> for io::Error {
 
 /// The reason a single attempt to call a peer failed.
 #[derive(Debug)]
-pub(crate) enum Attempt {
+pub(crate) enum AttemptError {
     Fault(Fault),
     Net(String),
 }
 
-impl From<CallError> for Attempt {
+impl From<CallError> for AttemptError {
     fn from(error: CallError) -> Self {
         match error {
             CallError::Fault(fault) => Self::Fault(fault),
@@ -150,13 +150,13 @@ impl From<CallError> for Attempt {
     }
 }
 
-impl From<NetError> for Attempt {
+impl From<NetError> for AttemptError {
     fn from(error: NetError) -> Self {
         Self::Net(error.to_string())
     }
 }
 
-impl std::fmt::Display for Attempt {
+impl std::fmt::Display for AttemptError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Fault(fault) => write!(f, "{fault}"),

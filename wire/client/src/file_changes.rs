@@ -67,7 +67,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         length: u64,
         limit_ms: u64,
     ) -> Result<bool, ClientError> {
-        let file = &self.by_number(path).await?;
+        let file = &self.resolve_inode_path(path).await?;
         Ok(self.truncate(file, length).await? || self.wait_until_closed(file, limit_ms).await?)
     }
 
@@ -96,13 +96,13 @@ impl<R: Runtime> DistributedFileSystem<R> {
         path: &str,
         limit_ms: u64,
     ) -> Result<bool, ClientError> {
-        let file = &self.by_number(path).await?;
+        let file = &self.resolve_inode_path(path).await?;
         Ok(self.recover_lease(file).await? || self.wait_until_closed(file, limit_ms).await?)
     }
 
     /// Returns the inode path of the file that is currently at `path`. It keeps referring to that
     /// file even if another file takes over `path`.
-    async fn by_number(&self, path: &str) -> Result<String, ClientError> {
+    async fn resolve_inode_path(&self, path: &str) -> Result<String, ClientError> {
         Ok(inode_path(self.file_status(path).await?.inode))
     }
 

@@ -116,20 +116,20 @@ impl<R: Runtime> DistributedFileSystem<R> {
         file: &LocatedBlocks,
         block: &LocatedBlock,
     ) -> Result<BlockChecksum, ClientError> {
-        let error = match self.ask_replicas(path, &file.pool, block).await {
+        let error = match self.query_replicas(path, &file.pool, block).await {
             Ok(checksum) => return Ok(checksum),
             Err(error) => error,
         };
         let same_file = inode_path(file.inode);
         let fresh = self.locations(&same_file, block.offset, 1).await?;
         match fresh.blocks.iter().find(|it| it.block == block.block) {
-            Some(block) => self.ask_replicas(path, &file.pool, block).await,
+            Some(block) => self.query_replicas(path, &file.pool, block).await,
             None => Err(error),
         }
     }
 
     /// Requests a block's checksum from each of its DataNodes in turn, until one returns it.
-    async fn ask_replicas(
+    async fn query_replicas(
         &self,
         path: &str,
         pool: &BlockPoolId,
@@ -147,14 +147,14 @@ impl<R: Runtime> DistributedFileSystem<R> {
                 continue;
             };
             let expect = Expect::node(Role::Datanode, node.name.clone());
-            let answer = match self.shared.peers.transfer(address, &expect).await {
+            let response = match self.shared.peers.transfer(address, &expect).await {
                 Ok(client) => client
                     .call(&request)
                     .await
                     .map_err(|error| error.to_string()),
                 Err(attempt) => Err(attempt.to_string()),
             };
-            match answer {
+            match response {
                 Ok(Response::Checksum { checksum }) => return Ok(checksum),
                 Ok(other) => reason = format!("{} from {}", other.name(), node.name),
                 Err(error) => reason = format!("{error} from {}", node.name),
@@ -188,7 +188,7 @@ mod tests {
 
     /// The expected values come from HDFS 3.5.0, for files with the same blocks.
     #[test]
-    fn the_checksum_of_a_file_is_that_of_hdfs() {
+    fn file_checksum_matches_hdfs() {
         assert_eq!(
             checksum(&[]),
             "MD5-of-0MD5-of-0CRC32\t00000000000000000000000070bc8f4b72a86921468bf8e8441dce51"
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_different_crcs_has_no_checksum() {
+    fn file_with_mixed_crc_settings_has_no_checksum() {
         let first = block(CrcType::Crc32c, 512, 2, 1);
         for other in [
             block(CrcType::Crc32, 512, 2, 1),

@@ -316,13 +316,17 @@ impl<R: Runtime> DfsInputStream<R> {
         }
         while self.ready.is_empty() {
             let outcome = match self.source.take() {
-                Some(source) if !source.is_at_end() => self.read_on(source).await,
+                Some(source) if !source.is_at_end() => self.read_from_source(source).await,
                 _ => match self.local.take_suspect(&block).or_else(|| {
                     let nodes = block.locations.iter().map(|node| node.datanode);
                     self.choice.choose(nodes)
                 }) {
                     Some(index) => self.dial(&block, block.locations[index].clone()).await,
-                    None => return self.another_round(&block, "every replica failed").await,
+                    None => {
+                        return self
+                            .retry_all_replicas(&block, "every replica failed")
+                            .await;
+                    }
                 },
             };
             if let Err((node, failure)) = outcome {
@@ -412,7 +416,10 @@ impl<R: Runtime> DfsInputStream<R> {
     }
 
     /// Reads the next bytes from the current replica stream.
-    async fn read_on(&mut self, mut source: Source<R>) -> Result<(), (ReplicaTarget, ReadFailure)> {
+    async fn read_from_source(
+        &mut self,
+        mut source: Source<R>,
+    ) -> Result<(), (ReplicaTarget, ReadFailure)> {
         let verified = match source.next(&self.dfs.shared).await {
             Ok(verified) => verified,
             Err(failure) => return Err((source.node, failure)),
@@ -499,7 +506,7 @@ impl<R: Runtime> DfsInputStream<R> {
             .choose(block.locations.iter().map(|node| node.datanode))
             .is_none()
         {
-            self.another_round(block, &format!("{}: {reason}", node.name))
+            self.retry_all_replicas(block, &format!("{}: {reason}", node.name))
                 .await?;
         }
         Ok(())
@@ -507,7 +514,7 @@ impl<R: Runtime> DfsInputStream<R> {
 
     /// Refreshes the block locations for another attempt after every replica has failed. Fails once
     /// the retry limit is reached.
-    async fn another_round(
+    async fn retry_all_replicas(
         &mut self,
         block: &LocatedBlock,
         reason: &str,

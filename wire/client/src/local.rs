@@ -8,8 +8,8 @@
 //! Files that no reader on this host has opened recently are read with direct I/O, at the full
 //! speed of the device. All other files are read through the page cache (see [`ReplicaFile`]).
 
-use crate::dfs::Shared;
-use crate::error::Attempt;
+use crate::dfs::ClientInner;
+use crate::error::AttemptError;
 use crate::replica_file::{ReplicaFile, check};
 use bytes::Bytes;
 use hadal_env::{Expect, Runtime, until};
@@ -23,7 +23,7 @@ use std::sync::{Mutex, PoisonError};
 
 /// The minimum size of a short-circuit read. Smaller reads are not worth the two extra round trips,
 /// and small replicas do not have their own file anyway.
-const WORTH_BYTES: u64 = 1 << 20;
+const MIN_READ_BYTES: u64 = 1 << 20;
 /// How long to skip a DataNode that does not allow short-circuit reads.
 const REFUSED_MS: u64 = 600_000;
 /// The maximum number of such DataNodes to remember. At the limit, expired entries are evicted, and
@@ -88,7 +88,7 @@ impl LocalReads {
     /// size. Returns `None` if the bytes must be read over the network.
     pub(crate) async fn read<R: Runtime>(
         &mut self,
-        shared: &Shared<R>,
+        shared: &ClientInner<R>,
         pool: &BlockPoolId,
         block: &LocatedBlock,
         position: u64,
@@ -104,7 +104,7 @@ impl LocalReads {
             .is_none_or(|open| !open.replica.is_of(block.block))
         {
             self.open = None;
-            if block.block.length - at < WORTH_BYTES {
+            if block.block.length - at < MIN_READ_BYTES {
                 return None;
             }
             self.open = open(shared, pool, block).await;
@@ -134,7 +134,7 @@ impl LocalReads {
 }
 
 async fn open<R: Runtime>(
-    shared: &Shared<R>,
+    shared: &ClientInner<R>,
     pool: &BlockPoolId,
     block: &LocatedBlock,
 ) -> Option<Opened> {
@@ -151,8 +151,8 @@ async fn open<R: Runtime>(
             .runtime
             .now()
             .after_ms(shared.options.stream_timeout_ms);
-        let asked = ask(shared, pool, block, node, address);
-        match until(&shared.runtime, deadline, asked).await {
+        let pending = open_on(shared, pool, block, node, address);
+        match until(&shared.runtime, deadline, pending).await {
             Some(Ok(replica)) => return Some(replica),
             Some(Err(reason)) => tracing::debug!("{} on {}: {reason}", block.block, node.name),
             None => tracing::debug!("{} on {}: no answer", block.block, node.name),
@@ -161,8 +161,8 @@ async fn open<R: Runtime>(
     None
 }
 
-async fn ask<R: Runtime>(
-    shared: &Shared<R>,
+async fn open_on<R: Runtime>(
+    shared: &ClientInner<R>,
     pool: &BlockPoolId,
     block: &LocatedBlock,
     node: &ReplicaTarget,
@@ -174,15 +174,15 @@ async fn ask<R: Runtime>(
         block: block.block,
         token: block.token.clone(),
     };
-    let asked = async {
+    let pending = async {
         let client = shared.peers.transfer(address, &expect).await?;
-        Ok::<_, Attempt>(client.call(&request).await?)
+        Ok::<_, AttemptError>(client.call(&request).await?)
     };
-    let layout = match asked.await {
+    let layout = match pending.await {
         Ok(Response::Local { local }) => local,
         Ok(other) => return Err(format!("answered with {}", other.name())),
         Err(attempt) => {
-            if let Attempt::Fault(fault) = &attempt
+            if let AttemptError::Fault(fault) = &attempt
                 && fault.class == FaultClass::Unsupported
             {
                 shared.refusals.add(shared.runtime.now(), address);

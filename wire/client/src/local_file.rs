@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 
 /// How long a DataNode may take to respond to a ticket.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TICKET_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Presents the ticket and receives the file descriptors.
 pub(crate) fn open(socket: &str, ticket: u128, buffers: Buffers) -> Opening {
@@ -40,8 +40,8 @@ pub(crate) fn open(socket: &str, ticket: u128, buffers: Buffers) -> Opening {
 
 fn fetch(socket: &str, ticket: u128) -> io::Result<[OwnedFd; 2]> {
     let mut stream = UnixStream::connect_addr(&SocketAddr::from_abstract_name(socket)?)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TICKET_TIMEOUT))?;
+    stream.set_write_timeout(Some(TICKET_TIMEOUT))?;
     stream.write_all(&ticket.to_le_bytes())?;
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -81,8 +81,8 @@ impl LocalFile for Descriptor {
         })
     }
 
-    fn bypass_cache(&self, past: bool) {
-        if let Err(error) = set_direct(&self.file, past) {
+    fn bypass_cache(&self, bypass: bool) {
+        if let Err(error) = set_direct(&self.file, bypass) {
             tracing::debug!("a local file is read through the page cache: {error}");
         }
     }
@@ -97,14 +97,14 @@ fn set_direct(file: &OwnedFd, direct: bool) -> Result<(), Errno> {
 }
 
 fn read_at(file: &OwnedFd, buffers: &Buffers, offset: u64, length: usize) -> Result<Bytes, Errno> {
-    through_the_cache_if_refused(
+    read_with_cache_fallback(
         || buffers.fill(offset, length, |into, at| pread(file, into, at)),
         || set_direct(file, false),
     )
 }
 
 /// Falls back to the page cache on file systems that accept `O_DIRECT` but then reject the reads.
-fn through_the_cache_if_refused<T>(
+fn read_with_cache_fallback<T>(
     read: impl Fn() -> Result<T, Errno>,
     leave_direct: impl FnOnce() -> Result<(), Errno>,
 ) -> Result<T, Errno> {
@@ -124,7 +124,7 @@ mod tests {
     use std::fs::File;
 
     /// Opens a file with direct I/O, in the same way as a DataNode's file.
-    fn past_the_cache(path: &std::path::Path) -> OwnedFd {
+    fn open_direct(path: &std::path::Path) -> OwnedFd {
         let file = OwnedFd::from(File::open(path).unwrap());
         let is_direct = || fcntl_getfl(&file).unwrap().contains(OFlags::DIRECT);
         // The bytes must be correct even if the file system does not support direct I/O.
@@ -134,12 +134,12 @@ mod tests {
     }
 
     #[test]
-    fn bytes_past_the_page_cache_are_those_of_the_file() {
+    fn direct_and_cached_reads_return_file_contents() {
         let path = std::env::temp_dir().join(format!("hadal-client-{}", std::process::id()));
         let content: Vec<u8> = (0..1_300_007_u32).map(|at| (at % 251) as u8).collect();
         std::fs::write(&path, &content).unwrap();
         let (file, cached) = (
-            past_the_cache(&path),
+            open_direct(&path),
             OwnedFd::from(File::open(&path).unwrap()),
         );
         std::fs::remove_file(&path).unwrap();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_system_that_does_no_direct_io_is_read_through_the_cache() {
+    fn file_system_without_direct_io_uses_page_cache() {
         let expected = std::fs::read("/proc/version").unwrap();
         let file = OwnedFd::from(File::open("/proc/version").unwrap());
         assert_eq!(set_direct(&file, true), Err(Errno::INVAL));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn direct_reads_that_are_refused_are_made_through_the_cache() {
+    fn rejected_direct_read_falls_back_to_page_cache() {
         let direct = Cell::new(true);
         let left = || {
             direct.set(false);
@@ -182,11 +182,11 @@ mod tests {
                 Ok(7)
             }
         };
-        assert_eq!(through_the_cache_if_refused(refused, left), Ok(7));
-        let broken = through_the_cache_if_refused(|| Err::<(), _>(Errno::INVAL), || Ok(()));
+        assert_eq!(read_with_cache_fallback(refused, left), Ok(7));
+        let broken = read_with_cache_fallback(|| Err::<(), _>(Errno::INVAL), || Ok(()));
         assert_eq!(broken, Err(Errno::INVAL));
         direct.set(true);
-        let failed = through_the_cache_if_refused(|| Err::<(), _>(Errno::IO), left);
+        let failed = read_with_cache_fallback(|| Err::<(), _>(Errno::IO), left);
         assert_eq!((failed, direct.get()), (Err(Errno::IO), true));
     }
 }

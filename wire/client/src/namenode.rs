@@ -2,7 +2,7 @@
 //! IDs.
 
 use crate::background::Open;
-use crate::error::{Attempt, ClientError};
+use crate::error::{AttemptError, ClientError};
 use crate::options::ClientOptions;
 use crate::peers::open;
 use futures_channel::mpsc;
@@ -28,21 +28,21 @@ const PROBE_SHARED_MS: u64 = 40;
 const PROBE_MAX_MS: u64 = 1_000;
 /// If a node is still working on a call when the retry window ends, the client checks at this
 /// interval that the node is alive. This is also the timeout for each check.
-pub(crate) const STILL_THERE_MS: u64 = 1_000;
+pub(crate) const LIVENESS_CHECK_MS: u64 = 1_000;
 
 /// The maximum number of times to retry a content summary after losing the active NameNode during
 /// the call. The call itself may be what is bringing the NameNodes down.
-const RECOUNTS_MAX: u32 = 1;
+const SUMMARY_RETRIES_MAX: u32 = 1;
 /// The same limit for recursive deletes. It is higher because most deletes are short, and because
 /// giving up leaves the caller unsure of the outcome.
-const REDELETES_MAX: u32 = 2;
+const DELETE_RETRIES_MAX: u32 = 2;
 
 /// Returns an error if a call that may walk a large tree has lost the active NameNode too many
 /// times.
-fn given_up(request: &Request, lost: u32) -> Option<ClientError> {
+fn retry_limit_error(request: &Request, lost: u32) -> Option<ClientError> {
     let (did, path) = match request {
-        Request::GetContentSummary { path } if lost > RECOUNTS_MAX => ("counted", path),
-        Request::Delete { path, .. } if lost > REDELETES_MAX => ("deleted", path),
+        Request::GetContentSummary { path } if lost > SUMMARY_RETRIES_MAX => ("counted", path),
+        Request::Delete { path, .. } if lost > DELETE_RETRIES_MAX => ("deleted", path),
         _ => return None,
     };
     let message = format!(
@@ -120,14 +120,14 @@ impl<R: Runtime> Namenodes<R> {
         self.call_active(request).await
     }
 
-    /// Like [`Namenodes::ask_active`], but returns only the response.
+    /// Like [`Namenodes::send_to_active`], but returns only the response.
     pub(crate) async fn call_active(&self, request: Request) -> Result<Response, ClientError> {
-        Ok(self.ask_active(request).await?.response)
+        Ok(self.send_to_active(request).await?.response)
     }
 
     /// Sends a request to the active NameNode, retrying and failing over until the retry window
     /// ends. All attempts use the same call ID, so the call is executed at most once.
-    pub(crate) async fn ask_active(&self, request: Request) -> Result<Reply, ClientError> {
+    pub(crate) async fn send_to_active(&self, request: Request) -> Result<Reply, ClientError> {
         let mutation = request.is_mutation();
         if mutation {
             // The simulator uses these counts to check that it exercises every mutation.
@@ -144,7 +144,7 @@ impl<R: Runtime> Namenodes<R> {
         );
         let mut lost = 0;
         loop {
-            let asked = failover.current();
+            let target = failover.current();
             let connected = OnceLock::new();
             // A single failover can take several attempts on NameNodes that are dead or not active.
             // After the first loss, count only the NameNodes that reported being active.
@@ -154,7 +154,7 @@ impl<R: Runtime> Namenodes<R> {
                 if lost == 0 {
                     attempt.await
                 } else {
-                    match select(Box::pin(self.is_active(asked)), attempt).await {
+                    match select(Box::pin(self.is_active(target)), attempt).await {
                         Either::Left((is_active, attempt)) => {
                             was_active = is_active;
                             attempt.await
@@ -164,15 +164,15 @@ impl<R: Runtime> Namenodes<R> {
                 }
             };
             let is_lost = match &outcome {
-                Some(Either::Left(Err(Attempt::Fault(fault)))) => fault.is_interrupted(),
-                Some(Either::Left(Err(Attempt::Net(_))) | Either::Right(_)) => {
+                Some(Either::Left(Err(AttemptError::Fault(fault)))) => fault.is_interrupted(),
+                Some(Either::Left(Err(AttemptError::Net(_))) | Either::Right(_)) => {
                     was_active && connected.get().is_some()
                 }
                 Some(Either::Left(Ok(_))) | None => false,
             };
             if is_lost && call.request.cost() == Cost::Walk {
                 lost += 1;
-                if let Some(error) = given_up(&call.request, lost) {
+                if let Some(error) = retry_limit_error(&call.request, lost) {
                     return Err(error);
                 }
             }
@@ -180,11 +180,11 @@ impl<R: Runtime> Namenodes<R> {
             let now_and_jitter = || (self.runtime.now(), self.runtime.random_u64());
             let verdict = match outcome {
                 Some(Either::Left(Ok(reply))) => {
-                    self.current.store(asked, Ordering::Relaxed);
+                    self.current.store(target, Ordering::Relaxed);
                     self.record_active_txid(call.seen, reply.txid);
                     return Ok(reply);
                 }
-                Some(Either::Left(Err(Attempt::Fault(fault)))) => {
+                Some(Either::Left(Err(AttemptError::Fault(fault)))) => {
                     if !fault.is_retriable() {
                         return Err(ClientError::Fault(fault));
                     }
@@ -192,7 +192,7 @@ impl<R: Runtime> Namenodes<R> {
                     let (now, jitter) = now_and_jitter();
                     failover.handle_fault(now, &fault, hinted, jitter)
                 }
-                Some(Either::Left(Err(Attempt::Net(reason)))) => {
+                Some(Either::Left(Err(AttemptError::Net(reason)))) => {
                     let (now, jitter) = now_and_jitter();
                     failover.handle_unreachable(now, reason, jitter)
                 }
@@ -204,7 +204,7 @@ impl<R: Runtime> Namenodes<R> {
                 }
                 None => {
                     if connected.get().is_some() {
-                        self.drop_connection(asked);
+                        self.drop_connection(target);
                     }
                     Verdict::GiveUp
                 }
@@ -228,9 +228,9 @@ impl<R: Runtime> Namenodes<R> {
         failover: &mut Failover,
         began: Tick,
         connected: &OnceLock<Tick>,
-    ) -> Option<Either<Result<Reply, Attempt>, usize>> {
-        let asked = failover.current();
-        let attempt = pin!(self.attempt(asked, call, began, connected));
+    ) -> Option<Either<Result<Reply, AttemptError>, usize>> {
+        let target = failover.current();
+        let attempt = pin!(self.attempt(target, call, began, connected));
         let watch = pin!(self.watch(failover, began, connected));
         match select(attempt, watch).await {
             Either::Left((answer, _)) => Some(Either::Left(answer)),
@@ -276,7 +276,7 @@ impl<R: Runtime> Namenodes<R> {
             FinalError::Unreachable(reasons) => reasons,
         };
         let namenodes = &self.options.namenodes;
-        let told: Vec<String> = match &reasons[..] {
+        let details: Vec<String> = match &reasons[..] {
             [] => vec![format!(
                 "no answer within {} ms",
                 now.ms_since(failover.started())
@@ -293,7 +293,7 @@ impl<R: Runtime> Namenodes<R> {
             .collect();
         ClientError::Unreachable {
             namenodes: namenodes.join(", "),
-            reason: told.join("; "),
+            reason: details.join("; "),
         }
     }
 
@@ -324,7 +324,7 @@ impl<R: Runtime> Namenodes<R> {
         call: &ClientCall,
         began: Tick,
         connected: &OnceLock<Tick>,
-    ) -> Result<Reply, Attempt> {
+    ) -> Result<Reply, AttemptError> {
         let (client, since) = match self.streams[index].get() {
             Some(client) => (client, began),
             None => (Box::pin(self.connect(index)).await?, self.runtime.now()),
@@ -349,7 +349,7 @@ impl<R: Runtime> Namenodes<R> {
         began: Tick,
         connected: &OnceLock<Tick>,
     ) -> Option<usize> {
-        let (asked, deadline) = (failover.current(), failover.deadline());
+        let (target, deadline) = (failover.current(), failover.deadline());
         let mut now = began;
         loop {
             let at = failover
@@ -362,13 +362,13 @@ impl<R: Runtime> Namenodes<R> {
             }
             if now >= deadline {
                 connected.get()?;
-                while Box::pin(self.is_still_active(asked)).await {
-                    let next = self.runtime.now().after_ms(STILL_THERE_MS);
+                while Box::pin(self.is_still_active(target)).await {
+                    let next = self.runtime.now().after_ms(LIVENESS_CHECK_MS);
                     self.runtime.sleep_until(next).await;
                 }
                 return None;
             }
-            let found = Box::pin(until(&self.runtime, deadline, self.find_active(asked))).await;
+            let found = Box::pin(until(&self.runtime, deadline, self.find_active(target))).await;
             if let Some(active) = found.flatten() {
                 return Some(active);
             }
@@ -378,14 +378,14 @@ impl<R: Runtime> Namenodes<R> {
     }
 
     /// Probes all other NameNodes to find the active one. Concurrent calls share a single probe.
-    async fn find_active(&self, asked: usize) -> Option<usize> {
+    async fn find_active(&self, target: usize) -> Option<usize> {
         let mut last_probe = self.last_probe.lock().await;
         let fresh = last_probe.filter(|(at, _)| self.runtime.now().ms_since(*at) < PROBE_SHARED_MS);
         if let Some((_, active)) = fresh {
-            return active.filter(|active| *active != asked);
+            return active.filter(|active| *active != target);
         }
         let deadline = self.runtime.now().after_ms(PROBE_MAX_MS);
-        let others = (0..self.streams.len()).filter(|index| *index != asked);
+        let others = (0..self.streams.len()).filter(|index| *index != target);
         let mut answers: FuturesUnordered<_> = others
             .map(|index| async move { self.is_active(index).await.then_some(index) })
             .collect();
@@ -403,7 +403,7 @@ impl<R: Runtime> Namenodes<R> {
     }
 
     async fn is_still_active(&self, index: usize) -> bool {
-        let deadline = self.runtime.now().after_ms(STILL_THERE_MS);
+        let deadline = self.runtime.now().after_ms(LIVENESS_CHECK_MS);
         let answer = until(&self.runtime, deadline, self.is_active(index)).await;
         answer.unwrap_or(false)
     }
@@ -423,7 +423,7 @@ impl<R: Runtime> Namenodes<R> {
     }
 
     /// Returns the call stream to a NameNode, connecting first if necessary.
-    async fn connect(&self, index: usize) -> Result<CallClient<ClientProtocol>, Attempt> {
+    async fn connect(&self, index: usize) -> Result<CallClient<ClientProtocol>, AttemptError> {
         let namenode = &self.options.namenodes[index];
         let expect = Expect::node(Role::Namenode, namenode.name.clone());
         let conn = self.pool.connect(namenode.address, &expect).await?;

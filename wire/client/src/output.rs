@@ -26,7 +26,7 @@ const CLOSE_WAIT_MIN_MS: u64 = 2;
 const CLOSE_WAIT_MAX_MS: u64 = 400;
 
 /// The stream's position relative to the file's blocks.
-enum Place<R: Runtime> {
+enum BlockCursor<R: Runtime> {
     /// After the block `last`, or at the start of the file. No block is in progress.
     Between { last: Option<Block> },
     /// Before the first block, which was allocated together with the file.
@@ -63,7 +63,7 @@ pub struct DfsOutputStream<R: Runtime> {
     file: FileHandle,
     packetizer: Packetizer,
     packet_bytes: u32,
-    place: Place<R>,
+    cursor: BlockCursor<R>,
     /// The total length of all finished blocks.
     finished: u64,
     avoided: AvoidedNodes,
@@ -139,22 +139,22 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// Packets are only taken from the packetizer once a pipeline exists, so dropping this future
     /// loses no data.
     async fn pipeline(&mut self) -> Result<(&mut Pipeline<R>, &mut Packetizer), ClientError> {
-        let before = std::mem::replace(&mut self.place, Place::Between { last: None });
+        let before = std::mem::replace(&mut self.cursor, BlockCursor::Between { last: None });
         let pipeline = match before {
-            Place::Inside(pipeline) => pipeline,
-            Place::BeforeFirst(first) => {
+            BlockCursor::Inside(pipeline) => pipeline,
+            BlockCursor::BeforeFirst(first) => {
                 let (dfs, file) = (self.dfs.clone(), self.file.clone());
                 Box::new(Pipeline::allocated(dfs, file, first))
             }
-            Place::Returning(_) => self.allocate(None).await?,
-            Place::Between { last } => {
-                self.place = Place::Between { last };
+            BlockCursor::Returning(_) => self.allocate(None).await?,
+            BlockCursor::Between { last } => {
+                self.cursor = BlockCursor::Between { last };
                 self.allocate(last).await?
             }
         };
-        self.place = Place::Inside(pipeline);
-        match &mut self.place {
-            Place::Inside(pipeline) => Ok((pipeline, &mut self.packetizer)),
+        self.cursor = BlockCursor::Inside(pipeline);
+        match &mut self.cursor {
+            BlockCursor::Inside(pipeline) => Ok((pipeline, &mut self.packetizer)),
             _ => unreachable!("the stream is inside a block since the line above"),
         }
     }
@@ -174,7 +174,7 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// Returns the same errors as [`DfsOutputStream::write_bytes`].
     pub async fn hflush(&mut self) -> Result<(), ClientError> {
         self.ready().await?;
-        let outcome = self.flush_inner(Flush::ToKernels).await;
+        let outcome = self.flush_inner(Flush::ToPageCaches).await;
         self.shut_on_error(outcome)
     }
 
@@ -224,8 +224,8 @@ impl<R: Runtime> DfsOutputStream<R> {
         self.syncing |= flush == Flush::ToDisks;
         self.finish_ending_block().await?;
         self.push_rest().await?;
-        match &mut self.place {
-            Place::Inside(pipeline) => pipeline.flush(flush).await,
+        match &mut self.cursor {
+            BlockCursor::Inside(pipeline) => pipeline.flush(flush).await,
             // Abandon the preallocated block, because readers cannot determine the file's length
             // while it has a block that is on no DataNode.
             _ => self.return_first_block().await,
@@ -245,9 +245,9 @@ impl<R: Runtime> DfsOutputStream<R> {
 
     /// Reports the current length of the last block to the NameNode.
     async fn record_length(&mut self) -> Result<(), ClientError> {
-        let length = match &self.place {
-            Place::Inside(_) => self.packetizer.position(),
-            Place::Between { last: Some(last) } => last.length,
+        let length = match &self.cursor {
+            BlockCursor::Inside(_) => self.packetizer.position(),
+            BlockCursor::Between { last: Some(last) } => last.length,
             _ => return Ok(()),
         };
         self.file.report_length(&self.dfs, Some(length)).await
@@ -255,8 +255,8 @@ impl<R: Runtime> DfsOutputStream<R> {
 
     /// Finishes a block that a canceled call had started to end.
     async fn finish_ending_block(&mut self) -> Result<(), ClientError> {
-        match &self.place {
-            Place::Inside(pipeline) if pipeline.is_ending() => self.end_block().await,
+        match &self.cursor {
+            BlockCursor::Inside(pipeline) if pipeline.is_ending() => self.end_block().await,
             _ => Ok(()),
         }
     }
@@ -264,7 +264,7 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// Finishes the current block, if there is one.
     async fn end_block(&mut self) -> Result<(), ClientError> {
         let length = self.packetizer.position();
-        if length == 0 && !matches!(self.place, Place::Inside(_)) {
+        if length == 0 && !matches!(self.cursor, BlockCursor::Inside(_)) {
             return Ok(());
         }
         self.push_rest().await?;
@@ -272,7 +272,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         let (pipeline, _) = self.pipeline().await?;
         pipeline.finish(length, durable).await?;
         let (block, failed) = (pipeline.block(), pipeline.bad_nodes().to_vec());
-        self.place = Place::Between { last: Some(block) };
+        self.cursor = BlockCursor::Between { last: Some(block) };
         let now = self.dfs.shared.runtime.now();
         self.avoided.handle_failed(now, &failed);
         self.finished += length;
@@ -307,14 +307,14 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// this starts, because if the future is dropped, it is unknown whether the block still belongs
     /// to the file.
     async fn return_first_block(&mut self) -> Result<(), ClientError> {
-        let block = match &self.place {
-            Place::BeforeFirst(first) => first.block,
-            Place::Returning(block) => *block,
-            Place::Between { .. } | Place::Inside(_) => return Ok(()),
+        let block = match &self.cursor {
+            BlockCursor::BeforeFirst(first) => first.block,
+            BlockCursor::Returning(block) => *block,
+            BlockCursor::Between { .. } | BlockCursor::Inside(_) => return Ok(()),
         };
-        self.place = Place::Returning(block);
+        self.cursor = BlockCursor::Returning(block);
         self.file.abandon(&self.dfs, block).await?;
-        self.place = Place::Between { last: None };
+        self.cursor = BlockCursor::Between { last: None };
         Ok(())
     }
 
@@ -360,8 +360,8 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// `getCurrentBlockReplication` in HDFS.
     #[must_use]
     pub fn pipeline_nodes(&self) -> Vec<String> {
-        let nodes = match &self.place {
-            Place::Inside(pipeline) => pipeline.nodes(),
+        let nodes = match &self.cursor {
+            BlockCursor::Inside(pipeline) => pipeline.nodes(),
             _ => &[],
         };
         nodes.iter().map(|node| node.name.clone()).collect()
@@ -381,11 +381,11 @@ impl<R: Runtime> DfsOutputStream<R> {
     }
 
     fn last_block(&self) -> Option<Block> {
-        match &self.place {
-            Place::Between { last } => *last,
-            Place::BeforeFirst(first) => Some(first.block),
-            Place::Returning(block) => Some(*block),
-            Place::Inside(pipeline) => Some(pipeline.block()),
+        match &self.cursor {
+            BlockCursor::Between { last } => *last,
+            BlockCursor::BeforeFirst(first) => Some(first.block),
+            BlockCursor::Returning(block) => Some(*block),
+            BlockCursor::Inside(pipeline) => Some(pipeline.block()),
         }
     }
 
@@ -426,10 +426,10 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// Marks the stream as unusable and aborts its pipeline.
     fn shut(&mut self) {
         self.lease = Lease::Lost;
-        if let Place::Inside(pipeline) = &mut self.place {
+        if let BlockCursor::Inside(pipeline) = &mut self.cursor {
             pipeline.abort();
             let last = Some(pipeline.block());
-            self.place = Place::Between { last };
+            self.cursor = BlockCursor::Between { last };
         }
     }
 
@@ -442,7 +442,7 @@ impl<R: Runtime> DfsOutputStream<R> {
             file: self.file.clone(),
             packetizer: Packetizer::new(self.file.bytes_per_checksum, self.packet_bytes),
             packet_bytes: self.packet_bytes,
-            place: Place::Between {
+            cursor: BlockCursor::Between {
                 last: self.last_block(),
             },
             finished: self.position() + writing,

@@ -6,7 +6,7 @@ use rustix::io::Errno;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The size of a pooled buffer, which fits one group of a replica and its header.
-const KEPT_BYTES: usize = 1 << 20;
+const POOLED_BYTES: usize = 1 << 20;
 /// Reads smaller than this get their own allocation, so that they do not tie up a whole pooled
 /// buffer.
 const SMALL_BYTES: usize = 64 << 10;
@@ -55,9 +55,9 @@ impl Buffers {
     /// Returns a buffer of `length` bytes that is aligned to [`ALIGN`]. Its contents are
     /// unspecified.
     fn take(&self, length: usize) -> Pages {
-        let kept = (SMALL_BYTES..=KEPT_BYTES).contains(&length);
-        let size = ALIGN + if kept { KEPT_BYTES } else { length };
-        let idle = if kept {
+        let pooled = (SMALL_BYTES..=POOLED_BYTES).contains(&length);
+        let size = ALIGN + if pooled { POOLED_BYTES } else { length };
+        let idle = if pooled {
             self.0.lock().unwrap_or_else(PoisonError::into_inner).pop()
         } else {
             None
@@ -68,7 +68,7 @@ impl Buffers {
             memory,
             start,
             length,
-            home: kept.then(|| self.clone()),
+            pool: pooled.then(|| self.clone()),
         }
     }
 }
@@ -78,7 +78,7 @@ struct Pages {
     memory: Vec<u8>,
     start: usize,
     length: usize,
-    home: Option<Buffers>,
+    pool: Option<Buffers>,
 }
 
 impl AsRef<[u8]> for Pages {
@@ -95,8 +95,8 @@ impl AsMut<[u8]> for Pages {
 
 impl Drop for Pages {
     fn drop(&mut self) {
-        let Some(home) = &self.home else { return };
-        let mut idle = home.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(pool) = &self.pool else { return };
+        let mut idle = pool.0.lock().unwrap_or_else(PoisonError::into_inner);
         if idle.len() < IDLE_MAX {
             idle.push(std::mem::take(&mut self.memory));
         }
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn every_offset_and_length_gives_the_files_bytes() {
+    fn every_offset_and_length_returns_correct_bytes() {
         let buffers = Buffers::default();
         let near = |at: usize| [at - 1, at, at + 1];
         let edges = [near(1), near(4096), near(8192), near(69_632), near(81_920)].concat();
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn interruptions_are_passed_over_and_errors_are_told() {
+    fn interruptions_are_retried_and_errors_are_returned() {
         let buffers = Buffers::default();
         let content = content(10_000);
         let mut inner = strict(&content, 4096);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn buffers_are_used_again_once_nobody_reads_them_and_few_are_kept() {
+    fn released_buffers_are_reused_and_pool_is_bounded() {
         let buffers = Buffers::default();
         let content = content(200_000);
         let read = || {

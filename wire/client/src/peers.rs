@@ -2,7 +2,7 @@
 //! connection per address.
 
 use crate::background::Open;
-use crate::error::Attempt;
+use crate::error::AttemptError;
 use crate::namenode::CLOSED;
 use futures_channel::{mpsc, oneshot};
 use futures_util::SinkExt;
@@ -47,7 +47,7 @@ impl<R: Runtime> Peers<R> {
         &self,
         address: SocketAddr,
         expect: &Expect,
-    ) -> Result<<R::Net as Net>::Conn, Attempt> {
+    ) -> Result<<R::Net as Net>::Conn, AttemptError> {
         Ok(self.pool.connect(address, expect).await?)
     }
 
@@ -56,7 +56,7 @@ impl<R: Runtime> Peers<R> {
         &self,
         address: SocketAddr,
         expect: &Expect,
-    ) -> Result<CallClient<TransferProtocol>, Attempt> {
+    ) -> Result<CallClient<TransferProtocol>, AttemptError> {
         let conn = self.connect(address, expect).await?;
         let opening = open(&self.opens, |reply| Open::Transfer(conn, reply));
         let streams = self.pool.attachment(address);
@@ -68,7 +68,7 @@ impl<R: Runtime> Peers<R> {
         &self,
         address: SocketAddr,
         expect: &Expect,
-    ) -> Result<CallClient<AdminProtocol>, Attempt> {
+    ) -> Result<CallClient<AdminProtocol>, AttemptError> {
         let conn = self.connect(address, expect).await?;
         let opening = open(&self.opens, |reply| Open::Admin(conn, reply));
         let streams = self.pool.attachment(address);
@@ -79,10 +79,14 @@ impl<R: Runtime> Peers<R> {
 /// Asks the background task to open a call stream.
 pub(crate) async fn open<C, T>(
     opens: &mpsc::Sender<Open<C>>,
-    wish: impl FnOnce(oneshot::Sender<Result<T, Attempt>>) -> Open<C>,
-) -> Result<T, Attempt> {
-    let (reply, answer) = oneshot::channel();
-    let gone = || Attempt::Net("the client's background future is not running".into());
-    opens.clone().send(wish(reply)).await.map_err(|_| gone())?;
-    answer.await.map_err(|_| gone())?
+    make_request: impl FnOnce(oneshot::Sender<Result<T, AttemptError>>) -> Open<C>,
+) -> Result<T, AttemptError> {
+    let (reply, response) = oneshot::channel();
+    let gone = || AttemptError::Net("the client's background future is not running".into());
+    opens
+        .clone()
+        .send(make_request(reply))
+        .await
+        .map_err(|_| gone())?;
+    response.await.map_err(|_| gone())?
 }

@@ -27,7 +27,7 @@ const RESTART_TRY_MS: u64 = 2_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Flush {
     /// The data is in the page cache of every node in the pipeline (`hflush`).
-    ToKernels,
+    ToPageCaches,
     /// The data is on the disk of every node in the pipeline (`hsync`).
     ToDisks,
 }
@@ -260,7 +260,7 @@ impl<R: Runtime> Pipeline<R> {
             }
             Goal::Flushed(flush) => {
                 let kind = match flush {
-                    Flush::ToKernels => FrameKind::Flush,
+                    Flush::ToPageCaches => FrameKind::Flush,
                     Flush::ToDisks => FrameKind::Sync,
                 };
                 let flush = stream.send(state, OutFrame::bare(kind, 0)).await?;

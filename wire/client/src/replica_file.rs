@@ -179,12 +179,12 @@ impl ReplicaFile {
         let (number, from) = (at / group, at / chunk * chunk);
         let start = number * group;
         let to = (start + group).min(layout.whole);
-        let place =
+        let file_offset =
             layout.first_head + number * u64::from(layout.head) + (from - start) / chunk * 4;
         let checksums = self
             .files
             .meta
-            .read(place, ((to - from) / chunk * 4) as usize);
+            .read(file_offset, ((to - from) / chunk * 4) as usize);
         Part {
             from,
             to,
@@ -224,7 +224,7 @@ mod tests {
     /// An in-memory replica file that records how it was read.
     struct Fake {
         content: Vec<u8>,
-        past: Mutex<Vec<bool>>,
+        bypasses: Mutex<Vec<bool>>,
         reads: Mutex<Vec<u64>>,
     }
 
@@ -239,8 +239,8 @@ mod tests {
             })
         }
 
-        fn bypass_cache(&self, past: bool) {
-            self.past.lock().unwrap().push(past);
+        fn bypass_cache(&self, bypasses: bool) {
+            self.bypasses.lock().unwrap().push(bypasses);
         }
     }
 
@@ -255,13 +255,13 @@ mod tests {
         meta[TAIL + TAIL_PAGE..][..LENGTH - WHOLE].copy_from_slice(&block[WHOLE..]);
         for (number, chunk) in block.chunks(CHUNK).enumerate() {
             let at = number * CHUNK;
-            let place = if at < WHOLE {
+            let file_offset = if at < WHOLE {
                 FIRST_HEAD + at / GROUP * HEAD + at % GROUP / CHUNK * 4
             } else {
                 TAIL + TAIL_CHECKSUMS + (at - WHOLE) / CHUNK * 4
             };
             let sum = crc32c::crc32c(chunk) ^ chunk_salt(ID, number as u64);
-            meta[place..place + 4].copy_from_slice(&sum.to_le_bytes());
+            meta[file_offset..file_offset + 4].copy_from_slice(&sum.to_le_bytes());
         }
         meta
     }
@@ -271,7 +271,7 @@ mod tests {
         let [file, meta] = [content, meta()].map(|content| {
             Arc::new(Fake {
                 content,
-                past: Mutex::default(),
+                bypasses: Mutex::default(),
                 reads: Mutex::default(),
             })
         });
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn from_every_byte_on_the_blocks_bytes_are_read() {
+    async fn reads_from_any_offset_return_correct_bytes() {
         let block = block();
         let (mut kept, _) = replica(block.clone(), true);
         let starts = (0..LENGTH).step_by(97);
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_byte_that_is_wrong_is_an_error() {
+    async fn corrupt_byte_fails_checksum() {
         let mut content = block();
         // Corrupt the third chunk of the second group.
         content[GROUP + 2 * CHUNK] ^= 1;
@@ -339,7 +339,7 @@ mod tests {
     /// Callers cancel reads when they time out. The bytes must not be read a second time, because
     /// that would look like a reader revisiting the same range.
     #[tokio::test]
-    async fn a_read_that_is_dropped_midway_keeps_what_is_under_way() {
+    async fn canceled_read_keeps_in_flight_parts() {
         let (mut replica, file) = replica(block(), false);
         for from in [0, GROUP] {
             assert_eq!(replica.read(from as u64).now_or_never(), None);
@@ -352,29 +352,29 @@ mod tests {
         reads.sort_unstable();
         reads.dedup();
         assert_eq!(reads.len(), all, "each place was read once");
-        assert_eq!(*file.past.lock().unwrap(), [true]);
+        assert_eq!(*file.bypasses.lock().unwrap(), [true]);
     }
 
     #[tokio::test]
-    async fn a_block_is_read_past_the_page_cache_once() {
+    async fn only_first_pass_bypasses_page_cache() {
         let (mut replica, file) = replica(block(), false);
         rest(&mut replica, 0).await.unwrap();
-        assert_eq!(*file.past.lock().unwrap(), [true]);
+        assert_eq!(*file.bypasses.lock().unwrap(), [true]);
         rest(&mut replica, 5).await.unwrap();
         rest(&mut replica, 0).await.unwrap();
-        assert_eq!(*file.past.lock().unwrap(), [true, false]);
+        assert_eq!(*file.bypasses.lock().unwrap(), [true, false]);
     }
 
     #[tokio::test]
-    async fn a_block_that_was_read_before_goes_through_the_page_cache() {
+    async fn recently_read_block_uses_page_cache() {
         let (mut replica, file) = replica(block(), true);
         rest(&mut replica, 0).await.unwrap();
         rest(&mut replica, 0).await.unwrap();
-        assert_eq!(*file.past.lock().unwrap(), [false]);
+        assert_eq!(*file.bypasses.lock().unwrap(), [false]);
     }
 
     #[tokio::test]
-    async fn a_part_under_way_is_not_read_again_when_the_reader_jumps_to_it() {
+    async fn seeking_to_in_flight_part_does_not_reread_it() {
         let (mut replica, file) = replica(block(), false);
         let two = 2 * GROUP;
         // Read-ahead starts with two parts and then grows to four.
@@ -388,6 +388,6 @@ mod tests {
         );
         assert_eq!(replica.read(WHOLE as u64).await.unwrap(), block()[WHOLE..]);
         assert_eq!(file.reads.lock().unwrap().len(), begun);
-        assert_eq!(*file.past.lock().unwrap(), [true]);
+        assert_eq!(*file.bypasses.lock().unwrap(), [true]);
     }
 }

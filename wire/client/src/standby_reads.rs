@@ -1,7 +1,7 @@
 //! Reads served by a standby or an observer. If one cannot serve a read, the client tries the next,
 //! and finally falls back to the active NameNode.
 
-use crate::error::{Attempt, ClientError};
+use crate::error::{AttemptError, ClientError};
 use crate::namenode::Namenodes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -31,7 +31,7 @@ impl<R: Runtime> Namenodes<R> {
         {
             return Some(Err(error));
         }
-        self.ask_for_states().await;
+        self.refresh_states().await;
         let now = self.runtime.now();
         for namenode in self.with_observers(|observers| observers.candidates(now)) {
             let mut call = self.numbered(request.clone());
@@ -45,14 +45,14 @@ impl<R: Runtime> Namenodes<R> {
                     self.with_observers(|observers| observers.handle_answered(namenode));
                     return Some(Ok(reply.response));
                 }
-                Some(Err(Attempt::Fault(fault))) if !fault.is_retriable() => {
+                Some(Err(AttemptError::Fault(fault))) if !fault.is_retriable() => {
                     self.with_observers(|observers| observers.handle_answered(namenode));
                     return Some(Err(ClientError::Fault(fault)));
                 }
-                Some(Err(Attempt::Fault(_))) => {
+                Some(Err(AttemptError::Fault(_))) => {
                     self.with_observers(|observers| observers.handle_refused(namenode));
                 }
-                Some(Err(Attempt::Net(_))) | None => {
+                Some(Err(AttemptError::Net(_))) | None => {
                     let now = self.runtime.now();
                     self.with_observers(|observers| observers.handle_failed(now, namenode));
                 }
@@ -63,10 +63,10 @@ impl<R: Runtime> Namenodes<R> {
 
     /// Queries the state of every NameNode whose role is unknown, skipping any that do not respond
     /// quickly.
-    async fn ask_for_states(&self) {
+    async fn refresh_states(&self) {
         let now = self.runtime.now();
         let unknown = self.with_observers(|observers| observers.take_unknown(now));
-        let mut answers: FuturesUnordered<_> = unknown
+        let mut responses: FuturesUnordered<_> = unknown
             .into_iter()
             .map(|namenode| async move {
                 let call = self.numbered(Request::GetServiceState);
@@ -74,12 +74,12 @@ impl<R: Runtime> Namenodes<R> {
                 (namenode, reply.map(|reply| reply.response))
             })
             .collect();
-        if answers.is_empty() {
+        if responses.is_empty() {
             return;
         }
         let deadline = now.after_ms(self.options.failover.head_start_ms);
         let all = async {
-            while let Some((namenode, answer)) = answers.next().await {
+            while let Some((namenode, answer)) = responses.next().await {
                 let now = self.runtime.now();
                 self.with_observers(|observers| match answer {
                     Ok(Response::ServiceState { state, .. }) => {

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const SOCKET_BUFFER: usize = 8 << 20;
 
 /// The maximum number of addresses in the cache of which addresses are local.
-const HERE_MAX: usize = 4096;
+const LOCAL_ADDRESSES_MAX: usize = 4096;
 
 /// How long [`DistributedFileSystem::close`] waits for its last datagrams to be sent.
 const CLOSE_WAIT: Duration = Duration::from_millis(20);
@@ -83,7 +83,7 @@ impl Runtime for TokioRuntime {
         }
         // Binding succeeds only for this machine's own addresses.
         let here = UdpSocket::bind((address, 0)).is_ok();
-        if known.len() < HERE_MAX {
+        if known.len() < LOCAL_ADDRESSES_MAX {
             known.insert(address, here);
         }
         here

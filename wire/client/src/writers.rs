@@ -6,7 +6,7 @@ use hadal_types::{InodeId, TxId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-struct State {
+struct WriterTable {
     /// Maps each open file to the transaction that opened its newest stream.
     open: BTreeMap<InodeId, TxId>,
     /// The sequence numbers of pending calls that may open a file.
@@ -17,13 +17,13 @@ struct State {
 }
 
 /// The registry of a client's output streams.
-pub(crate) struct Writers(Mutex<State>);
+pub(crate) struct Writers(Mutex<WriterTable>);
 
 impl Writers {
     /// Creates an empty registry, and a receiver that is notified when the first file is opened.
     pub(crate) fn new() -> (Arc<Self>, mpsc::Receiver<()>) {
         let (first, opened) = mpsc::channel(0);
-        let state = State {
+        let state = WriterTable {
             open: BTreeMap::new(),
             opening: BTreeSet::new(),
             next: 0,
@@ -32,7 +32,7 @@ impl Writers {
         (Arc::new(Self(Mutex::new(state))), opened)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, WriterTable> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -54,7 +54,7 @@ impl Writers {
         }
     }
 
-    /// Returns whether a stream is known to be writing the file. See also [`Writers::unanswered`].
+    /// Returns whether a stream is known to be writing the file. See also [`Writers::has_pending_before`].
     pub(crate) fn is_open(&self, inode: InodeId) -> bool {
         self.state().open.contains_key(&inode)
     }
@@ -66,7 +66,7 @@ impl Writers {
 
     /// Returns whether any call that started before `mark` is still pending, and so may have opened
     /// a file.
-    pub(crate) fn unanswered(&self, mark: u64) -> bool {
+    pub(crate) fn has_pending_before(&self, mark: u64) -> bool {
         self.state()
             .opening
             .first()

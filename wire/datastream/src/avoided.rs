@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_that_failed_are_avoided_for_ten_minutes() {
+    fn failed_nodes_are_avoided_for_ten_minutes() {
         let at = |ms| Tick(0).after_ms(ms);
         let [one, two] = [DatanodeUuid(1), DatanodeUuid(2)];
         let mut avoided = AvoidedNodes::default();

@@ -214,13 +214,13 @@ impl BlockStream {
     /// Ends the block at `length` bytes, all of which must have been pushed. Repeated calls have no
     /// effect.
     pub fn finish(&mut self, length: u64) {
-        let asked = End {
+        let requested = End {
             length,
             sent: false,
         };
         match &mut self.phase {
             Phase::SettingUp { end } | Phase::Streaming { end, .. } => {
-                end.get_or_insert(asked);
+                end.get_or_insert(requested);
             }
             Phase::Reopening { .. } => panic!("a reopened block is set up before it ends"),
             Phase::Finished => {}

@@ -155,11 +155,11 @@ impl Failover {
     /// connection.
     #[must_use]
     pub fn probe_at(&self, began: Tick, connected: Option<Tick>) -> Option<Tick> {
-        let patience = match connected {
+        let earliest = match connected {
             None => began.after_ms(self.options.head_start_ms),
             Some(since) => since.after_ms(self.options.silence_ms),
         };
-        (self.outcomes.len() > 1).then(|| patience.max(self.next_probe))
+        (self.outcomes.len() > 1).then(|| earliest.max(self.next_probe))
     }
 
     /// Records that a probe found no other active NameNode. The attempt continues, and another
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_standby_hint_is_followed_at_once() {
+    fn standby_hint_is_followed_immediately() {
         let mut call = call(2);
         let fault = Fault::new(FaultClass::Standby, "standby");
         let verdict = call.handle_fault(Tick(5), &fault, Some(1), 0);
@@ -341,23 +341,23 @@ mod tests {
     }
 
     #[test]
-    fn two_standbys_that_name_each_other_are_asked_with_pauses() {
+    fn circular_standby_hints_cause_backoff() {
         let mut call = call(2);
         let fault = Fault::new(FaultClass::Standby, "standby");
-        let (mut now, mut asked) = (Tick(0), 0);
+        let (mut now, mut tries) = (Tick(0), 0);
         while let Verdict::Retry { namenode, at } =
             call.handle_fault(now, &fault, Some(1 - call.current()), 3)
         {
             assert_eq!(namenode, call.current());
             now = at.after_ms(1);
-            asked += 1;
+            tries += 1;
         }
-        assert!(asked < 100, "asked {asked} times within 15 s");
+        assert!(tries < 100, "asked {tries} times within 15 s");
         assert_eq!(call.final_error(), FinalError::Fault(fault));
     }
 
     #[test]
-    fn final_errors_reach_the_caller_at_once() {
+    fn non_retriable_errors_are_returned_immediately() {
         let mut call = call(2);
         let fault = Fault::new(FaultClass::NotFound, "no such file");
         assert_eq!(call.handle_fault(Tick(0), &fault, None, 0), Verdict::GiveUp);
@@ -367,13 +367,13 @@ mod tests {
     #[test]
     fn unreachable_namenodes_are_tried_in_turn_until_the_window_closes() {
         let mut call = call(3);
-        let (mut now, mut asked) = (Tick(0), [0u32; 3]);
+        let (mut now, mut tries) = (Tick(0), [0u32; 3]);
         while let Verdict::Retry { namenode, at } = call.handle_unreachable(now, "refused", 17) {
-            asked[namenode] += 1;
+            tries[namenode] += 1;
             assert!(at >= now);
             now = at.after_ms(1);
         }
-        assert!(asked.iter().all(|count| *count > 3), "{asked:?}");
+        assert!(tries.iter().all(|count| *count > 3), "{tries:?}");
         assert!(
             now.as_ms() > 13_000 && now.as_ms() < 16_000,
             "gave up at {now:?}"
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn on_connection_loss_the_other_is_asked_at_once() {
+    fn connection_loss_fails_over_immediately() {
         let mut call = call(2);
         assert_eq!(
             call.handle_unreachable(at_ms(3), "lost", 99),
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mutation_is_not_repeated_once_the_retry_cache_may_have_forgotten_it() {
+    fn mutation_is_not_retried_once_retry_cache_may_have_expired() {
         let options = FailoverOptions {
             window_ms: 900_000,
             ..FailoverOptions::default()
@@ -437,18 +437,18 @@ mod tests {
     /// Within its retry window, a call waits for startup safe mode to end. Safe mode that an
     /// operator turned on is reported immediately.
     #[test]
-    fn start_up_safe_mode_is_waited_for() {
+    fn call_waits_for_startup_safe_mode() {
         let mut call = Failover::new(FailoverOptions::default(), 1, 0, true, Tick(0));
-        let by_itself = Fault::new(FaultClass::SafeMode, "starting").with_value(1);
-        let verdict = call.handle_fault(Tick(0), &by_itself, None, 0);
+        let automatic = Fault::new(FaultClass::SafeMode, "starting").with_value(1);
+        let verdict = call.handle_fault(Tick(0), &automatic, None, 0);
         assert!(matches!(verdict, Verdict::Retry { namenode: 0, .. }));
-        let by_hand = Fault::new(FaultClass::SafeMode, "by hand");
-        let verdict = call.handle_fault(Tick(60), &by_hand, None, 0);
+        let manual = Fault::new(FaultClass::SafeMode, "by hand");
+        let verdict = call.handle_fault(Tick(60), &manual, None, 0);
         assert_eq!(verdict, Verdict::GiveUp);
     }
 
     #[test]
-    fn the_others_are_probed_after_a_head_start_or_a_silence_then_with_pauses() {
+    fn probes_start_after_head_start_or_silence_and_back_off() {
         let mut call = call(2);
         let silence_ms = FailoverOptions::default().silence_ms;
         assert_eq!(call.probe_at(at_ms(10), None), Some(at_ms(260)));

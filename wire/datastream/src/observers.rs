@@ -7,7 +7,7 @@ use hadal_types::{HaState, Tick};
 /// How long a NameNode's state is cached before it is queried again.
 const STATE_MS: u64 = 10_000;
 /// How long to skip a NameNode after it fails.
-const SHUN_MS: u64 = 5_000;
+const SKIP_FAILED_MS: u64 = 5_000;
 
 /// Selects which NameNodes serve namespace reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -23,10 +23,10 @@ pub enum ReadFrom {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-struct Known {
+struct NamenodeInfo {
     /// When the NameNode's state was last queried, and what it reported.
     state: Option<(Tick, Option<HaState>)>,
-    shunned_until: Tick,
+    skip_until: Tick,
 }
 
 /// What a client knows about the NameNodes that it may read from.
@@ -35,7 +35,7 @@ pub struct Observers {
     from: ReadFrom,
     auto_msync_ms: Option<u64>,
     synced: Option<Tick>,
-    known: Vec<Known>,
+    known: Vec<NamenodeInfo>,
     /// The NameNode that most recently served a read.
     current: usize,
 }
@@ -48,7 +48,7 @@ impl Observers {
             from,
             auto_msync_ms,
             synced: None,
-            known: (0..namenodes).map(|_| Known::default()).collect(),
+            known: (0..namenodes).map(|_| NamenodeInfo::default()).collect(),
             current: 0,
         }
     }
@@ -75,7 +75,7 @@ impl Observers {
             let fresh = known
                 .state
                 .is_some_and(|(at, _)| now < at.after_ms(STATE_MS));
-            if !fresh && known.shunned_until <= now {
+            if !fresh && known.skip_until <= now {
                 let before = known.state.and_then(|(_, state)| state);
                 known.state = Some((now, before));
                 unknown.push(index);
@@ -99,7 +99,7 @@ impl Observers {
             in_turn.filter(move |index| {
                 let known = &self.known[*index];
                 let is = known.state.is_some_and(|(_, state)| state == Some(wanted));
-                is && known.shunned_until <= now
+                is && known.skip_until <= now
             })
         };
         match self.from {
@@ -122,9 +122,9 @@ impl Observers {
 
     /// Records that a NameNode is unreachable or unresponsive.
     pub fn handle_failed(&mut self, now: Tick, namenode: usize) {
-        self.known[namenode] = Known {
+        self.known[namenode] = NamenodeInfo {
             state: None,
-            shunned_until: now.after_ms(SHUN_MS),
+            skip_until: now.after_ms(SKIP_FAILED_MS),
         };
     }
 }
@@ -147,14 +147,14 @@ mod tests {
     }
 
     #[test]
-    fn observers_come_before_standbys_and_the_active_is_no_candidate() {
+    fn observers_precede_standbys_and_active_is_excluded() {
         assert_eq!(three(ReadFrom::Standby).candidates(at_ms(2)), [2, 1]);
         assert_eq!(three(ReadFrom::Observer).candidates(at_ms(2)), [2]);
         assert!(three(ReadFrom::Active).candidates(at_ms(2)).is_empty());
     }
 
     #[test]
-    fn states_are_asked_for_again_after_a_while_a_refusal_or_a_failure() {
+    fn state_is_refreshed_after_expiry_rejection_or_failure() {
         let mut observers = three(ReadFrom::Observer);
         assert!(observers.take_unknown(at_ms(9_000)).is_empty());
         observers.handle_refused(2);
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_observer_is_left_alone_for_a_while() {
+    fn failed_observer_is_skipped_temporarily() {
         let mut observers = three(ReadFrom::Standby);
         observers.handle_failed(at_ms(10), 2);
         assert_eq!(observers.candidates(at_ms(11)), [1]);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn an_msync_precedes_the_first_read_and_then_as_the_period_says() {
+    fn msync_runs_before_first_read_and_then_periodically() {
         let never = |auto| {
             let mut observers = Observers::new(ReadFrom::Observer, auto, 1);
             assert!(observers.wants_msync(at_ms(5)));

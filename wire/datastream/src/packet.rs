@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partial_chunk_that_was_flushed_is_sent_again_with_the_next_bytes() {
+    fn flushed_partial_chunk_is_resent_with_next_bytes() {
         let mut packetizer = Packetizer::new(4, 8);
         packetizer.fill(&mut Bytes::from_static(b"abcdef"));
         let first = packetizer.flush().unwrap();

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_that_goes_on_has_more_and_more_under_way() {
+    fn read_ahead_grows_during_sequential_reads() {
         let mut read_ahead = ReadAhead::new(false, 1 << 20);
         read_ahead.handle_seek(0);
         let mut seen = [0; 5];
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn large_parts_are_bounded_by_their_bytes_and_tiny_ones_by_their_number() {
+    fn read_ahead_is_limited_by_bytes_and_part_count() {
         for (part_bytes, most) in [(16 << 20, 2), (2 << 20, 4), (64, 64), (0, 64)] {
             let mut read_ahead = ReadAhead::new(false, part_bytes);
             for _ in 0..100 {
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn range_history_is_bounded() {
         let mut read_ahead = ReadAhead::new(false, 1 << 20);
         for number in 0..1_000 {
             read_ahead.handle_seek(number * 1_000);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_read_again_go_through_the_page_cache_from_then_on() {
+    fn rereading_bytes_switches_to_page_cache() {
         let mut read_ahead = ReadAhead::new(false, 1 << 20);
         read_ahead.handle_seek(5_000_000);
         read_ahead.handle_begun(5_000_000, 6_000_000);

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_policy_replaces_nodes_of_flushed_blocks_and_half_lost_pipelines() {
+    fn default_policy_replaces_when_flushed_or_half_the_nodes_are_lost() {
         for replication in 1..=5u16 {
             for live in 0..=5usize {
                 for relied_on in [false, true] {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_slow_many_times_in_a_row_is_found() {
+    fn repeatedly_slow_node_is_detected() {
         let nodes = [DatanodeUuid(1), DatanodeUuid(2), DatanodeUuid(3)];
         let mut slow = SlowNodes::default();
         for _ in 0..2 {
@@ -156,7 +156,7 @@ mod tests {
     /// Acknowledgments alternate between fast and slow, because data is acknowledged from memory
     /// and the following sync from disk.
     #[test]
-    fn slow_syncs_count_and_a_single_slow_moment_does_not() {
+    fn slow_syncs_are_detected_but_occasional_slow_acks_are_not() {
         let nodes = [DatanodeUuid(1), DatanodeUuid(2)];
         let mut slow = SlowNodes::default();
         let mut acks = [0b00, 0b10].into_iter().cycle().take(20);

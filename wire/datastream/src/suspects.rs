@@ -56,8 +56,8 @@ impl SuspectReplicas {
         let mut bad: Vec<BadReplica> = Vec::new();
         self.open.retain(|(replica, at)| {
             let compared = replica.block.id == block && bytes.contains(at);
-            let told = bad.iter().any(|told| told.datanode == replica.datanode);
-            if compared && replica.datanode != node && !told {
+            let listed = bad.iter().any(|listed| listed.datanode == replica.datanode);
+            if compared && replica.datanode != node && !listed {
                 bad.push(replica.clone());
             }
             !compared
@@ -87,7 +87,7 @@ mod tests {
     const ALL: Range<u64> = 0..65_536;
 
     #[test]
-    fn wrong_replicas_are_reported_once_another_gave_the_same_bytes() {
+    fn mismatches_are_reported_after_another_replica_verifies() {
         let mut suspects = SuspectReplicas::default();
         assert!(!suspects.handle_mismatch(&replica(7, 1), 4_096, 3));
         assert!(!suspects.handle_mismatch(&replica(7, 2), 0, 3));
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_is_right_the_second_time_is_cleared() {
+    fn replica_that_verifies_on_retry_is_cleared() {
         let mut suspects = SuspectReplicas::default();
         assert!(!suspects.handle_mismatch(&replica(7, 1), 0, 2));
         assert!(!suspects.handle_mismatch(&replica(7, 2), 0, 2));
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn the_only_location_is_reported_at_once() {
+    fn sole_replica_is_reported_immediately() {
         let mut suspects = SuspectReplicas::default();
         assert!(suspects.handle_mismatch(&replica(7, 1), 0, 1));
         assert!(
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_to_which_all_is_wrong_reports_nobody_and_stays_small() {
+    fn faulty_reader_reports_nothing_and_uses_bounded_memory() {
         let mut suspects = SuspectReplicas::default();
         for round in 0..4 {
             for id in 0..100 {

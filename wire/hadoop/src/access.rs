@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_connect_from_the_permitted_networks_only() {
+    fn clients_connect_only_from_allowed_networks() {
         for (network, inside, outside) in [
             ("10.1.0.0/16", "10.1.2.3", "10.2.0.1"),
             ("10.1.2.3/32", "::ffff:10.1.2.3", "10.1.2.4"),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_superuser_comes_from_this_host_unless_allowed() {
+    fn remote_superuser_must_be_enabled() {
         let mut access = Access::default();
         assert!(
             admit(&access, "127.0.0.1", "hdfs")

@@ -34,7 +34,7 @@ pub const AUTHORIZATION: &str = "org.apache.hadoop.security.authorize.Authorizat
 /// Returns the exception class that HDFS throws for this fault.
 #[must_use]
 pub fn class_of(fault: &Fault) -> &'static str {
-    fault.exception.map_or_else(|| usual_class(fault), name)
+    fault.exception.map_or_else(|| default_class(fault), name)
 }
 
 /// Returns the class and message that HDFS uses when a client reads the link target of a path that
@@ -71,7 +71,7 @@ fn name(exception: JavaException) -> &'static str {
     }
 }
 
-fn usual_class(fault: &Fault) -> &'static str {
+fn default_class(fault: &Fault) -> &'static str {
     match fault.class {
         // HDFS also throws this when it expects a file but finds a directory.
         FaultClass::NotFound | FaultClass::IsDirectory => FILE_NOT_FOUND,
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_safe_mode_that_ends_by_itself_is_worth_another_try() {
+    fn only_automatic_safe_mode_is_retriable() {
         let class = |value| class_of(&Fault::new(FaultClass::SafeMode, "").with_value(value));
         assert!(class(0).ends_with(".SafeModeException"));
         assert_eq!(class(1), RETRIABLE);

@@ -32,7 +32,7 @@ pub struct Protocol {
 /// The request for `getProtocolVersions` and `getProtocolSignature`. Only the latter sets
 /// `rpc_kind`.
 #[derive(Clone, PartialEq, Message)]
-struct Question {
+struct ProtocolQuery {
     #[prost(string, required, tag = "1")]
     protocol: String,
     #[prost(string, optional, tag = "2")]
@@ -74,10 +74,10 @@ struct Signature {
 /// Fails if the request is malformed.
 pub fn answer(call: &Call, protocols: &[&Protocol]) -> Result<Option<Vec<u8>>, RpcError> {
     let find = || {
-        let question: Question = call.request()?;
-        let is_ours = question.rpc_kind.is_none_or(|kind| kind == RPC_KIND);
+        let query: ProtocolQuery = call.request()?;
+        let is_ours = query.rpc_kind.is_none_or(|kind| kind == RPC_KIND);
         let mut protocols = protocols.iter().filter(|_| is_ours);
-        Ok(protocols.find(|it| [it.interface, it.name].contains(&&*question.protocol)))
+        Ok(protocols.find(|it| [it.interface, it.name].contains(&&*query.protocol)))
     };
     Ok(match &*call.method.method_name {
         "getProtocolVersions" => {

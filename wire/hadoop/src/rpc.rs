@@ -7,7 +7,7 @@
 //!   [`put_success`] and [`put_failure`].
 //!
 //! The decoding functions return `None` until the whole item has arrived, and fail as soon as the
-//! input can no longer be valid. In that case, send [`RpcError::last_words`] to the client.
+//! input can no longer be valid. In that case, send [`RpcError::final_response`] to the client.
 
 mod messages;
 
@@ -92,9 +92,9 @@ pub enum RpcError {
 impl RpcError {
     /// Returns the final response to send before closing the connection.
     #[must_use]
-    pub fn last_words(&self) -> Bytes {
+    pub fn final_response(&self) -> Bytes {
         let code = match self {
-            Self::Http => return Bytes::from_static(HTTP_ANSWER),
+            Self::Http => return Bytes::from_static(HTTP_RESPONSE),
             Self::Version { found } if *found < VERSION => return self.to_old_client(*found),
             Self::Version { .. } => RpcErrorCode::FatalVersionMismatch,
             Self::Authentication { .. } => RpcErrorCode::FatalUnauthorized,
@@ -129,7 +129,7 @@ impl RpcError {
 
 const VERSION_MISMATCH: &str = "org.apache.hadoop.ipc.RPC$VersionMismatch";
 
-const HTTP_ANSWER: &[u8] = b"HTTP/1.1 404 Not Found\r\nContent-type: text/plain\r\n\r\n\
+const HTTP_RESPONSE: &[u8] = b"HTTP/1.1 404 Not Found\r\nContent-type: text/plain\r\n\r\n\
     This port speaks Hadoop RPC, not HTTP. The web interface has a port of its own.\r\n";
 
 /// Reads the preamble from the buffer: `hrpc`, the version, an unused service class, and the
@@ -217,15 +217,15 @@ pub fn take_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, RpcError> {
     let mut frame = buffer.split_to(length).freeze();
     frame.advance(4);
     let header: RpcRequestHeaderProto = take_message(&mut frame, "RpcRequestHeaderProto")?;
-    let refuse = |why: String| Err(RpcError::Header(why));
+    let reject = |why: String| Err(RpcError::Header(why));
     match header.rpc_op {
         Some(0) => {}
         Some(other) => {
-            return refuse(format!(
+            return reject(format!(
                 "IPC Server does not implement rpc header operation {other}"
             ));
         }
-        None => return refuse("IPC Server: No rpc op in rpcRequestHeader".into()),
+        None => return reject("IPC Server: No rpc op in rpcRequestHeader".into()),
     }
     Ok(Some(match header.call_id {
         CONNECTION_CONTEXT => {
@@ -233,9 +233,9 @@ pub fn take_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, RpcError> {
         }
         PING => Frame::Ping,
         SASL_CALL => Frame::Sasl(take_message(&mut frame, "RpcSaslProto")?),
-        id if id < 0 => return refuse(format!("Unknown out of band call #{id}")),
+        id if id < 0 => return reject(format!("Unknown out of band call #{id}")),
         _ if header.rpc_kind != Some(PROTOCOL_BUFFER) => {
-            return refuse("Unknown rpc kind in rpc header".into());
+            return reject("Unknown rpc kind in rpc header".into());
         }
         _ => Frame::Call(Call {
             method: take_message(&mut frame, "RequestHeaderProto")?,
@@ -269,9 +269,9 @@ pub fn put_success(
 ) {
     let header = RpcResponseHeaderProto {
         state_id: state,
-        ..answer_to(to, RpcStatus::Success)
+        ..response_header(to, RpcStatus::Success)
     };
-    put_answer(out, &header, body);
+    put_response(out, &header, body);
 }
 
 /// Appends the response to a failed call. `class` is the name of a Java exception.
@@ -286,9 +286,9 @@ pub fn put_failure(
         exception_class_name: Some(class.into()),
         error_msg: Some(message.into()),
         error_detail: Some(code.into()),
-        ..answer_to(to, RpcStatus::Error)
+        ..response_header(to, RpcStatus::Error)
     };
-    put_answer(out, &header, &[]);
+    put_response(out, &header, &[]);
 }
 
 /// Appends a connection-level error. The connection must be closed afterward.
@@ -302,7 +302,7 @@ pub fn put_fatal(out: &mut BytesMut, code: RpcErrorCode, class: &str, message: &
         error_detail: Some(code.into()),
         ..RpcResponseHeaderProto::default()
     };
-    put_answer(out, &header, &[]);
+    put_response(out, &header, &[]);
 }
 
 /// Appends the response that tells a SASL client to send only a user name. Clients that require
@@ -318,10 +318,10 @@ pub fn put_switch_to_simple(out: &mut BytesMut) {
         state: SaslState::Success.into(),
         ..RpcSaslProto::default()
     };
-    put_answer(out, &header, &success.encode_length_delimited_to_vec());
+    put_response(out, &header, &success.encode_length_delimited_to_vec());
 }
 
-fn answer_to(call: &RpcRequestHeaderProto, status: RpcStatus) -> RpcResponseHeaderProto {
+fn response_header(call: &RpcRequestHeaderProto, status: RpcStatus) -> RpcResponseHeaderProto {
     RpcResponseHeaderProto {
         call_id: call.call_id as u32,
         status: status.into(),
@@ -332,7 +332,7 @@ fn answer_to(call: &RpcRequestHeaderProto, status: RpcStatus) -> RpcResponseHead
     }
 }
 
-fn put_answer(out: &mut BytesMut, header: &RpcResponseHeaderProto, body: &[u8]) {
+fn put_response(out: &mut BytesMut, header: &RpcResponseHeaderProto, body: &[u8]) {
     let head = header.encode_length_delimited_to_vec();
     let length = u32::try_from(head.len() + body.len()).expect("answers are smaller than 4 GiB");
     out.reserve(4 + head.len() + body.len());

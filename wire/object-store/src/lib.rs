@@ -53,7 +53,7 @@ use std::fmt;
 use std::ops::Range;
 
 /// The maximum number of concurrent deletes per stream.
-const DELETIONS_AT_ONCE: usize = 16;
+const CONCURRENT_DELETES: usize = 16;
 /// The permissions for directories created by a rename.
 const DIRECTORY_PERMISSION: u16 = 0o755;
 
@@ -139,18 +139,18 @@ impl HadalStore {
         }
     }
 
-    fn refuse(&self, operation: &str) -> Error {
+    fn not_implemented(&self, operation: &str) -> Error {
         Error::NotImplemented {
             operation: operation.to_owned(),
             implementer: self.to_string(),
         }
     }
 
-    fn refuse_attributes(&self, attributes: &Attributes) -> Result<()> {
+    fn reject_attributes(&self, attributes: &Attributes) -> Result<()> {
         if attributes.is_empty() {
             Ok(())
         } else {
-            Err(self.refuse("attributes of objects"))
+            Err(self.not_implemented("attributes of objects"))
         }
     }
 }
@@ -182,11 +182,11 @@ impl ObjectStore for HadalStore {
         payload: PutPayload,
         options: PutOptions,
     ) -> Result<PutResult> {
-        self.refuse_attributes(&options.attributes)?;
+        self.reject_attributes(&options.attributes)?;
         let target = match options.mode {
             PutMode::Overwrite => Target::Any,
             PutMode::Create => Target::New,
-            PutMode::Update(_) => return Err(self.refuse("PutMode::Update")),
+            PutMode::Update(_) => return Err(self.not_implemented("PutMode::Update")),
         };
         let fail = |error| store_error(location, error);
         let mut staged = Staged::create(&self.dfs, self.file(location))
@@ -203,7 +203,7 @@ impl ObjectStore for HadalStore {
         location: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        self.refuse_attributes(&options.attributes)?;
+        self.reject_attributes(&options.attributes)?;
         let staged = Staged::create(&self.dfs, self.file(location)).await;
         let staged = staged.map_err(|error| store_error(location, error))?;
         Ok(Box::new(Upload::new(location.clone(), staged)))
@@ -243,7 +243,7 @@ impl ObjectStore for HadalStore {
                 }
             }
         };
-        locations.map(delete).buffered(DELETIONS_AT_ONCE).boxed()
+        locations.map(delete).buffered(CONCURRENT_DELETES).boxed()
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {

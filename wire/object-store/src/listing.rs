@@ -68,7 +68,7 @@ impl Listing {
         let path = self.store.file(&directory);
         let (entries, remaining) = match self.store.dfs.list_page(&path, &after).await {
             // Object stores have no directories, so treat a missing directory as an empty prefix.
-            Err(error) if is_nothing(error.class()) => return Ok(false),
+            Err(error) if is_missing(error.class()) => return Ok(false),
             listed => listed.map_err(|error| store_error(&directory, error))?,
         };
         // As in HDFS, listing a file returns the file itself.
@@ -127,7 +127,7 @@ impl Listing {
     }
 }
 
-fn is_nothing(class: Option<FaultClass>) -> bool {
+fn is_missing(class: Option<FaultClass>) -> bool {
     matches!(
         class,
         Some(FaultClass::NotFound | FaultClass::ParentNotDirectory)

@@ -610,7 +610,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_is_counted_below_the_bound_of_its_bucket() {
+    fn call_times_fall_within_their_bucket_bounds() {
         for us in [0, 7, 8, 15, 16, 1000, 8 << 20, u64::MAX] {
             let bucket = CallTimes::bucket_of(us);
             let is_last = bucket == CALL_TIME_BUCKETS - 1;

@@ -74,7 +74,7 @@ mod tests {
     use alloc::format;
 
     #[test]
-    fn secrets_are_not_shown() {
+    fn debug_output_hides_secrets() {
         let key = BlockKey {
             id: 1,
             secret: KeySecret([213; 32]),

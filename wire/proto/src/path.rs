@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_paths_follow_the_rules_of_hdfs() {
+    fn new_paths_are_validated_as_in_hdfs() {
         for valid in [
             "/",
             "//",

@@ -523,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn batch_heads_travel() {
+    fn batch_head_round_trips() {
         let bytes = encode(&head(), FormatVersion::NEWEST);
         assert_eq!(bytes.len(), BatchHead::MIN_LEN);
         assert_eq!(
@@ -537,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_walked_without_a_copy() {
+    fn records_are_iterated_without_copying() {
         let mut payload = Vec::new();
         for (txid, op) in [(5u64, &b"mkdir"[..]), (6, b""), (7, b"delete")] {
             payload.extend_from_slice(&(op.len() as u32).to_le_bytes());
@@ -567,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn oversized_records_are_refused() {
+    fn oversized_records_are_rejected() {
         let mut payload = Vec::new();
         payload.extend_from_slice(&(RECORD_CAP as u32 + 1).to_le_bytes());
         payload.resize(64, 0);

@@ -122,7 +122,7 @@ every_variant! {
     variants_of_datanode_requests: datanode::Request,
     variants_of_datanode_responses: datanode::Response,
     variants_of_digest_rounds: datanode::DigestRound,
-    variants_of_digest_asks: datanode::DigestAsk,
+    variants_of_digest_requests: datanode::DigestAsk,
     variants_of_datanode_actions: datanode::Action,
     variants_of_journal_calls: qjournal::Call,
     variants_of_journal_responses: qjournal::Response,
@@ -185,7 +185,7 @@ hostile! {
 /// A record with a bad length stops the iteration and never causes a read past the end of the
 /// batch.
 #[test]
-fn records_never_reach_past_their_batch() {
+fn records_stay_within_their_batch() {
     let mut rng = Rng(0x9e37_79b9_7f4a_7c15);
     let mut walked = 0;
     for _ in 0..60_000 {
@@ -202,12 +202,12 @@ fn records_never_reach_past_their_batch() {
 }
 
 #[test]
-fn a_prelude_needs_its_magic() {
+fn prelude_requires_magic_number() {
     assert_eq!(feed::<Prelude>(7, 60_000), 0);
 }
 
 #[test]
-fn a_large_count_in_a_short_message_is_refused() {
+fn large_count_in_short_message_is_rejected() {
     // A message of a few bytes whose list claims to have four billion entries.
     let request = client::Request::ReportBadBlocks { blocks: Vec::new() };
     let mut bytes = encode(&request, VERSION).to_vec();
@@ -218,7 +218,7 @@ fn a_large_count_in_a_short_message_is_refused() {
 }
 
 #[test]
-fn the_encoding_of_an_edit_never_changes() {
+fn edit_encoding_is_stable() {
     let edit = edit::Edit {
         time_ms: 1_700_000_000_000,
         client: hadal_types::ClientId(0x0102_0304),

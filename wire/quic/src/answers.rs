@@ -57,13 +57,13 @@ impl<C: Conn> CallStream<C> {
             P::ID,
             "a call stream is split as the protocol it was opened for"
         );
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ResponseQueue {
             bound: unanswered,
             version: self.version,
             refusals: self.refusals,
-            state: Mutex::new(State {
+            state: Mutex::new(QueueState {
                 reading: true,
-                ..State::default()
+                ..QueueState::default()
             }),
         });
         let requests = CallRequests {
@@ -78,7 +78,7 @@ impl<C: Conn> CallStream<C> {
 
 /// The requests on a call stream, in the order they were sent.
 pub struct CallRequests<P: Protocol, C: Conn> {
-    shared: Arc<Shared>,
+    shared: Arc<ResponseQueue>,
     reader: Reader<C::Recv>,
     /// See [`Self::take_read_bytes`].
     pub(crate) read_bytes: usize,
@@ -153,12 +153,12 @@ pub struct Responder<P: Protocol> {
 }
 
 enum Caller<P: Protocol> {
-    Stream(Arc<Shared>),
+    Stream(Arc<ResponseQueue>),
     /// A task in this process, which receives the outcome without it being encoded.
     Local(oneshot::Sender<Result<P::Response, Fault>>),
 }
 
-fn given_up() -> Fault {
+fn abandoned_fault() -> Fault {
     let message = "the node gave the call up before its outcome was known; try again";
     Fault::new(FaultClass::Retry, message)
 }
@@ -169,7 +169,7 @@ impl<P: Protocol> Responder<P> {
     pub fn local() -> (Self, impl Future<Output = Result<P::Response, Fault>>) {
         let (tx, rx) = oneshot::channel();
         let caller = Some(Caller::Local(tx));
-        let outcome = async move { rx.await.unwrap_or_else(|_| Err(given_up())) };
+        let outcome = async move { rx.await.unwrap_or_else(|_| Err(abandoned_fault())) };
         (Self { caller, id: 0 }, outcome)
     }
 
@@ -209,10 +209,10 @@ impl<P: Protocol> Responder<P> {
         state.unanswered -= 1;
         if !state.dead {
             let start = state.out.len();
-            let put = put_answer(&mut state.out, shared.version, self.id, &outcome);
+            let put = put_response(&mut state.out, shared.version, self.id, &outcome);
             // The frame length, excluding the length field itself.
             let length = state.out.len() - start - 4;
-            let unfit = match put {
+            let encode_fault = match put {
                 Err(missing) => Some(Fault::from(missing)),
                 Ok(()) if length > CALL_FRAME_CAP => Some(Fault::new(
                     FaultClass::Internal,
@@ -222,10 +222,10 @@ impl<P: Protocol> Responder<P> {
                 )),
                 Ok(()) => None,
             };
-            if let Some(fault) = unfit {
+            if let Some(fault) = encode_fault {
                 state.out.truncate(start);
                 let fault = Err::<P::Response, _>(fault);
-                put_answer(&mut state.out, shared.version, self.id, &fault)
+                put_response(&mut state.out, shared.version, self.id, &fault)
                     .expect("these faults are in every version");
             }
         }
@@ -259,7 +259,7 @@ impl Drop for PendingWake {
 impl<P: Protocol> Drop for Responder<P> {
     fn drop(&mut self) {
         if self.caller.is_some() {
-            drop(self.put(Err(given_up())));
+            drop(self.put(Err(abandoned_fault())));
         }
     }
 }
@@ -273,7 +273,7 @@ impl<P: Protocol> std::fmt::Debug for Responder<P> {
     }
 }
 
-fn put_answer<T: Wire>(
+fn put_response<T: Wire>(
     bytes: &mut Vec<u8>,
     version: FormatVersion,
     id: u64,
@@ -282,15 +282,15 @@ fn put_answer<T: Wire>(
     put_call_frame(bytes, version, id, |out| put_outcome(out, outcome.as_ref()))
 }
 
-struct Shared {
+struct ResponseQueue {
     bound: usize,
     version: FormatVersion,
     refusals: Refusals,
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
 }
 
 #[derive(Default)]
-struct State {
+struct QueueState {
     /// Encoded responses, which the writer takes as one batch.
     out: Vec<u8>,
     /// The number of requests that have been read but not yet responded to.
@@ -307,8 +307,8 @@ struct State {
     dead: bool,
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl ResponseQueue {
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -364,7 +364,7 @@ enum Batch {
     Refuse(u64),
 }
 
-struct DeadOnDrop(Arc<Shared>);
+struct DeadOnDrop(Arc<ResponseQueue>);
 
 impl Drop for DeadOnDrop {
     fn drop(&mut self) {

@@ -132,12 +132,12 @@ impl<P: Protocol> CallClient<P> {
             protocol: P::ID,
         }
         .encode(&mut Output::new(&mut queue, version));
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(CallTable {
             in_flight,
             version,
-            state: Mutex::new(State {
+            state: Mutex::new(CallTableState {
                 queue,
-                ..State::default()
+                ..CallTableState::default()
             }),
         });
         let driver = drive(EndOnDrop(Arc::clone(&shared)), send, recv);
@@ -222,27 +222,27 @@ impl<P: Protocol> CallClient<P> {
 }
 
 struct Handle {
-    shared: Arc<Shared>,
+    shared: Arc<CallTable>,
 }
 
 impl Drop for Handle {
     fn drop(&mut self) {
         let mut state = self.shared.lock();
-        state.deserted = true;
+        state.clients_dropped = true;
         let writer = state.writer.take();
         drop(state);
         wake(writer);
     }
 }
 
-struct Shared {
+struct CallTable {
     in_flight: usize,
     version: FormatVersion,
-    state: Mutex<State>,
+    state: Mutex<CallTableState>,
 }
 
 #[derive(Default)]
-struct State {
+struct CallTableState {
     slots: Vec<Slot>,
     /// The indices of unused slots.
     free: Vec<u32>,
@@ -256,7 +256,7 @@ struct State {
     waiting: BTreeMap<u64, Waker>,
     next_ticket: u64,
     /// Whether the last [`CallClient`] has been dropped.
-    deserted: bool,
+    clients_dropped: bool,
     /// Why the stream ended, once it has.
     ended: Option<NetError>,
 }
@@ -277,8 +277,8 @@ enum Progress {
     Abandoned,
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl CallTable {
+    fn lock(&self) -> MutexGuard<'_, CallTableState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -292,7 +292,7 @@ impl Shared {
             wake(next);
             return Poll::Ready(Some(Bytes::from(batch)));
         }
-        if state.deserted {
+        if state.clients_dropped {
             return Poll::Ready(None);
         }
         state.writer = Some(cx.waker().clone());
@@ -300,7 +300,7 @@ impl Shared {
     }
 
     /// Delivers a response to its call. Returns `false` if no call with that ID is in flight.
-    fn answered(&self, id: u64, body: Bytes) -> bool {
+    fn deliver_response(&self, id: u64, body: Bytes) -> bool {
         let index = id as u32;
         let generation = (id >> 32) as u32;
         let mut state = self.lock();
@@ -347,7 +347,7 @@ impl Shared {
     }
 }
 
-impl State {
+impl CallTableState {
     /// Frees a slot and returns the waker of the next waiting call.
     fn release(&mut self, index: u32) -> Option<Waker> {
         let slot = &mut self.slots[index as usize];
@@ -393,7 +393,7 @@ fn wake(waker: Option<Waker>) {
 
 /// A call waiting to be sent.
 struct Admission<'a> {
-    shared: &'a Shared,
+    shared: &'a CallTable,
     /// The call's place in the wait queue, assigned the first time it has to wait.
     ticket: Option<u64>,
 }
@@ -431,7 +431,7 @@ impl Admission<'_> {
         let put = put_call_frame(&mut state.queue, version, id, |out| request.encode(out));
         // The frame length, excluding the length field itself.
         let length = state.queue.len() - start - 4;
-        let unfit = match put {
+        let encode_fault = match put {
             Err(missing) => Some(Fault::from(missing)),
             Ok(()) if length > cap => Some(Fault::new(
                 FaultClass::BadRequest,
@@ -441,7 +441,7 @@ impl Admission<'_> {
             )),
             Ok(()) => None,
         };
-        if let Some(fault) = unfit {
+        if let Some(fault) = encode_fault {
             state.queue.truncate(start);
             let next = state.release(id as u32);
             drop(state);
@@ -480,7 +480,7 @@ impl Drop for Admission<'_> {
 
 /// A call that is awaiting its response.
 struct Pending<'a> {
-    shared: &'a Shared,
+    shared: &'a CallTable,
     id: Option<u64>,
 }
 
@@ -526,7 +526,7 @@ impl Drop for Pending<'_> {
 }
 
 /// Fails all pending calls if the driver is dropped before it completes.
-struct EndOnDrop(Arc<Shared>);
+struct EndOnDrop(Arc<CallTable>);
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
@@ -551,7 +551,7 @@ async fn drive<S: SendStream, R: RecvStream>(guard: EndOnDrop, mut send: S, recv
     error
 }
 
-async fn write<S: SendStream>(shared: &Shared, send: &mut S) -> NetError {
+async fn write<S: SendStream>(shared: &CallTable, send: &mut S) -> NetError {
     while let Some(batch) = poll_fn(|cx| shared.poll_batch(cx)).await {
         if let Err(error) = send.write_chunk(batch).await {
             return error;
@@ -561,11 +561,11 @@ async fn write<S: SendStream>(shared: &Shared, send: &mut S) -> NetError {
     NetError::new(NetErrorKind::Closed, "every holder of this client is gone")
 }
 
-async fn read<R: RecvStream>(shared: &Shared, reader: &mut Reader<R>) -> NetError {
+async fn read<R: RecvStream>(shared: &CallTable, reader: &mut Reader<R>) -> NetError {
     loop {
         match read_call_frame(reader, CALL_FRAME_CAP).await {
             Ok(Some((id, body))) => {
-                if !shared.answered(id, body) {
+                if !shared.deliver_response(id, body) {
                     reader.stop(code::of(FaultClass::BadRequest));
                     return NetError::new(
                         NetErrorKind::Lost,

@@ -106,7 +106,7 @@ pub(crate) fn details(certificate: &CertificateDer<'_>) -> Result<Details, Strin
         _ => None,
     });
     Ok(Details {
-        serial: without_zeros(parsed.raw_serial()).to_vec(),
+        serial: strip_leading_zeros(parsed.raw_serial()).to_vec(),
         issuer: parsed.issuer().as_raw().to_vec(),
         subject: parsed.subject().as_raw().to_vec(),
         public_key: parsed.public_key().subject_public_key.data.to_vec(),
@@ -121,7 +121,7 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
 }
 
 /// Strips the leading zeros from a serial number, since encodings may or may not include them.
-pub(crate) fn without_zeros(serial: &[u8]) -> &[u8] {
+pub(crate) fn strip_leading_zeros(serial: &[u8]) -> &[u8] {
     let zeros = serial.iter().take_while(|byte| **byte == 0).count();
     &serial[zeros..]
 }

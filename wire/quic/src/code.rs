@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_name_their_class() {
+    fn fault_classes_round_trip_through_codes() {
         assert_eq!(
             class(of(FaultClass::BadRequest)),
             Some(FaultClass::BadRequest)

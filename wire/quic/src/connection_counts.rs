@@ -27,13 +27,13 @@ impl<K> ConnectionCounts<K> {
 }
 
 impl<K: Clone + Eq + Hash> ConnectionCounts<K> {
-    /// Counts a new connection for `owner`, or returns `None` if `owner` already has `most`
+    /// Counts a new connection for `owner`, or returns `None` if `owner` already has `limit`
     /// connections.
     #[must_use]
-    pub fn admit(&self, owner: K, most: usize) -> Option<CountedConnection<K>> {
+    pub fn admit(&self, owner: K, limit: usize) -> Option<CountedConnection<K>> {
         let mut counts = self.lock();
         let count = counts.entry(owner.clone()).or_default();
-        if *count >= most {
+        if *count >= limit {
             return None;
         }
         *count += 1;
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_owner_leaves_room_for_others() {
+    fn limit_applies_per_owner() {
         let counts = ConnectionCounts::default();
         let greedy: Vec<_> = (0..3).map_while(|_| counts.admit("greedy", 2)).collect();
         assert_eq!(greedy.len(), 2);

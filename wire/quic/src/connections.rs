@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 /// all of its JournalNodes at once.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The maximum total time to spend closing connections.
-const LONGEST: Duration = Duration::from_secs(60);
+const MAX_TOTAL_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(crate) struct Connections {
@@ -65,7 +65,7 @@ impl Connections {
     }
 
     /// Closes the connections whose peers would now be rejected.
-    pub(crate) fn end_refused(&self, credentials: &Arc<Credentials>, now: SystemTime) {
+    pub(crate) fn close_untrusted(&self, credentials: &Arc<Credentials>, now: SystemTime) {
         let refused = self.snapshot().into_iter().filter_map(|connection| {
             let reason = connection.upgrade()?.refusal(credentials, now)?;
             Some((connection, reason))
@@ -80,7 +80,8 @@ impl Connections {
             }
         };
         revoked.into_iter().for_each(end);
-        let pause = PAUSE.min(LONGEST / u32::try_from(others.len()).unwrap_or(u32::MAX).max(1));
+        let pause =
+            PAUSE.min(MAX_TOTAL_PAUSE / u32::try_from(others.len()).unwrap_or(u32::MAX).max(1));
         for (at, refused) in others.into_iter().enumerate() {
             if at > 0 {
                 sleep(pause);

@@ -24,7 +24,7 @@ use thiserror::Error;
 const FILE_CAP: u64 = 1 << 20;
 /// How long to wait before rereading inconsistent files, since `hadal tls renew` replaces them one
 /// at a time.
-const REPLACED_IN: Duration = Duration::from_millis(100);
+const REREAD_DELAY: Duration = Duration::from_millis(100);
 
 /// An error that makes an identity unusable. Each message names the file and the remedy.
 #[derive(Debug, Error)]
@@ -124,14 +124,14 @@ pub(crate) struct Files {
 }
 
 /// The contents of an identity's files.
-pub(crate) struct Texts {
+pub(crate) struct PemContents {
     pub(crate) ca: Vec<u8>,
     pub(crate) revoked: Option<Vec<u8>>,
     pub(crate) certificate: Vec<u8>,
     pub(crate) key: Vec<u8>,
 }
 
-impl Texts {
+impl PemContents {
     /// Returns a digest that changes whenever any file's contents do.
     pub(crate) fn digest(&self) -> [u8; 32] {
         let mut all = digest::Context::new(&digest::SHA256);
@@ -157,7 +157,7 @@ pub(crate) struct Credentials {
     /// When the certificate expires, in seconds since the Unix epoch.
     pub(crate) not_after_s: i64,
     pub(crate) reset_key: ResetKey,
-    /// The [`Texts::digest`] of the files that these credentials were loaded from.
+    /// The [`PemContents::digest`] of the files that these credentials were loaded from.
     pub(crate) digest: [u8; 32],
 }
 
@@ -176,18 +176,18 @@ impl Credentials {
 }
 
 /// Returns the time since the Unix epoch.
-fn since_1970(now: SystemTime) -> Duration {
+fn since_epoch(now: SystemTime) -> Duration {
     now.duration_since(SystemTime::UNIX_EPOCH)
         .unwrap_or(Duration::ZERO)
 }
 
 /// Converts a time to seconds since the Unix epoch.
 pub(crate) fn seconds(now: SystemTime) -> i64 {
-    i64::try_from(since_1970(now).as_secs()).unwrap_or(i64::MAX)
+    i64::try_from(since_epoch(now).as_secs()).unwrap_or(i64::MAX)
 }
 
 fn unix(now: SystemTime) -> UnixTime {
-    UnixTime::since_unix_epoch(since_1970(now))
+    UnixTime::since_unix_epoch(since_epoch(now))
 }
 
 impl Files {
@@ -196,8 +196,8 @@ impl Files {
     }
 
     /// Reads the files, using blocking I/O.
-    pub(crate) fn read(&self) -> Result<Texts, IdentityError> {
-        Ok(Texts {
+    pub(crate) fn read(&self) -> Result<PemContents, IdentityError> {
+        Ok(PemContents {
             ca: read(&self.ca)?,
             revoked: match read(&self.revoked()) {
                 Ok(text) => Some(text),
@@ -219,7 +219,7 @@ impl Files {
         match load() {
             // Another process may be replacing the files right now.
             Err(IdentityError::KeyMismatch { .. } | IdentityError::Pem { .. }) => {
-                std::thread::sleep(REPLACED_IN);
+                std::thread::sleep(REREAD_DELAY);
                 load()
             }
             done => done,
@@ -231,7 +231,7 @@ impl Files {
     /// name.
     pub(crate) fn check(
         &self,
-        texts: &Texts,
+        texts: &PemContents,
         now: SystemTime,
     ) -> Result<Credentials, IdentityError> {
         let mut roots = RootCertStore::empty();
@@ -309,7 +309,7 @@ impl Files {
 
     fn revocation_lists(
         &self,
-        texts: &Texts,
+        texts: &PemContents,
     ) -> Result<Vec<CertificateRevocationListDer<'static>>, IdentityError> {
         let lists = |path: &Path, text: &[u8]| {
             let lists = CertificateRevocationListDer::pem_slice_iter(text);

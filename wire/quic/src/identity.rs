@@ -6,7 +6,7 @@
 
 use crate::conn::NetworkConn;
 use crate::connections::Connections;
-use crate::credentials::{Credentials, Files, Texts, seconds};
+use crate::credentials::{Credentials, Files, PemContents, seconds};
 use crate::in_process::InProcessConn;
 use crate::path_stats::PathStats;
 use crate::reloader;
@@ -32,12 +32,12 @@ const DAY_S: i64 = 24 * 3600;
 /// the endpoints created with this identity.
 #[derive(Clone)]
 pub struct Identity {
-    shared: Arc<Shared>,
+    shared: Arc<IdentityState>,
     /// See [`Identity::in_process`].
     stays_in_process: bool,
 }
 
-pub(crate) struct Shared {
+pub(crate) struct IdentityState {
     principal: Principal,
     /// `None` if the certificates did not come from files.
     files: Option<Files>,
@@ -49,7 +49,7 @@ pub(crate) struct Shared {
     reloader: OnceLock<Option<Thread>>,
 }
 
-impl Drop for Shared {
+impl Drop for IdentityState {
     fn drop(&mut self) {
         // Wake the thread so that it notices the identity is gone and exits.
         if let Some(Some(reloader)) = self.reloader.get() {
@@ -103,7 +103,7 @@ impl Identity {
             certificate: "(certificate)".into(),
             key: "(private key)".into(),
         };
-        let texts = Texts {
+        let texts = PemContents {
             ca: ca.into(),
             revoked: None,
             certificate: certificate.into(),
@@ -113,7 +113,7 @@ impl Identity {
     }
 
     fn new(credentials: Credentials, files: Option<Files>) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(IdentityState {
             principal: credentials.principal.clone(),
             files,
             credentials: RwLock::new(Arc::new(credentials)),
@@ -174,8 +174,8 @@ impl Identity {
     /// # Errors
     /// Returns an [`IdentityError`] if the new files are unusable.
     pub fn refresh(&self, now: SystemTime) -> Result<bool, IdentityError> {
-        let outcome = self.read_again(now);
-        self.end_refused(now);
+        let outcome = self.reload(now);
+        self.close_untrusted(now);
         outcome
     }
 
@@ -193,11 +193,11 @@ impl Identity {
     /// Returns [`IdentityError::OtherHolder`] if `other` has a different role or name.
     pub fn replace(&self, other: &Self) -> Result<(), IdentityError> {
         self.take(other.credentials())?;
-        self.end_refused(SystemTime::now());
+        self.close_untrusted(SystemTime::now());
         Ok(())
     }
 
-    fn read_again(&self, now: SystemTime) -> Result<bool, IdentityError> {
+    fn reload(&self, now: SystemTime) -> Result<bool, IdentityError> {
         let Some(files) = &self.shared.files else {
             return Ok(false);
         };
@@ -220,9 +220,9 @@ impl Identity {
         Ok(())
     }
 
-    fn end_refused(&self, now: SystemTime) {
+    fn close_untrusted(&self, now: SystemTime) {
         let credentials = self.credentials();
-        self.shared.connections.end_refused(&credentials, now);
+        self.shared.connections.close_untrusted(&credentials, now);
     }
 
     /// Starts a thread that reloads the files every minute for as long as this identity is in use.
@@ -232,7 +232,7 @@ impl Identity {
         self.shared.reloader.get_or_init(start).as_ref()
     }
 
-    pub(crate) fn alive(shared: &Weak<Shared>) -> Option<Self> {
+    pub(crate) fn alive(shared: &Weak<IdentityState>) -> Option<Self> {
         Some(Self {
             shared: shared.upgrade()?,
             stays_in_process: false,

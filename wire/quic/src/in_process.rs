@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_sender_waits_for_a_slow_receiver_and_nothing_is_lost() {
+    async fn slow_receiver_applies_backpressure_without_loss() {
         let [client, server] = pair();
         let (mut send, _answers) = client.open().await.unwrap();
         let (_answering, mut recv) = server.accept().await.unwrap();
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_abrupt_end_looks_like_the_end_of_the_data() {
+    async fn abrupt_close_is_never_reported_as_eof() {
         let [client, server] = pair();
         let (mut send, mut recv) = client.open().await.unwrap();
         drop(server.accept().await.unwrap());

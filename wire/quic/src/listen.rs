@@ -7,7 +7,7 @@ use crate::lane;
 use crate::options::PathKind;
 use crate::route::QuicConn;
 use crate::tls;
-use crate::transport::{GREETING, Shared, verified};
+use crate::transport::{GREETING, PortState, verified};
 use hadal_env::{NetErrorKind, uptime};
 use hadal_types::Role;
 use quinn::{ConnectionError, Dir, VarInt};
@@ -18,10 +18,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// A guard that counts one in-progress handshake.
-struct HalfOpen(Arc<Shared>);
+struct HalfOpen(Arc<PortState>);
 
 impl HalfOpen {
-    fn new(shared: &Arc<Shared>) -> Self {
+    fn new(shared: &Arc<PortState>) -> Self {
         shared.half_open.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(shared))
     }
@@ -36,7 +36,7 @@ impl Drop for HalfOpen {
 /// Accepts connection attempts until the endpoint closes, running each handshake in its own task.
 pub(crate) async fn accept_all(
     listener: Listener,
-    shared: Arc<Shared>,
+    shared: Arc<PortState>,
     accepting: async_channel::Sender<QuicConn>,
 ) {
     let options = &shared.options;
@@ -63,7 +63,7 @@ pub(crate) async fn accept_all(
     }
 }
 
-async fn receive(listener: &Listener, incoming: Incoming, shared: &Shared) -> Option<QuicConn> {
+async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) -> Option<QuicConn> {
     let addr = incoming.remote_address();
     let configs = shared.configs();
     let is_datanode = shared.identity.principal().role == Role::Datanode;
@@ -82,7 +82,7 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &Shared) -> Op
                 return Ok(None);
             }
         };
-        let Shared { options, .. } = shared;
+        let PortState { options, .. } = shared;
         let Some(version) = tls::version(&connection, options.formats) else {
             let ours = options.formats;
             let reason = format!(
@@ -133,7 +133,7 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &Shared) -> Op
 }
 
 /// Logs why a peer could not connect. Any host can trigger these lines, so they are rate-limited.
-fn log(shared: &Shared, addr: SocketAddr, reason: impl Display) {
+fn log(shared: &PortState, addr: SocketAddr, reason: impl Display) {
     if let Some(left_out) = shared.stranger_limit.admit(uptime()) {
         tracing::warn!(%addr, "{reason}{left_out}");
     }

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Callers that request a connection within this long of the start of a dial share its failure. For
 /// later callers, the node may have come back in the meantime, so they share the next dial instead.
-const TOGETHER_MS: u64 = 500;
+const SHARED_DIAL_WINDOW_MS: u64 = 500;
 
 type ConnOf<R> = <<R as Runtime>::Net as Net>::Conn;
 type Peers<R, A> = BTreeMap<SocketAddr, Peer<ConnOf<R>, A>>;
@@ -29,10 +29,10 @@ pub struct ConnectionPool<R: Runtime, A = ()> {
 
 struct Peer<C, A> {
     conn: Option<C>,
-    last_answer: Tick,
+    last_response: Tick,
     attachment: A,
     /// Held by the caller that is dialing. If that caller is canceled, the next one in line dials.
-    dialling: Arc<AsyncMutex<Option<FailedDial>>>,
+    dialing: Arc<AsyncMutex<Option<FailedDial>>>,
 }
 
 /// The most recent failed dial to an address.
@@ -45,11 +45,13 @@ struct FailedDial {
 
 impl FailedDial {
     /// Returns whether this failure also applies to a caller that requested a connection at time
-    /// `asked`.
-    fn covers(&self, asked: Tick, expect: &Expect) -> bool {
+    /// `requested_at`.
+    fn covers(&self, requested_at: Tick, expect: &Expect) -> bool {
         // A rejection may be specific to the name that the other caller expected.
         let applies = self.error.kind == NetErrorKind::Unreachable || self.expect == *expect;
-        applies && asked < self.ended && asked <= self.began.after_ms(TOGETHER_MS)
+        applies
+            && requested_at < self.ended
+            && requested_at <= self.began.after_ms(SHARED_DIAL_WINDOW_MS)
     }
 }
 
@@ -91,7 +93,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         if peers.len() >= self.capacity && !peers.contains_key(&address) {
             let least_useful = peers.iter().min_by_key(|(_, peer)| {
                 let is_closed = peer.conn.as_ref().is_some_and(Conn::is_closed);
-                (!is_closed, peer.last_answer)
+                (!is_closed, peer.last_response)
             });
             if let Some((&address, _)) = least_useful {
                 peers.remove(&address);
@@ -99,9 +101,9 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         }
         f(peers.entry(address).or_insert_with(|| Peer {
             conn: None,
-            last_answer: self.runtime.now(),
+            last_response: self.runtime.now(),
             attachment: A::default(),
-            dialling: Arc::default(),
+            dialing: Arc::default(),
         }))
     }
 
@@ -125,22 +127,25 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         if let Some(conn) = self.kept(address, expect) {
             return Ok(conn);
         }
-        let asked = self.runtime.now();
-        let dialling = self.with_peer(address, |peer| Arc::clone(&peer.dialling));
-        let mut failed = dialling.lock().await;
+        let requested_at = self.runtime.now();
+        let dialing = self.with_peer(address, |peer| Arc::clone(&peer.dialing));
+        let mut failed = dialing.lock().await;
         if let Some(conn) = self.kept(address, expect) {
             return Ok(conn);
         }
-        if let Some(last) = failed.as_ref().filter(|last| last.covers(asked, expect)) {
+        if let Some(last) = failed
+            .as_ref()
+            .filter(|last| last.covers(requested_at, expect))
+        {
             return Err(last.error.clone());
         }
         let began = self.runtime.now();
-        let dialled = self.runtime.net().connect(address, expect).await;
+        let dialed = self.runtime.net().connect(address, expect).await;
         let ended = self.runtime.now();
-        match &dialled {
+        match &dialed {
             Ok(conn) => self.with_peer(address, |peer| {
                 peer.conn = Some(conn.clone());
-                peer.last_answer = ended;
+                peer.last_response = ended;
                 peer.attachment = A::default();
             }),
             Err(error) => {
@@ -152,7 +157,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
                 });
             }
         }
-        dialled
+        dialed
     }
 
     /// Opens a block write stream to the DataNode at `address`.
@@ -171,8 +176,8 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         expect: &Expect,
         header: &WriteBlock,
     ) -> Result<OpenedPipeline<ConnOf<R>>, NetError> {
-        if let Some(conn) = self.doubtful(address, expect) {
-            match open_answered(&conn, header).await {
+        if let Some(conn) = self.possibly_stale(address, expect) {
+            match open_and_await_ack(&conn, header).await {
                 Ok(opened) => {
                     self.note_answer(address);
                     return Ok(opened);
@@ -205,9 +210,9 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
 
     /// Returns the open connection to `address` if it has been silent for so long that the peer
     /// process may be gone.
-    fn doubtful(&self, address: SocketAddr, expect: &Expect) -> Option<ConnOf<R>> {
-        let last_answer = self.peers().get(&address)?.last_answer;
-        let silent_ms = self.runtime.now().ms_since(last_answer);
+    fn possibly_stale(&self, address: SocketAddr, expect: &Expect) -> Option<ConnOf<R>> {
+        let last_response = self.peers().get(&address)?.last_response;
+        let silent_ms = self.runtime.now().ms_since(last_response);
         self.kept(address, expect)
             .filter(|_| silent_ms >= CONNECTION_TRUSTED_MS)
     }
@@ -222,18 +227,18 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
     /// Records that the node at `address` has responded.
     pub fn note_answer(&self, address: SocketAddr) {
         if let Some(peer) = self.peers().get_mut(&address) {
-            peer.last_answer = self.runtime.now();
+            peer.last_response = self.runtime.now();
         }
     }
 
-    /// Returns up to `most` open connections in address order, starting after `address` and
+    /// Returns up to `limit` open connections in address order, starting after `address` and
     /// wrapping around.
-    pub fn open_after(&self, address: SocketAddr, most: usize) -> Vec<ConnOf<R>> {
+    pub fn open_after(&self, address: SocketAddr, limit: usize) -> Vec<ConnOf<R>> {
         let peers = self.peers();
         let after = peers.range((Bound::Excluded(address), Bound::Unbounded));
         let all = after.chain(peers.range(..address));
         all.filter_map(|(_, peer)| peer.open())
-            .take(most)
+            .take(limit)
             .cloned()
             .collect()
     }
@@ -256,7 +261,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
 }
 
 /// Opens a block write stream and waits for the first ack.
-async fn open_answered<C: Conn>(
+async fn open_and_await_ack<C: Conn>(
     conn: &C,
     header: &WriteBlock,
 ) -> Result<OpenedPipeline<C>, NetError> {

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_slices_where_it_can_and_pieces_as_they_came() {
+    fn take_avoids_copies_where_possible() {
         let first = Bytes::from_static(b"abcdef");
         let second = Bytes::from_static(b"ghij");
         let mut reader = Reader::new(Pieces(vec![second.clone(), first.clone()]));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn joins_what_spans_pieces() {
+    fn take_joins_bytes_across_pieces() {
         let mut reader = Reader::new(Pieces(vec![
             Bytes::from_static(b"cd"),
             Bytes::from_static(b"b"),
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn small_pieces_that_are_read_at_once_keep_their_order_and_their_end() {
+    fn batched_small_pieces_preserve_order_and_eof() {
         let lengths = [1400, 1400, 3, 60_000, 1400, 1, 1400, 700, 5000, 1400];
         let bytes: Vec<u8> = (0..300_000u32).map(|at| (at % 251) as u8).collect();
         let mut all = Bytes::from(bytes.clone());
@@ -254,11 +254,11 @@ mod tests {
         }
         pieces.reverse();
         let mut reader = Reader::new(Pieces(pieces));
-        for asked in [4, 20_000, 1, 100_000, 150_000] {
-            assert_eq!(run(reader.fill(asked)), Ok(true));
+        for requested in [4, 20_000, 1, 100_000, 150_000] {
+            assert_eq!(run(reader.fill(requested)), Ok(true));
             let at =
                 300_000 - reader.buffered() - reader.recv.0.iter().map(Bytes::len).sum::<usize>();
-            assert_eq!(reader.take(asked), &bytes[at..at + asked]);
+            assert_eq!(reader.take(requested), &bytes[at..at + requested]);
         }
         assert_eq!(run(reader.fill(300_000 - 270_005)), Ok(true));
         assert_eq!(run(reader.fill(300_000 - 270_004)), Ok(false));

@@ -59,9 +59,9 @@ impl<T> Relayed<T> {
 /// then relay their bursts at about the same time, so the other thread wakes up once instead of
 /// once per stream.
 async fn let_others_read() {
-    let mut went_first = false;
+    let mut yielded = false;
     poll_fn(|context| {
-        if mem::replace(&mut went_first, true) {
+        if mem::replace(&mut yielded, true) {
             return Poll::Ready(());
         }
         context.waker().wake_by_ref();

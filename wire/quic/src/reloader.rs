@@ -1,6 +1,6 @@
 //! The thread that reloads an identity's files and logs any action that the operator needs to take.
 
-use crate::identity::{Identity, RENEW_DAYS, Shared};
+use crate::identity::{Identity, IdentityState, RENEW_DAYS};
 use std::mem::discriminant;
 use std::sync::Weak;
 use std::thread::{self, Thread};
@@ -12,7 +12,7 @@ const PERIOD: Duration = Duration::from_secs(60);
 const REMINDER: Duration = Duration::from_secs(24 * 3600);
 
 /// Starts the thread. Unparking it triggers an immediate reload.
-pub(crate) fn start(identity: Weak<Shared>) -> Option<Thread> {
+pub(crate) fn start(identity: Weak<IdentityState>) -> Option<Thread> {
     let thread = thread::Builder::new().name("certificates".into());
     match thread.spawn(move || run(&identity)) {
         Ok(running) => Some(running.thread().clone()),
@@ -23,9 +23,9 @@ pub(crate) fn start(identity: Weak<Shared>) -> Option<Thread> {
     }
 }
 
-fn run(identity: &Weak<Shared>) {
+fn run(identity: &Weak<IdentityState>) {
     let mut refused = Reminder::default();
-    let mut ending = Reminder::default();
+    let mut expiring = Reminder::default();
     loop {
         thread::park_timeout(PERIOD);
         let Some(identity) = Identity::alive(identity) else {
@@ -48,7 +48,7 @@ fn run(identity: &Weak<Shared>) {
             Err(_) => {}
         }
         let days = identity.days_left(SystemTime::now());
-        if days >= RENEW_DAYS || !ending.is_due(days) {
+        if days >= RENEW_DAYS || !expiring.is_due(days) {
             continue;
         }
         match days {
@@ -76,7 +76,7 @@ impl<T: PartialEq> Reminder<T> {
     /// long ago.
     fn is_due(&mut self, what: T) -> bool {
         let is_due =
-            !matches!(&self.0, Some((said, at)) if *said == what && at.elapsed() < REMINDER);
+            !matches!(&self.0, Some((logged, at)) if *logged == what && at.elapsed() < REMINDER);
         if is_due {
             self.0 = Some((what, Instant::now()));
         }
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_is_said_once_a_day_and_news_at_once() {
+    fn repeats_are_logged_daily_and_changes_immediately() {
         let mut reminder = Reminder::default();
         assert!(reminder.is_due(12));
         assert!(!reminder.is_due(12));

@@ -1,6 +1,6 @@
 //! Certificate revocation. The CA signs a list of revoked serial numbers (RFC 5280, 5).
 
-use crate::certificate::{details, without_zeros};
+use crate::certificate::{details, strip_leading_zeros};
 use crate::pki::{CA_VALIDITY_DAYS, CRL_FILE, ClusterCa, PkiError, file, generate, sync_dir};
 use crate::renewal::{read, replace};
 use rcgen::{CertificateRevocationListParams, KeyIdMethod, RevokedCertParams, SerialNumber};
@@ -59,7 +59,7 @@ impl ClusterCa {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now_s = now.map_or(0, |now| now.as_secs());
         for serial in serials {
-            let serial = without_zeros(serial).to_vec();
+            let serial = strip_leading_zeros(serial).to_vec();
             revoked.entry(serial).or_insert(now_s);
         }
         let epoch = rcgen::date_time_ymd(1970, 1, 1);
@@ -113,7 +113,7 @@ impl ClusterCa {
         }
         let entries = list.iter_revoked_certificates().map(|entry| {
             let since_s = u64::try_from(entry.revocation_date.timestamp()).unwrap_or(0);
-            (without_zeros(entry.raw_serial()).to_vec(), since_s)
+            (strip_leading_zeros(entry.raw_serial()).to_vec(), since_s)
         });
         Ok(entries.collect())
     }

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_are_of_one_certificate_and_one_address() {
+    fn tokens_depend_on_key_and_address() {
         let of = |key: &[u8], local: &str| {
             let tokens = ResetKey::new(key).tokens(local.parse().expect("an address"));
             hmac::sign(&tokens, b"an id").as_ref().to_vec()

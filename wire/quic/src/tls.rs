@@ -39,9 +39,9 @@ pub(crate) fn version(connection: &Connection, ours: FormatRange) -> Option<Form
 /// takes twice the CPU time on machines with AES instructions.
 pub(crate) fn provider() -> CryptoProvider {
     let suites = if is_ring_faster() {
-        suites_of_ring()
+        ring_suites()
     } else {
-        suites_of_aws_lc()
+        aws_lc_suites()
     };
     CryptoProvider {
         cipher_suites: suites.into(),
@@ -54,7 +54,7 @@ pub(crate) fn provider() -> CryptoProvider {
     }
 }
 
-fn suites_of_aws_lc() -> [SupportedCipherSuite; 2] {
+fn aws_lc_suites() -> [SupportedCipherSuite; 2] {
     use aws_lc_rs::cipher_suite;
     [
         cipher_suite::TLS13_AES_128_GCM_SHA256,
@@ -62,7 +62,7 @@ fn suites_of_aws_lc() -> [SupportedCipherSuite; 2] {
     ]
 }
 
-fn suites_of_ring() -> [SupportedCipherSuite; 2] {
+fn ring_suites() -> [SupportedCipherSuite; 2] {
     use ring::cipher_suite;
     [
         cipher_suite::TLS13_AES_128_GCM_SHA256,
@@ -260,12 +260,12 @@ mod tests {
 
     /// Nodes with different CPUs may use different crypto libraries.
     #[test]
-    fn each_library_reads_what_the_other_wrote() {
+    fn crypto_libraries_interoperate() {
         let keys = |suite: SupportedCipherSuite, side| {
             let suite = suite.tls13().and_then(|suite| suite.quic_suite());
             suite.unwrap().keys(b"connection", side, Version::V1)
         };
-        let pairs = suites_of_aws_lc().into_iter().zip(suites_of_ring());
+        let pairs = aws_lc_suites().into_iter().zip(ring_suites());
         for (one, other) in pairs.flat_map(|(one, other)| [(one, other), (other, one)]) {
             let (client, server) = (keys(one, Side::Client), keys(other, Side::Server));
             let (ours, theirs) = (client.local, server.remote);

@@ -116,7 +116,7 @@ impl std::fmt::Debug for QuicNet {
 struct Inner {
     endpoint: Endpoint,
     local_addr: SocketAddr,
-    shared: Arc<Shared>,
+    shared: Arc<PortState>,
     /// Empty and closed if the endpoint does not listen.
     accepted: async_channel::Receiver<QuicConn>,
 }
@@ -126,7 +126,7 @@ struct Inner {
 pub struct LaneSocket {
     socket: UdpSocket,
     lane: Lane,
-    shared: Arc<Shared>,
+    shared: Arc<PortState>,
 }
 
 impl LaneSocket {
@@ -141,7 +141,7 @@ impl LaneSocket {
 }
 
 /// The state shared by all endpoints and listeners on a port.
-pub(crate) struct Shared {
+pub(crate) struct PortState {
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) identity: Identity,
     pub(crate) options: TransportOptions,
@@ -157,7 +157,7 @@ pub(crate) struct Shared {
     pub(crate) stranger_limit: LogLimit,
 }
 
-impl Shared {
+impl PortState {
     fn new(
         runtime: Arc<dyn Runtime>,
         identity: &Identity,
@@ -255,7 +255,7 @@ impl QuicNet {
         listen: bool,
         seed: Option<[u8; 32]>,
     ) -> Result<Self, TransportError> {
-        let shared = Shared::new(runtime, identity, options)?;
+        let shared = PortState::new(runtime, identity, options)?;
         Self::open(socket, shared, Lane::ONLY, listen, seed)
     }
 
@@ -275,7 +275,7 @@ impl QuicNet {
         identity: &Identity,
         options: &TransportOptions,
     ) -> Result<Vec<LaneSocket>, TransportError> {
-        let shared = Shared::new(runtime, identity, options)?;
+        let shared = PortState::new(runtime, identity, options)?;
         let count = u8::try_from(sockets.len()).ok().and_then(NonZeroU8::new);
         let count = count.expect("1 to 255 sockets");
         let lanes = sockets
@@ -291,12 +291,12 @@ impl QuicNet {
 
     fn open(
         socket: Arc<dyn AsyncUdpSocket>,
-        shared: Arc<Shared>,
+        shared: Arc<PortState>,
         lane: Lane,
         listen: bool,
         seed: Option<[u8; 32]>,
     ) -> Result<Self, TransportError> {
-        let Shared {
+        let PortState {
             runtime,
             identity,
             options,
@@ -423,15 +423,15 @@ fn wanted(expect: &Expect) -> String {
 
 async fn dial(
     endpoint: &Endpoint,
-    shared: &Shared,
+    shared: &PortState,
     addr: SocketAddr,
     path: PathKind,
     expect: &Expect,
 ) -> Result<NetworkConn, NetError> {
     let configs = shared.configs();
     let failed = |error: &quinn::ConnectionError| {
-        let (kind, said) = classify(error, NetErrorKind::Unreachable);
-        NetError::new(kind, said)
+        let (kind, detail) = classify(error, NetErrorKind::Unreachable);
+        NetError::new(kind, detail)
     };
     let mut config = configs.client.clone();
     config.transport_config(shared.options.transport(path, expect.may_pause));

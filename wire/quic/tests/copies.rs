@@ -29,13 +29,13 @@ async fn copies_in(work: impl Future<Output = ()>) -> usize {
 }
 
 #[tokio::test]
-async fn a_payload_is_copied_once_per_link_and_once_before_it_is_forwarded() {
+async fn payload_is_copied_once_per_link_and_once_before_forwarding() {
     let options = TransportOptions {
         mtu: Some(SAFE_MTU),
-        ..common::patient()
+        ..common::long_timeouts()
     };
     let pair = common::pair_with(Role::Datanode, &options).await;
-    let opened = open_append(&pair.dialler, ProtocolId::Transfer, &0u64).await;
+    let opened = open_append(&pair.dialer, ProtocolId::Transfer, &0u64).await;
     let (mut sender, _acks) = opened.unwrap();
     let Incoming::Append(_, stream) = accept(&pair.listener).await.unwrap() else {
         panic!("an append stream was opened");

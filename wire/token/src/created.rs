@@ -20,7 +20,7 @@ pub(crate) struct Created {
     since: Tick,
     earlier: BTreeSet<BlockId>,
     /// When the `recent` set was started.
-    turned: Tick,
+    rotated_at: Tick,
     recent: BTreeSet<BlockId>,
 }
 
@@ -30,7 +30,7 @@ impl Created {
         Self {
             since: now,
             earlier: BTreeSet::new(),
-            turned: now,
+            rotated_at: now,
             recent: BTreeSet::new(),
         }
     }
@@ -42,10 +42,10 @@ impl Created {
 
     /// Records the creation of a block. Returns `false` if it was already created.
     pub(crate) fn insert(&mut self, now: Tick, block: BlockId) -> bool {
-        if now.ms_since(self.turned) > CREATE_MS || self.recent.len() >= BLOCKS_MAX {
+        if now.ms_since(self.rotated_at) > CREATE_MS || self.recent.len() >= BLOCKS_MAX {
             self.earlier = core::mem::take(&mut self.recent);
-            self.since = self.turned;
-            self.turned = now;
+            self.since = self.rotated_at;
+            self.rotated_at = now;
         }
         !self.earlier.contains(&block) && self.recent.insert(block)
     }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_is_remembered_while_its_token_could_create_it() {
+    fn block_is_remembered_while_its_token_is_usable() {
         let at = Tick::from_ms;
         let mut created = Created::new(at(0));
         for ms in (0..10 * CREATE_MS).step_by(7_000) {
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn with_too_many_blocks_old_tokens_create_nothing() {
+    fn overflow_invalidates_older_tokens() {
         let at = Tick::from_ms;
         let mut created = Created::new(at(0));
         for id in 0..=2 * BLOCKS_MAX as u64 {

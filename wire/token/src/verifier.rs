@@ -58,7 +58,7 @@ pub enum Refusal {
     OtherUser(String),
 }
 
-struct Known {
+struct KnownKey {
     keyed: Keyed,
     /// When this key's tokens expire.
     end: Tick,
@@ -67,7 +67,7 @@ struct Known {
 /// Verifies tokens against the keys of all NameNodes.
 #[derive(Default)]
 pub struct Verifier {
-    keys: BTreeMap<u64, Known>,
+    keys: BTreeMap<u64, KnownKey>,
     /// The blocks created since the first call to [`Self::learn`].
     created: Option<Created>,
 }
@@ -80,7 +80,7 @@ impl Verifier {
             .retain(|_, known| now < known.end.after_ms(EXPIRED_KEPT_MS));
         for key in keys {
             let end = now.after_ms(key.left_ms);
-            let known = self.keys.entry(key.id).or_insert_with(|| Known {
+            let known = self.keys.entry(key.id).or_insert_with(|| KnownKey {
                 keyed: keyed(&key.secret),
                 end,
             });
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_for_one_block_access_and_user() {
+    fn token_is_bound_to_block_access_and_user() {
         let (signer, verifier) = pair(1);
         let read = signer.sign(at(1), "ann", BLOCK, Access::Read);
         let write = signer.sign(at(1), "ann", BLOCK, WRITE);
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn no_byte_of_a_token_can_be_changed_or_left_out() {
+    fn modified_or_truncated_token_is_rejected() {
         let (signer, verifier) = pair(1);
         let token = signer.sign(at(1), "ann", BLOCK, Access::Read).bytes;
         let verify = |bytes: Vec<u8>| {
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_creates_one_replica_on_each_datanode_of_its_pipeline() {
+    fn token_creates_one_replica_per_pipeline_datanode() {
         let signer = pair(1).0;
         let mut datanodes = [(); 3].map(|()| pair(1).1);
         let new = (BLOCK, GenerationStamp(5));
@@ -281,7 +281,7 @@ mod tests {
     /// A token's age does not depend on when the DataNode received the key. After a restart, the
     /// DataNode has no record of which replicas were created.
     #[test]
-    fn an_old_token_creates_nothing() {
+    fn old_token_cannot_create_replicas() {
         const LONG_MS: u64 = 3_600_000;
         let signer = Signer::new(at(0), LONG_MS, random(1));
         for (signed, learned) in [(0, 0), (5_000, 4_000), (1_000_000, 4_000), (5_000, 6_000)] {
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_of_all_namenodes_are_known() {
+    fn keys_from_all_namenodes_are_accepted() {
         let (one, mut verifier) = pair(1);
         let (other, _) = pair(2);
         let verify = |verifier: &Verifier, signer: &Signer| {
@@ -317,7 +317,7 @@ mod tests {
 
     /// A DataNode whose keys are up to one full lifetime old still knows the current signing key.
     #[test]
-    fn a_key_is_known_before_it_signs_and_its_tokens_outlive_it() {
+    fn tokens_stay_valid_across_key_rotation() {
         let (mut signer, mut verifier) = pair(1);
         let mut next = random(3);
         let mut tokens = Vec::new();
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_keys_is_bounded_and_the_oldest_go_first() {
+    fn oldest_keys_are_evicted_at_the_limit() {
         let (signer, mut verifier) = pair(1);
         let old = signer.sign(at(0), "ann", BLOCK, Access::Read);
         let mut last = old.clone();

@@ -232,7 +232,7 @@ mod tests {
     /// If this value changes, NameNodes and DataNodes on different versions will disagree about
     /// every storage.
     #[test]
-    fn the_hash_is_what_it_always_was() {
+    fn hash_is_stable() {
         let digest = key().hash(&block(1_073_741_824, 1001, 134_217_728));
         assert_eq!(
             digest,
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_and_the_pool_count() {
+    fn hash_depends_on_every_field_and_the_pool() {
         let a = block(5, 6, 7);
         let mut seen: Vec<Digest> = [a, block(6, 6, 7), block(5, 7, 7), block(5, 6, 8)]
             .iter()
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn order_does_not_matter_and_what_goes_leaves_nothing() {
+    fn digest_ignores_order_and_removal_undoes_insertion() {
         let blocks: Vec<Block> = (0..5_000).map(|id| block(id, id % 9, id * 3)).collect();
         let (mut forward, mut backward) = (DigestTree::new(key()), DigestTree::new(key()));
         blocks.iter().for_each(|block| forward.insert(block));

@@ -59,7 +59,7 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn a_flood_has_one_line_a_second_and_each_says_how_many_are_missing() {
+    fn flood_logs_one_line_per_second_with_suppressed_count() {
         let limit = LogLimit::default();
         let start = Tick::from_ms(5_000);
         for _ in 0..BURST {
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_after_a_pause_is_told_at_once() {
+    fn line_after_quiet_period_is_logged_immediately() {
         let limit = LogLimit::default();
         let at = |ms| limit.admit(Tick::from_ms(ms));
         while at(0).is_some() {}
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_mentions_others_only_if_there_were_any() {
+    fn suffix_is_empty_when_nothing_was_suppressed() {
         assert_eq!(LeftOut(0).to_string(), "");
         let text = " (such lines left out before this one: 7)";
         assert_eq!(LeftOut(7).to_string(), text);

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn u48_keeps_every_value() {
+    fn u48_round_trips() {
         for value in [0, 1, 255, 256, 0xffff_ffff, 1 << 40, U48::MAX] {
             assert_eq!(U48::new(value).get(), value);
         }
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "48 bits")]
-    fn u48_refuses_more() {
+    fn u48_panics_on_overflow() {
         let _ = U48::new(U48::MAX + 1);
     }
 }

@@ -63,7 +63,7 @@ pub(crate) async fn serve<E: Sockets>(
 ) -> Result<(), ClientError> {
     let outcome = serve_calls(client, input).await;
     if let Err(ClientError::Rpc(error)) = &outcome {
-        client.send(error.last_words()).await?;
+        client.send(error.final_response()).await?;
     }
     outcome
 }

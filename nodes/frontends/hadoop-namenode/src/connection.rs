@@ -73,7 +73,7 @@ pub(crate) async fn serve<E: Sockets>(
     let output = &mut buffers.output;
     match &error {
         ClientError::Io(_) | ClientError::Left | ClientError::Slow => return Err(error),
-        ClientError::Format(error) => output.extend_from_slice(&error.last_words()),
+        ClientError::Format(error) => output.extend_from_slice(&error.final_response()),
         ClientError::Refused(why) => put_fatal(
             output,
             RpcErrorCode::FatalUnauthorized,

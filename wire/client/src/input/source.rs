@@ -1,7 +1,7 @@
 //! Streams the contents of one block from one replica.
 
 use crate::checksum;
-use crate::dfs::Shared;
+use crate::dfs::ClientInner;
 use bytes::Bytes;
 use hadal_env::{Expect, Net, Runtime, until};
 use hadal_proto::client::{LocatedBlock, ReplicaTarget};
@@ -54,7 +54,7 @@ impl<R: Runtime> Source<R> {
     /// Requests the range `wanted` of the block from `node`. The stream may start earlier, at a
     /// chunk boundary.
     pub(super) async fn open(
-        shared: &Shared<R>,
+        shared: &ClientInner<R>,
         pool: &BlockPoolId,
         block: &LocatedBlock,
         node: &ReplicaTarget,
@@ -115,7 +115,7 @@ impl<R: Runtime> Source<R> {
     }
 
     /// Receives and verifies the next bytes.
-    pub(super) async fn next(&mut self, shared: &Shared<R>) -> Result<Verified, ReadFailure> {
+    pub(super) async fn next(&mut self, shared: &ClientInner<R>) -> Result<Verified, ReadFailure> {
         let frame = loop {
             let deadline = shared
                 .runtime

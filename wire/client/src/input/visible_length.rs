@@ -1,7 +1,7 @@
 //! Determines how much of a file is readable while its last block is still being written.
 
 use super::DfsInputStream;
-use crate::error::{Attempt, ClientError};
+use crate::error::{AttemptError, ClientError};
 use hadal_env::{Expect, Runtime, until};
 use hadal_proto::client::LocatedBlock;
 use hadal_proto::{FaultClass, transfer};
@@ -70,17 +70,17 @@ impl<R: Runtime> DfsInputStream<R> {
                 block: block.block,
                 token: block.token.clone(),
             };
-            let asked = async {
+            let query = async {
                 let client = shared.peers.transfer(address, &expect).await?;
-                Ok::<_, Attempt>(client.call(&request).await?)
+                Ok::<_, AttemptError>(client.call(&request).await?)
             };
             // Limit how long an unresponsive DataNode can delay the reader before the next one is
             // tried.
             let deadline = shared.runtime.now().after_ms(VISIBLE_LENGTH_MAX_MS);
-            let why = match until(&shared.runtime, deadline, asked).await {
+            let why = match until(&shared.runtime, deadline, query).await {
                 Some(Ok(transfer::Response::VisibleLength { length })) => return Ok(length),
                 Some(Ok(other)) => format!("answered with {}", other.name()),
-                Some(Err(Attempt::Fault(fault))) if fault.class == FaultClass::NotFound => {
+                Some(Err(AttemptError::Fault(fault))) if fault.class == FaultClass::NotFound => {
                     without_replica += 1;
                     fault.to_string()
                 }

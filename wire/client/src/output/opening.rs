@@ -1,6 +1,6 @@
 //! Opens an output stream, either on a new file or at the end of an existing one.
 
-use super::{DfsOutputStream, Lease, Place};
+use super::{BlockCursor, DfsOutputStream, Lease};
 use crate::dfs::{DistributedFileSystem, unexpected};
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
@@ -39,12 +39,12 @@ impl<R: Runtime> DfsOutputStream<R> {
         };
         let file = FileHandle::new(path, &status, defaults);
         let writer = opening.opened(file.inode, reply.txid);
-        let place = match block {
-            None => Place::Between { last: None },
-            Some(first) if first.locations.is_empty() => Place::Returning(first.block),
-            Some(first) => Place::BeforeFirst(first),
+        let cursor = match block {
+            None => BlockCursor::Between { last: None },
+            Some(first) if first.locations.is_empty() => BlockCursor::Returning(first.block),
+            Some(first) => BlockCursor::BeforeFirst(first),
         };
-        Ok(Self::opened(dfs, file, writer, place, 0))
+        Ok(Self::opened(dfs, file, writer, cursor, 0))
     }
 
     pub(crate) async fn append(
@@ -73,7 +73,7 @@ impl<R: Runtime> DfsOutputStream<R> {
             .as_ref()
             .map_or(status.length, |block| block.offset);
         let writer = opening.opened(file.inode, reply.txid);
-        let mut stream = Self::opened(dfs, file, writer, Place::Between { last }, finished);
+        let mut stream = Self::opened(dfs, file, writer, BlockCursor::Between { last }, finished);
         if let Some(block) = reopened {
             let outcome = stream.reopen(block, keep).await;
             if outcome.is_err() && keep == Some(KeepStamp::OrClose) {
@@ -103,7 +103,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         self.packetizer =
             Packetizer::resume(file.bytes_per_checksum, self.packet_bytes, length, tail);
         let pipeline = Pipeline::reopen(self.dfs.clone(), file, located, keep).await?;
-        self.place = Place::Inside(Box::new(pipeline));
+        self.cursor = BlockCursor::Inside(Box::new(pipeline));
         Ok(())
     }
 
@@ -113,7 +113,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         dfs: DistributedFileSystem<R>,
         file: FileHandle,
         writer: OpenWriter,
-        place: Place<R>,
+        cursor: BlockCursor<R>,
         finished: u64,
     ) -> Self {
         let packet_bytes = dfs.shared.options.packet_bytes;
@@ -122,7 +122,7 @@ impl<R: Runtime> DfsOutputStream<R> {
             dfs,
             file,
             packet_bytes,
-            place,
+            cursor,
             finished,
             avoided: AvoidedNodes::default(),
             syncing: false,

@@ -27,7 +27,7 @@ pub(super) struct Failure {
 /// Distinguishes ordinary node failures from failures that need special handling.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FailureKind {
-    Usual,
+    Ordinary,
     /// The node announced that it is restarting.
     Restarting,
     /// The node rejected the block token, which may have expired.
@@ -41,7 +41,7 @@ impl Failure {
         Self {
             bad_node: None,
             reason,
-            kind: FailureKind::Usual,
+            kind: FailureKind::Ordinary,
         }
     }
 
@@ -258,7 +258,7 @@ impl<C: Conn> Acks<C> {
                     FaultClass::Restarting => FailureKind::Restarting,
                     FaultClass::InvalidToken => FailureKind::Token,
                     FaultClass::WrongShard => FailureKind::WrongShard,
-                    _ => FailureKind::Usual,
+                    _ => FailureKind::Ordinary,
                 },
                 reason: fault.message,
             });
@@ -295,7 +295,7 @@ impl<C: Conn> Acks<C> {
         {
             match self.take(block, ack) {
                 Ok(()) => {}
-                Err(said) if said.bad_node.is_some() => return said,
+                Err(reported) if reported.bad_node.is_some() => return reported,
                 Err(_) => break,
             }
         }

@@ -82,9 +82,9 @@ impl<R: Runtime> Pipeline<R> {
                     self.state.handle_replacement(fresh);
                     return Ok(Ok(()));
                 }
-                Err(said) => {
-                    tracing::debug!("{} to {}: {said}", source.name, fresh.name);
-                    reason = format!("copying from {} to {}: {said}", source.name, fresh.name);
+                Err(cause) => {
+                    tracing::debug!("{} to {}: {cause}", source.name, fresh.name);
+                    reason = format!("copying from {} to {}: {cause}", source.name, fresh.name);
                     tried.push(fresh.datanode);
                 }
             }
@@ -112,17 +112,17 @@ impl<R: Runtime> Pipeline<R> {
             token,
         };
         let shared = &self.dfs.shared;
-        let asked = async {
+        let pending = async {
             let client = shared.peers.transfer(address, &expect).await;
             let client = client.map_err(|error| error.to_string())?;
-            let answer = client.call(&request).await;
-            answer.map_err(|error| error.to_string())
+            let response = client.call(&request).await;
+            response.map_err(|error| error.to_string())
         };
         let deadline = shared
             .runtime
             .now()
             .after_ms(shared.options.stream_timeout_ms);
-        match until(&shared.runtime, deadline, asked).await {
+        match until(&shared.runtime, deadline, pending).await {
             None => Err("no answer in time".into()),
             Some(Ok(transfer::Response::Done)) => Ok(()),
             Some(Ok(other)) => Err(format!("unexpected answer {}", other.name())),

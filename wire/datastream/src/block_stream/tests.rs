@@ -46,7 +46,7 @@ fn drain(stream: &mut BlockStream) -> Vec<u64> {
 }
 
 #[test]
-fn unacked_packets_are_sent_again_in_order_after_a_failure() {
+fn unacked_packets_are_resent_in_order_after_failure() {
     let mut stream = stream();
     for offset in [0, 4, 8] {
         stream.push(packet(offset));
@@ -75,7 +75,7 @@ fn unacked_packets_are_sent_again_in_order_after_a_failure() {
 }
 
 #[test]
-fn an_acknowledgement_that_cannot_be_is_a_failure() {
+fn impossible_acknowledgment_is_an_error() {
     let mut stream = stream();
     stream.push(packet(0));
     assert_eq!(drain(&mut stream), [0]);
@@ -93,7 +93,7 @@ fn an_acknowledgement_that_cannot_be_is_a_failure() {
 }
 
 #[test]
-fn a_recovery_that_failed_half_way_starts_from_the_recorded_stamp() {
+fn retried_recovery_starts_from_recorded_generation_stamp() {
     let mut stream = stream();
     stream.handle_established();
     assert_eq!(stream.handle_failure(Some(0)), Ok(Recovery::Continue));
@@ -194,7 +194,7 @@ fn an_appended_block_continues_from_its_length() {
 }
 
 #[test]
-fn a_node_that_joins_an_append_has_an_open_replica_already() {
+fn append_with_replacement_node_uses_append_recovery() {
     let mut stream = BlockStream::reopen(Block::default(), vec![node(1)]);
     stream.handle_replacement(node(2));
     let old = GenerationStamp(0);
@@ -208,7 +208,7 @@ fn an_empty_appended_block_is_not_abandoned() {
 }
 
 #[test]
-fn replacements_follow_the_policy_but_none_joins_a_close() {
+fn replacement_follows_policy_except_when_closing() {
     let mut stream = stream();
     assert!(!stream.wants_replacement(3), "nothing failed");
     stream.push(packet(0));
@@ -226,7 +226,7 @@ fn replacements_follow_the_policy_but_none_joins_a_close() {
 }
 
 #[test]
-fn a_node_is_replaced_before_a_byte_was_acknowledged() {
+fn node_is_replaced_before_any_byte_is_acknowledged() {
     let options = ReplaceOptions {
         policy: ReplacePolicy::Always,
         ..ReplaceOptions::default()
@@ -266,7 +266,7 @@ fn nodes_that_failed_before_the_last_progress_may_be_tried_again() {
 
 /// No node is blamed, no matter how often the caller cancels.
 #[test]
-fn an_interrupted_stream_starts_again_with_the_same_nodes() {
+fn interrupted_stream_resumes_with_same_nodes() {
     let mut stream = stream();
     stream.push(packet(0));
     drain(&mut stream);
@@ -285,7 +285,7 @@ fn an_interrupted_stream_starts_again_with_the_same_nodes() {
 /// The stream waits for a restarting node if it is the only one left or is on the writer's host,
 /// and otherwise continues without it. There is no limit on how often this can happen.
 #[test]
-fn restarting_nodes_are_waited_for_or_left_out_without_blame() {
+fn restarting_nodes_are_awaited_or_removed_without_counting_a_recovery() {
     let mut stream = stream();
     let own_host = Some([10, 0, 0, 9].into());
     stream.push(packet(0));
@@ -330,7 +330,7 @@ fn restarting_nodes_are_waited_for_or_left_out_without_blame() {
 
 /// The deadline counts from the node's first restart announcement, even if it makes more.
 #[test]
-fn a_restart_has_one_deadline() {
+fn repeated_restart_announcements_keep_first_deadline() {
     let mut stream = BlockStream::new(Block::default(), vec![node(1)]);
     stream.limit_restart(Tick(5));
     assert!(!stream.may_still_restart(Tick(0)), "nothing restarts");
@@ -349,7 +349,7 @@ fn a_restart_has_one_deadline() {
 /// The caller cancels after the end of the block is acknowledged but before the call returns. The
 /// block is closed again, and no data is resent.
 #[test]
-fn a_finished_block_whose_caller_left_is_closed_again() {
+fn finished_block_is_closed_again_after_cancellation() {
     let mut stream = stream();
     stream.push(packet(0));
     drain(&mut stream);
@@ -407,7 +407,7 @@ fn a_failed_close_is_recovered_as_a_close() {
 
 /// Some bytes are still unacknowledged, so the pipeline resumes streaming before it closes.
 #[test]
-fn a_close_with_bytes_missing_is_recovered_by_streaming() {
+fn close_with_unacked_bytes_uses_streaming_recovery() {
     let mut stream = stream();
     stream.handle_established();
     stream.push(packet(0));
@@ -425,7 +425,7 @@ fn a_close_with_bytes_missing_is_recovered_by_streaming() {
 }
 
 #[test]
-fn all_nodes_bad_aborts() {
+fn write_fails_when_all_nodes_are_bad() {
     let mut stream = stream();
     stream.handle_established();
     assert_eq!(stream.handle_failure(None), Ok(Recovery::Continue));
@@ -437,7 +437,7 @@ fn all_nodes_bad_aborts() {
 }
 
 #[test]
-fn a_node_that_moved_is_spared_but_not_for_ever() {
+fn address_changes_are_tolerated_up_to_a_limit() {
     let block = Block::default();
     let mut stream = BlockStream::reopen(block, vec![node(1), node(2)]);
     let mut moved = node(2);

@@ -430,7 +430,7 @@ mod tests {
 
     /// Clients send DataNodes and storages back, and Hadal must recognize them.
     #[test]
-    fn a_datanode_comes_back_as_it_went() {
+    fn datanode_round_trips() {
         for shards in [1, 4] {
             let target = target(shards);
             let info = DatanodeInfoProto::from_target(&target);
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_token_comes_back_and_has_no_identifier() {
+    fn block_token_round_trips_without_identifier() {
         let token = BlockToken {
             bytes: Bytes::from_static(b"signed"),
         };
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_names_are_not_hadals() {
+    fn foreign_storage_ids_are_rejected() {
         for text in [
             "",
             "DS-",

@@ -26,17 +26,17 @@ fn bytes(hex: &str) -> BytesMut {
 
 /// Feeds the input one byte at a time. No item may be decoded until it is complete.
 #[test]
-fn java_says_who_it_is_and_asks() {
+fn decodes_java_preamble_context_and_call() {
     let mut buffer = BytesMut::new();
-    let (mut greeted, mut frames) = (None, Vec::new());
+    let (mut preamble, mut frames) = (None, Vec::new());
     for byte in bytes(LS) {
         buffer.put_u8(byte);
-        match greeted {
-            None => greeted = take_preamble(&mut buffer).unwrap(),
+        match preamble {
+            None => preamble = take_preamble(&mut buffer).unwrap(),
             Some(_) => frames.extend(take_frame(&mut buffer).unwrap()),
         }
     }
-    assert_eq!(greeted, Some(Authentication::Simple));
+    assert_eq!(preamble, Some(Authentication::Simple));
     let [Frame::Context(context), Frame::Call(call)] = &frames[..] else {
         panic!("{frames:?}");
     };
@@ -49,21 +49,21 @@ fn java_says_who_it_is_and_asks() {
 }
 
 #[test]
-fn strangers_are_told_what_this_is() {
-    let last_words = |said: &[u8]| {
-        let error = take_preamble(&mut BytesMut::from(said)).unwrap_err();
-        String::from_utf8_lossy(&error.last_words()).into_owned()
+fn unsupported_clients_get_an_explanation() {
+    let final_response = |input: &[u8]| {
+        let error = take_preamble(&mut BytesMut::from(input)).unwrap_err();
+        String::from_utf8_lossy(&error.final_response()).into_owned()
     };
-    assert!(last_words(b"GET / HTTP/1.1\r\n").starts_with("HTTP/1.1 404 Not Found\r\n"));
-    assert!(last_words(b"hrpc\x0a\0\0").contains("cannot communicate with client version 10"));
+    assert!(final_response(b"GET / HTTP/1.1\r\n").starts_with("HTTP/1.1 404 Not Found\r\n"));
+    assert!(final_response(b"hrpc\x0a\0\0").contains("cannot communicate with client version 10"));
     // Hadoop 1 expects the call ID, the status and two length-prefixed strings.
-    let old = last_words(b"hrpc\x04\0\0");
+    let old = final_response(b"hrpc\x04\0\0");
     assert!(old.contains("org.apache.hadoop.ipc.RPC$VersionMismatch"));
-    assert!(last_words(b"hrpc\x09\0\x07").contains("Unknown auth protocol:7"));
+    assert!(final_response(b"hrpc\x09\0\x07").contains("Unknown auth protocol:7"));
 }
 
 #[test]
-fn a_call_has_a_limit() {
+fn oversized_call_is_rejected() {
     let mut buffer = BytesMut::from(&b"\x7f\xff\xff\xff"[..]);
     assert_eq!(
         take_frame(&mut buffer),
@@ -76,7 +76,7 @@ fn a_call_has_a_limit() {
 /// A response's length prefix must match its contents exactly, because the Java client closes the
 /// connection if any bytes are left over.
 #[test]
-fn answers_are_as_long_as_they_say() {
+fn response_length_prefix_is_exact() {
     let call = RpcRequestHeaderProto {
         call_id: 7,
         ..Default::default()
@@ -97,11 +97,11 @@ fn answers_are_as_long_as_they_say() {
     );
     let mut answers = Vec::new();
     while let Some(length) = frame_length(&out).unwrap() {
-        let mut answer = out.split_to(length).freeze();
-        answer.advance(4);
+        let mut response = out.split_to(length).freeze();
+        response.advance(4);
         answers.push((
-            RpcResponseHeaderProto::decode_length_delimited(&mut answer).unwrap(),
-            answer,
+            RpcResponseHeaderProto::decode_length_delimited(&mut response).unwrap(),
+            response,
         ));
     }
     let [(good, body), (bad, nothing)] = &answers[..] else {
@@ -126,19 +126,19 @@ fn answers_are_as_long_as_they_say() {
 
 proptest! {
     #[test]
-    fn no_bytes_break_a_decoder(said in proptest::collection::vec(any::<u8>(), 0..200)) {
-        let _ = take_preamble(&mut BytesMut::from(&said[..]));
-        let _ = take_frame(&mut BytesMut::from(&said[..]));
+    fn arbitrary_bytes_never_panic(input in proptest::collection::vec(any::<u8>(), 0..200)) {
+        let _ = take_preamble(&mut BytesMut::from(&input[..]));
+        let _ = take_frame(&mut BytesMut::from(&input[..]));
     }
 
     /// Corrupts one byte of real traffic, so that the length prefix is usually valid.
     #[test]
-    fn no_frame_breaks_a_decoder(at in 0usize..400, byte: u8) {
-        let mut said = bytes(LS);
-        let at = at % said.len();
-        said[at] = byte;
-        if let Ok(Some(_)) = take_preamble(&mut said) {
-            while let Ok(Some(frame)) = take_frame(&mut said) {
+    fn corrupted_frames_never_panic(at in 0usize..400, byte: u8) {
+        let mut input = bytes(LS);
+        let at = at % input.len();
+        input[at] = byte;
+        if let Ok(Some(_)) = take_preamble(&mut input) {
+            while let Ok(Some(frame)) = take_frame(&mut input) {
                 if let Frame::Call(call) = frame {
                     let _ = call.request::<crate::client::CreateRequestProto>();
                 }

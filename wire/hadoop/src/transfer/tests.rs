@@ -61,7 +61,7 @@ fn take_slowly(text: &str) -> Operation {
 }
 
 #[test]
-fn operations_are_understood_as_java_sends_them() {
+fn decodes_operations_sent_by_java() {
     let base = |base: &BaseHeaderProto| {
         let block = &base.block;
         assert_eq!(
@@ -71,49 +71,58 @@ fn operations_are_understood_as_java_sends_them() {
         assert_eq!(block.num_bytes, Some(128 << 20));
         assert_eq!(&base.token.as_ref().unwrap().identifier[..], [1, 2, 3]);
     };
-    let Operation::WriteBlock(asked) = take_slowly(WRITE) else {
+    let Operation::WriteBlock(request) = take_slowly(WRITE) else {
         panic!("a write was sent");
     };
-    base(&asked.header.base_header);
-    assert_eq!(asked.header.client_name, "DFSClient_1");
-    assert_eq!(asked.stage(), BlockConstructionStage::PipelineSetupCreate);
-    assert_eq!((asked.pipeline_size, asked.targets.len()), (2, 1));
+    base(&request.header.base_header);
+    assert_eq!(request.header.client_name, "DFSClient_1");
+    assert_eq!(request.stage(), BlockConstructionStage::PipelineSetupCreate);
+    assert_eq!((request.pipeline_size, request.targets.len()), (2, 1));
     assert_eq!(
-        (&*asked.targets[0].id.ip_addr, asked.targets[0].id.xfer_port),
+        (
+            &*request.targets[0].id.ip_addr,
+            request.targets[0].id.xfer_port
+        ),
         ("127.0.0.1", 9867)
     );
     assert_eq!(
-        (asked.storage_id.as_deref(), &asked.target_storage_ids[..]),
+        (
+            request.storage_id.as_deref(),
+            &request.target_storage_ids[..]
+        ),
         (Some("DS-1"), &["DS-2".to_owned()][..])
     );
     assert_eq!(
-        DataChecksum::parse(&asked.requested_checksum),
+        DataChecksum::parse(&request.requested_checksum),
         Ok(DataChecksum::crc32c(512))
     );
 
-    let Operation::ReadBlock(asked) = take_slowly(READ) else {
+    let Operation::ReadBlock(request) = take_slowly(READ) else {
         panic!("a read was sent");
     };
-    base(&asked.header.base_header);
+    base(&request.header.base_header);
     assert_eq!(
-        (asked.offset, asked.len, asked.send_checksums()),
+        (request.offset, request.len, request.send_checksums()),
         (100, 200, true)
     );
 
-    let Operation::TransferBlock(asked) = take_slowly(TRANSFER) else {
+    let Operation::TransferBlock(request) = take_slowly(TRANSFER) else {
         panic!("a transfer was sent");
     };
-    base(&asked.header.base_header);
+    base(&request.header.base_header);
     assert_eq!(
-        (asked.targets[0].id.xfer_port, &asked.target_storage_ids[..]),
+        (
+            request.targets[0].id.xfer_port,
+            &request.target_storage_ids[..]
+        ),
         (9867, &["DS-2".to_owned()][..])
     );
 
-    let Operation::BlockChecksum(asked) = take_slowly(CHECKSUM) else {
+    let Operation::BlockChecksum(request) = take_slowly(CHECKSUM) else {
         panic!("a question for a checksum was sent");
     };
-    base(&asked.header);
-    let options = asked.block_checksum_options.unwrap();
+    base(&request.header);
+    let options = request.block_checksum_options.unwrap();
     assert_eq!(
         options.block_checksum_type(),
         BlockChecksumTypeProto::CompositeCrc
@@ -121,7 +130,7 @@ fn operations_are_understood_as_java_sends_them() {
 }
 
 #[test]
-fn what_cannot_be_an_operation_is_refused_at_once() {
+fn invalid_operations_are_rejected_early() {
     let take = |bytes: &[u8]| take_operation(&mut BytesMut::from(bytes)).unwrap_err();
     assert_eq!(take(&[0xde, 0xad]), TransferError::Sasl);
     assert_eq!(take(b"GET "), TransferError::Version { found: 0x4745 });
@@ -131,7 +140,7 @@ fn what_cannot_be_an_operation_is_refused_at_once() {
 }
 
 #[test]
-fn no_answer_is_shorter_than_what_the_go_client_reads() {
+fn responses_are_long_enough_for_the_go_client() {
     let mut out = BytesMut::new();
     put_message(&mut out, &BlockOpResponseProto::new(Status::Success, ""));
     assert!(out.len() >= 5);
@@ -152,7 +161,7 @@ fn no_answer_is_shorter_than_what_the_go_client_reads() {
 
 /// The expected bytes match the output of Java's `PacketHeader`.
 #[test]
-fn a_packet_is_lengths_header_checksums_and_data() {
+fn packet_layout_matches_java() {
     let bytes: &[u8] = &[
         0, 0, 0, 13, 0, 25, // payload length (4 + 4 + 5), header length
         0x09, 0, 2, 0, 0, 0, 0, 0, 0, // offsetInBlock 512
@@ -187,7 +196,7 @@ fn a_packet_is_lengths_header_checksums_and_data() {
 }
 
 #[test]
-fn packets_that_contradict_themselves_are_refused() {
+fn inconsistent_packets_are_rejected() {
     let header = |offset_in_block, data_len| PacketHeaderProto {
         offset_in_block,
         data_len,
@@ -268,7 +277,7 @@ proptest! {
     }
 
     #[test]
-    fn operations_arrive_as_they_were_sent(offset: u64, len: u64) {
+    fn operations_round_trip(offset: u64, len: u64) {
         let mut out = BytesMut::new();
         put_operation(&mut out, &read(offset, len));
         prop_assert_eq!(take_operation(&mut out), Ok(Some(read(offset, len))));

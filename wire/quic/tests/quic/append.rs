@@ -1,6 +1,6 @@
 //! Tests for append and read streams.
 
-use crate::common::{pair, pair_with, patient};
+use crate::common::{long_timeouts, pair, pair_with};
 use crate::memory::MemoryConn;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -46,7 +46,7 @@ async fn frames_arrive_in_order_and_are_acknowledged() {
     let frames = 40u64;
     let length = 100_000;
     let sending = async {
-        let (mut sender, mut acks) = open_append(&pair.dialler, PROTOCOL, &42u64).await.unwrap();
+        let (mut sender, mut acks) = open_append(&pair.dialer, PROTOCOL, &42u64).await.unwrap();
         for n in 0..frames {
             let mut payload = [pattern(n, length / 2), pattern(n + 1, length / 2)];
             let sequence = sender
@@ -146,17 +146,17 @@ async fn payload_pieces_are_forwarded_without_a_copy() {
 /// Data that arrives in 1,452-byte datagrams is joined before it is forwarded, because the
 /// transport scans all pieces for each datagram it sends.
 #[tokio::test]
-async fn pieces_of_small_datagrams_are_joined_before_they_go_on() {
+async fn small_pieces_are_joined_before_forwarding() {
     let options = TransportOptions {
         mtu: Some(1452),
-        ..patient()
+        ..long_timeouts()
     };
     let pair = pair_with(Role::Datanode, &options).await;
     let (relay_out, last) = MemoryConn::pair();
     let length = 1_000_001;
     let payload = pattern(7, length);
     let sending = async {
-        let (mut sender, acks) = open_append(&pair.dialler, PROTOCOL, &1u64).await.unwrap();
+        let (mut sender, acks) = open_append(&pair.dialer, PROTOCOL, &1u64).await.unwrap();
         let mut whole = [payload.clone()];
         sender
             .send(FrameKind::Data, 0, 0, Bytes::new(), &mut whole)
@@ -186,17 +186,17 @@ async fn pieces_of_small_datagrams_are_joined_before_they_go_on() {
 
 /// The sender never gets further ahead of the reader than the windows allow.
 #[tokio::test]
-async fn a_slow_reader_stalls_the_sender() {
+async fn slow_reader_stalls_the_sender() {
     let options = TransportOptions {
         stream_window: 64 << 10,
         send_window: 128 << 10,
-        ..patient()
+        ..long_timeouts()
     };
     let pair = pair_with(Role::Datanode, &options).await;
     let (frame_length, frames) = (16 << 10, 512u64);
     let sent = Arc::new(AtomicU64::new(0));
     let sending = {
-        let (sent, conn) = (Arc::clone(&sent), pair.dialler.clone());
+        let (sent, conn) = (Arc::clone(&sent), pair.dialer.clone());
         tokio::spawn(async move {
             let (mut sender, _acks) = open_append(&conn, PROTOCOL, &0u64).await.unwrap();
             for n in 0..frames {
@@ -236,9 +236,9 @@ async fn a_slow_reader_stalls_the_sender() {
 }
 
 #[tokio::test]
-async fn a_refused_append_stream_tells_why() {
+async fn rejected_append_stream_reports_the_reason() {
     let pair = pair().await;
-    let (mut sender, mut acks) = open_append(&pair.dialler, PROTOCOL, &0u64).await.unwrap();
+    let (mut sender, mut acks) = open_append(&pair.dialer, PROTOCOL, &0u64).await.unwrap();
     append_stream(&pair.listener)
         .await
         .refuse(FaultClass::DiskFailed);
@@ -255,9 +255,9 @@ async fn a_refused_append_stream_tells_why() {
 }
 
 #[tokio::test]
-async fn a_fault_arrives_on_the_acks_before_the_stop() {
+async fn fault_ack_is_delivered_despite_stop() {
     let pair = pair().await;
-    let (mut sender, mut acks) = open_append(&pair.dialler, PROTOCOL, &0u64).await.unwrap();
+    let (mut sender, mut acks) = open_append(&pair.dialer, PROTOCOL, &0u64).await.unwrap();
     let fault = Fault::new(FaultClass::Fenced, "epoch 7 was promised").with_value(7);
     let failed = Ack::of_frame(0, 0).with_fault(fault);
     let receiving = async {
@@ -283,15 +283,15 @@ async fn a_fault_arrives_on_the_acks_before_the_stop() {
         );
         assert_eq!(acks.next().await.unwrap(), Some(failed.clone()));
         assert_eq!(acks.next().await.unwrap(), None);
-        pair.dialler.close(0, "done");
+        pair.dialer.close(0, "done");
     };
     futures_util::join!(sending, receiving);
 }
 
 #[tokio::test]
-async fn a_dropped_sender_is_told_from_a_finished_one() {
+async fn dropped_sender_resets_the_stream() {
     let pair = pair().await;
-    let (sender, _acks) = open_append(&pair.dialler, PROTOCOL, &0u64).await.unwrap();
+    let (sender, _acks) = open_append(&pair.dialer, PROTOCOL, &0u64).await.unwrap();
     let (mut incoming, _) = append_stream(&pair.listener).await.into_parts();
     drop(sender);
     let StreamError::Net(error) = incoming.next().await.unwrap_err() else {
@@ -303,8 +303,8 @@ async fn a_dropped_sender_is_told_from_a_finished_one() {
 /// Sends raw bytes after a valid prelude and header, and returns the result of reading the first
 /// frame.
 async fn raw_frames(bytes: Vec<u8>) -> Result<Option<hadal_quic::Frame>, StreamError> {
-    let (dialler, listener) = MemoryConn::pair();
-    let (mut send, _recv) = dialler.open().await.unwrap();
+    let (dialer, listener) = MemoryConn::pair();
+    let (mut send, _recv) = dialer.open().await.unwrap();
     let prelude = Prelude {
         kind: StreamKind::Append,
         protocol: PROTOCOL,
@@ -328,7 +328,7 @@ fn encoded(mut frame: AppendFrame, aux: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn frames_that_are_wrong_are_refused_each_by_its_reason() {
+async fn invalid_frames_fail_with_specific_errors() {
     let good = AppendFrame {
         kind: FrameKind::Data,
         flags: 0,
@@ -381,8 +381,8 @@ async fn frames_that_are_wrong_are_refused_each_by_its_reason() {
 /// The future from `next` can be dropped at any point without losing data.
 #[tokio::test]
 async fn receiving_is_cancel_safe() {
-    let (dialler, listener) = MemoryConn::pair();
-    let (mut send, _recv) = dialler.open().await.unwrap();
+    let (dialer, listener) = MemoryConn::pair();
+    let (mut send, _recv) = dialer.open().await.unwrap();
     let prelude = Prelude {
         kind: StreamKind::Append,
         protocol: PROTOCOL,
@@ -421,11 +421,10 @@ async fn receiving_is_cancel_safe() {
 }
 
 #[tokio::test]
-async fn a_read_is_replied_to_and_streamed() {
+async fn read_returns_reply_then_frames() {
     let pair = pair().await;
-    let asking = async {
-        let (reply, mut frames): (u64, _) =
-            open_read(&pair.dialler, PROTOCOL, &5u64).await.unwrap();
+    let reading = async {
+        let (reply, mut frames): (u64, _) = open_read(&pair.dialer, PROTOCOL, &5u64).await.unwrap();
         let mut got = Vec::new();
         while let Some(frame) = frames.next().await.unwrap() {
             got.extend(frame.payload);
@@ -446,14 +445,14 @@ async fn a_read_is_replied_to_and_streamed() {
         sender.finish();
         sender
     };
-    let ((reply, got), _sender) = futures_util::join!(asking, serving);
+    let ((reply, got), _sender) = futures_util::join!(reading, serving);
     assert_eq!(reply, 6);
     let want: Vec<_> = (0..3).map(|n| pattern(n, 70_000)).collect();
     assert_eq!(got, want.concat());
 }
 
 #[tokio::test]
-async fn a_read_is_refused_with_its_fault() {
+async fn rejected_read_returns_the_fault() {
     let pair = pair().await;
     let fault = Fault::new(FaultClass::StaleReplica, "blk_1 has generation stamp 3");
     let serving = async {
@@ -462,22 +461,22 @@ async fn a_read_is_refused_with_its_fault() {
         let stream = read_stream(&pair.listener).await;
         stream.reset(FaultClass::Busy);
     };
-    let asking = async {
-        let refused = open_read::<_, _, u64>(&pair.dialler, PROTOCOL, &5u64).await;
-        let reset = open_read::<_, _, u64>(&pair.dialler, PROTOCOL, &5u64).await;
+    let reading = async {
+        let refused = open_read::<_, _, u64>(&pair.dialer, PROTOCOL, &5u64).await;
+        let reset = open_read::<_, _, u64>(&pair.dialer, PROTOCOL, &5u64).await;
         (refused.err().unwrap(), reset.err().unwrap())
     };
-    let ((refused, reset), ()) = futures_util::join!(asking, serving);
+    let ((refused, reset), ()) = futures_util::join!(reading, serving);
     assert_eq!(refused, CallError::Fault(fault.clone()));
     assert_eq!(reset.fault().unwrap().class, FaultClass::Busy);
     assert!(reset.is_retriable());
 }
 
 #[tokio::test]
-async fn a_reader_that_has_enough_stops_the_sender() {
+async fn dropping_the_reader_stops_the_sender() {
     let pair = pair().await;
-    let asking = async {
-        let (_, mut frames): (u64, _) = open_read(&pair.dialler, PROTOCOL, &5u64).await.unwrap();
+    let reading = async {
+        let (_, mut frames): (u64, _) = open_read(&pair.dialer, PROTOCOL, &5u64).await.unwrap();
         frames.next().await.unwrap().unwrap();
         drop(frames);
     };
@@ -492,22 +491,22 @@ async fn a_reader_that_has_enough_stops_the_sender() {
             }
         }
     };
-    let ((), stopped) = futures_util::join!(asking, serving);
+    let ((), stopped) = futures_util::join!(reading, serving);
     assert_eq!(stopped.kind, NetErrorKind::Reset(code::DROPPED));
 }
 
 /// A DataNode copies client-supplied data into the header for the next node, so an oversized header
 /// must not panic.
 #[tokio::test]
-async fn a_header_that_is_too_long_is_an_error_and_the_connection_goes_on() {
+async fn oversized_header_fails_without_closing_the_connection() {
     let pair = pair().await;
     let long = "x".repeat(STREAM_HEADER_CAP);
-    let refused = open_append(&pair.dialler, PROTOCOL, &long).await;
+    let refused = open_append(&pair.dialer, PROTOCOL, &long).await;
     assert_eq!(refused.err().unwrap().kind, NetErrorKind::Closed);
-    let refused = open_read::<_, _, u64>(&pair.dialler, PROTOCOL, &long).await;
+    let refused = open_read::<_, _, u64>(&pair.dialer, PROTOCOL, &long).await;
     assert!(matches!(refused.err().unwrap(), CallError::Net(_)));
-    assert!(!pair.dialler.is_closed());
+    assert!(!pair.dialer.is_closed());
     let longest = "x".repeat(STREAM_HEADER_CAP - 4);
-    let opened = open_append(&pair.dialler, PROTOCOL, &longest).await;
+    let opened = open_append(&pair.dialer, PROTOCOL, &longest).await;
     assert!(opened.is_ok());
 }

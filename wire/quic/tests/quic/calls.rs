@@ -17,7 +17,7 @@ async fn client(pair: &Pair) -> CallClient<Echo> {
 }
 
 async fn client_with(pair: &Pair, in_flight: usize) -> CallClient<Echo> {
-    let (client, driver) = CallClient::open_with(&pair.dialler, in_flight)
+    let (client, driver) = CallClient::open_with(&pair.dialer, in_flight)
         .await
         .unwrap();
     tokio::spawn(driver);
@@ -42,7 +42,7 @@ fn number(n: u64) -> Bytes {
 }
 
 #[tokio::test]
-async fn pipelined_calls_are_answered_out_of_order() {
+async fn pipelined_calls_complete_out_of_order() {
     let pair = pair().await;
     let client = client(&pair).await;
     let serve = async {
@@ -69,7 +69,7 @@ async fn pipelined_calls_are_answered_out_of_order() {
 }
 
 #[tokio::test]
-async fn a_dropped_responder_answers_retry() {
+async fn dropped_responder_sends_retry() {
     let pair = pair().await;
     let client = client(&pair).await;
     let serve = async {
@@ -85,7 +85,7 @@ async fn a_dropped_responder_answers_retry() {
 }
 
 #[tokio::test]
-async fn a_fault_is_answered_as_given() {
+async fn fault_reaches_the_caller_unchanged() {
     let pair = pair().await;
     let client = client(&pair).await;
     let fault = Fault::new(FaultClass::Standby, "nn2 is standby").with_hint("nn1");
@@ -101,7 +101,7 @@ async fn a_fault_is_answered_as_given() {
 }
 
 #[tokio::test]
-async fn large_calls_pass_and_larger_ones_are_refused_here() {
+async fn oversized_request_is_rejected_locally() {
     let pair = pair().await;
     let client = client(&pair).await;
     let serve = async {
@@ -110,7 +110,7 @@ async fn large_calls_pass_and_larger_ones_are_refused_here() {
             responder.answer(Ok(request));
         }
     };
-    let ask = async {
+    let calling = async {
         let large = Bytes::from(vec![7; CALL_FRAME_CAP - 64]);
         assert_eq!(client.call(&large).await.unwrap(), large);
         let larger = Bytes::from(vec![7; CALL_FRAME_CAP]);
@@ -119,13 +119,13 @@ async fn large_calls_pass_and_larger_ones_are_refused_here() {
         assert_eq!(client.call(&number(3)).await.unwrap(), number(3));
         drop(client);
     };
-    futures_util::join!(ask, serve);
+    futures_util::join!(calling, serve);
 }
 
 /// The client enforces the protocol's request limit, and the server enforces it against clients
 /// that do not. Responses may be larger.
 #[tokio::test]
-async fn each_protocol_has_its_own_cap_of_requests() {
+async fn request_cap_is_enforced_per_protocol() {
     struct Small;
     impl Protocol for Small {
         const ID: ProtocolId = Echo::ID;
@@ -134,7 +134,7 @@ async fn each_protocol_has_its_own_cap_of_requests() {
         type Response = Bytes;
     }
     let pair = pair().await;
-    let (client, driver) = CallClient::<Small>::open(&pair.dialler).await.unwrap();
+    let (client, driver) = CallClient::<Small>::open(&pair.dialer).await.unwrap();
     tokio::spawn(driver);
     let larger = Bytes::from(vec![7; 2 << 10]);
     let serve = async {
@@ -145,12 +145,12 @@ async fn each_protocol_has_its_own_cap_of_requests() {
         responder.answer(Ok(larger.clone()));
         requests
     };
-    let ask = async {
+    let calling = async {
         let error = client.call(&larger).await.unwrap_err();
         assert_eq!(error.fault().unwrap().class, FaultClass::BadRequest);
         assert_eq!(client.call(&number(1)).await.unwrap(), larger);
     };
-    let ((), _requests) = futures_util::join!(ask, serve);
+    let ((), _requests) = futures_util::join!(calling, serve);
 
     let careless = self::client(&pair).await;
     let serve = async {
@@ -163,7 +163,7 @@ async fn each_protocol_has_its_own_cap_of_requests() {
 }
 
 #[tokio::test]
-async fn an_oversized_answer_becomes_a_fault() {
+async fn oversized_response_becomes_a_fault() {
     let pair = pair().await;
     let client = client(&pair).await;
     let serve = async {
@@ -186,7 +186,7 @@ async fn an_oversized_answer_becomes_a_fault() {
 async fn malformed_call_frames_close_the_stream() {
     let pair = pair().await;
     for length in [CALL_FRAME_CAP as u32 + 1, u32::MAX, 7, 0] {
-        let (mut send, mut recv) = pair.dialler.open().await.unwrap();
+        let (mut send, mut recv) = pair.dialer.open().await.unwrap();
         let prelude = Prelude {
             kind: StreamKind::Call,
             protocol: Echo::ID,
@@ -214,11 +214,11 @@ async fn malformed_call_frames_close_the_stream() {
             NetErrorKind::Reset(code::of(FaultClass::BadRequest))
         );
     }
-    assert!(!pair.dialler.is_closed());
+    assert!(!pair.dialer.is_closed());
 }
 
 #[tokio::test]
-async fn a_body_that_does_not_decode_is_answered_and_the_stream_goes_on() {
+async fn undecodable_request_fails_without_closing_the_stream() {
     struct Numbers;
     impl Protocol for Numbers {
         const ID: ProtocolId = Echo::ID;
@@ -234,7 +234,7 @@ async fn a_body_that_does_not_decode_is_answered_and_the_stream_goes_on() {
         responder.answer(Ok(number(request)));
         requests
     };
-    let ask = async {
+    let calling = async {
         let error = client
             .call(&Bytes::from_static(b"no number"))
             .await
@@ -243,12 +243,12 @@ async fn a_body_that_does_not_decode_is_answered_and_the_stream_goes_on() {
         // The server decodes the four length bytes and four data bytes as a valid `u64`.
         client.call(&Bytes::from_static(b"good")).await.unwrap()
     };
-    let (answer, _requests) = futures_util::join!(ask, serve);
+    let (answer, _requests) = futures_util::join!(calling, serve);
     assert_eq!(answer.len(), 8);
 }
 
 #[tokio::test]
-async fn calls_wait_for_the_bound_in_flight() {
+async fn client_enforces_in_flight_limit() {
     let pair = pair().await;
     let client = client_with(&pair, 4).await;
     let calls: Vec<_> = (0..10)
@@ -281,7 +281,7 @@ async fn calls_wait_for_the_bound_in_flight() {
 }
 
 #[tokio::test]
-async fn requests_wait_for_the_bound_of_unanswered_ones() {
+async fn server_enforces_outstanding_request_limit() {
     let pair = pair().await;
     let client = client(&pair).await;
     let calls: Vec<_> = (0..5)
@@ -310,7 +310,7 @@ async fn requests_wait_for_the_bound_of_unanswered_ones() {
 }
 
 #[tokio::test]
-async fn a_dropped_call_keeps_its_place_until_it_is_answered() {
+async fn dropped_call_holds_its_slot_until_the_response() {
     let pair = pair().await;
     let client = client_with(&pair, 1).await;
     let mut requests = {
@@ -365,7 +365,7 @@ async fn pending_calls_fail_when_the_connection_ends() {
 
 /// `call_once` opens its own stream. If the peer rejects that stream, the caller gets the reason.
 #[tokio::test]
-async fn a_single_call_gets_its_answer_or_the_reason_for_none() {
+async fn call_once_returns_response_or_rejection() {
     let pair = pair().await;
     let request = number(1);
     let serve = async {
@@ -374,24 +374,24 @@ async fn a_single_call_gets_its_answer_or_the_reason_for_none() {
         responder.answer(Ok(request));
         requests
     };
-    let asked = CallClient::<Echo>::call_once(&pair.dialler, &request);
-    let (answer, _requests) = futures_util::join!(asked, serve);
+    let pending = CallClient::<Echo>::call_once(&pair.dialer, &request);
+    let (answer, _requests) = futures_util::join!(pending, serve);
     assert_eq!(answer, Ok(number(1)));
     let refuse = async {
         let stream = accept(&pair.listener).await.unwrap();
         stream.refuse(FaultClass::Unsupported);
     };
-    let asked = CallClient::<Echo>::call_once(&pair.dialler, &request);
-    let (answer, ()) = futures_util::join!(asked, refuse);
+    let pending = CallClient::<Echo>::call_once(&pair.dialer, &request);
+    let (answer, ()) = futures_util::join!(pending, refuse);
     let error = answer.unwrap_err();
     assert_eq!(error.fault().unwrap().class, FaultClass::Unsupported);
 }
 
 #[tokio::test]
-async fn a_dropped_driver_ends_the_calls() {
+async fn dropping_the_driver_fails_pending_calls() {
     let pair = pair().await;
     for polled in [false, true] {
-        let (client, driver) = CallClient::<Echo>::open(&pair.dialler).await.unwrap();
+        let (client, driver) = CallClient::<Echo>::open(&pair.dialer).await.unwrap();
         let request = number(1);
         let call = client.call(&request);
         futures_util::pin_mut!(call);
@@ -407,9 +407,9 @@ async fn a_dropped_driver_ends_the_calls() {
 }
 
 #[tokio::test]
-async fn the_stream_ends_in_order_when_the_last_client_is_dropped() {
+async fn stream_closes_cleanly_when_last_client_is_dropped() {
     let pair = pair().await;
-    let (client, driver) = CallClient::<Echo>::open(&pair.dialler).await.unwrap();
+    let (client, driver) = CallClient::<Echo>::open(&pair.dialer).await.unwrap();
     let driver = tokio::spawn(driver);
     let serving = async {
         let (mut requests, writer) = stream(&pair).await.split::<Echo>();
@@ -419,18 +419,18 @@ async fn the_stream_ends_in_order_when_the_last_client_is_dropped() {
         }
         writer.await.unwrap();
     };
-    let asking = async {
+    let calling = async {
         client.call(&number(1)).await.unwrap();
         drop(client);
         driver.await.unwrap()
     };
-    let (ended, ()) = futures_util::join!(asking, serving);
+    let (ended, ()) = futures_util::join!(calling, serving);
     assert_eq!(ended.kind, NetErrorKind::Closed);
 }
 
 /// A delayed response is delivered even after the request reader has been dropped.
 #[tokio::test]
-async fn parked_answers_are_delivered_after_the_requests_were_dropped() {
+async fn pending_responses_outlive_the_request_reader() {
     let pair = pair().await;
     let client = client(&pair).await;
     let serve = async {
@@ -449,7 +449,7 @@ async fn parked_answers_are_delivered_after_the_requests_were_dropped() {
 
 /// A response to an unknown call means that the peer is broken, so the client ends the stream.
 #[tokio::test]
-async fn an_answer_to_no_call_ends_the_stream() {
+async fn response_to_unknown_call_ends_the_stream() {
     let pair = pair().await;
     let client = client(&pair).await;
     let serve = async {
@@ -471,7 +471,7 @@ async fn futures_are_send() {
         value
     }
     let pair = pair().await;
-    let opened: Result<_, NetError> = is_send(CallClient::<Echo>::open(&pair.dialler)).await;
+    let opened: Result<_, NetError> = is_send(CallClient::<Echo>::open(&pair.dialer)).await;
     let (client, driver) = opened.unwrap();
     drop(is_send(driver));
     let request = number(1);

@@ -53,10 +53,10 @@ impl Cluster {
         .unwrap()
     }
 
-    /// Returns an identity that has expired (if `over` is set) or is not yet valid.
-    pub(crate) fn out_of_time(&self, role: Role, name: &str, over: bool) -> Identity {
+    /// Returns an identity that has expired (if `expired` is set) or is not yet valid.
+    pub(crate) fn outside_validity(&self, role: Role, name: &str, expired: bool) -> Identity {
         let (hour, now) = (Duration::from_secs(3600), SystemTime::now());
-        let (not_before, not_after) = if over {
+        let (not_before, not_after) = if expired {
             (now - 2 * hour, now - hour)
         } else {
             (now + hour, now + 2 * hour)
@@ -77,7 +77,7 @@ pub(crate) fn socket() -> UdpSocket {
 }
 
 /// Returns options with long timeouts, since the machine may be busy with other tests.
-pub(crate) fn patient() -> TransportOptions {
+pub(crate) fn long_timeouts() -> TransportOptions {
     TransportOptions {
         handshake_timeout_ms: 60_000,
         idle_timeout_ms: 60_000,
@@ -86,7 +86,7 @@ pub(crate) fn patient() -> TransportOptions {
 }
 
 pub(crate) fn endpoint(identity: &Identity, listen: bool) -> QuicNet {
-    endpoint_with(identity, listen, &patient())
+    endpoint_with(identity, listen, &long_timeouts())
 }
 
 pub(crate) fn endpoint_with(
@@ -106,28 +106,28 @@ pub(crate) fn endpoint_with(
 
 /// Both ends of an established connection.
 pub(crate) struct Pair {
-    pub(crate) dialler: QuicConn,
+    pub(crate) dialer: QuicConn,
     pub(crate) listener: QuicConn,
     _nets: [QuicNet; 2],
 }
 
 pub(crate) async fn pair() -> Pair {
-    pair_with(Role::Datanode, &patient()).await
+    pair_with(Role::Datanode, &long_timeouts()).await
 }
 
 /// Connects a dialer with the given role to a DataNode.
 pub(crate) async fn pair_with(role: Role, options: &TransportOptions) -> Pair {
     let cluster = Cluster::new();
     let listening = endpoint_with(&cluster.identity(Role::Datanode, "dn1"), true, options);
-    let dialling = endpoint_with(&cluster.identity(role, "it"), false, options);
+    let dialing = endpoint_with(&cluster.identity(role, "it"), false, options);
     let expect = Expect::node(Role::Datanode, "dn1");
-    let (dialler, listener) =
-        futures_util::join!(dialling.connect(listening.local_addr(), &expect), async {
+    let (dialer, listener) =
+        futures_util::join!(dialing.connect(listening.local_addr(), &expect), async {
             listening.accept().await.unwrap()
         });
     Pair {
-        dialler: dialler.unwrap(),
+        dialer: dialer.unwrap(),
         listener,
-        _nets: [dialling, listening],
+        _nets: [dialing, listening],
     }
 }

@@ -31,13 +31,13 @@ fn cut(mut bytes: Bytes, lengths: &[usize]) -> Vec<Bytes> {
 
 /// Feeds the chunks to a listener as a stream.
 async fn receive(chunks: Vec<Bytes>) {
-    let (dialler, listener) = MemoryConn::pair();
-    let (mut send, _recv) = dialler.open().await.unwrap();
+    let (dialer, listener) = MemoryConn::pair();
+    let (mut send, _recv) = dialer.open().await.unwrap();
     for chunk in chunks {
         send.write_chunk(chunk).await.unwrap();
     }
     send.finish();
-    dialler.close(0, "");
+    dialer.close(0, "");
     match accept(&listener).await {
         Ok(Incoming::Call(_, stream)) => {
             let (mut requests, _driver) = stream.split::<transfer::TransferProtocol>();
@@ -69,7 +69,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_behind_a_prelude_never_panic_a_listener(
+    fn arbitrary_bytes_after_a_prelude_never_panic_a_listener(
         kind in prop_oneof![Just(StreamKind::Call), Just(StreamKind::Append), Just(StreamKind::Read)],
         header in 0u32..64,
         bytes in proptest::collection::vec(any::<u8>(), 0..600),
@@ -93,15 +93,15 @@ proptest! {
     /// Frames arrive intact no matter how the transport splits the bytes. A flipped bit in a header
     /// or its `aux` is an error.
     #[test]
-    fn frames_survive_any_cut_and_no_flip(
+    fn frames_survive_any_split_and_detect_bit_flips(
         payloads in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 1..6),
         lengths in proptest::collection::vec(1usize..80, 1..8),
         flip in proptest::option::of((0usize..36, 0u8..8)),
     ) {
         let run = async {
-            let (dialler, listener) = MemoryConn::pair();
+            let (dialer, listener) = MemoryConn::pair();
             let (mut sender, _acks) =
-                open_append(&dialler, ProtocolId::Transfer, &7u64).await.unwrap();
+                open_append(&dialer, ProtocolId::Transfer, &7u64).await.unwrap();
             for (n, payload) in payloads.iter().enumerate() {
                 let mut pieces: Vec<Bytes> =
                     payload.chunks(50).map(Bytes::copy_from_slice).collect();
@@ -120,7 +120,7 @@ proptest! {
             if let Some((at, bit)) = flip {
                 all[first_head + at] ^= 1 << bit;
             }
-            let (mut again, _) = dialler.open().await.unwrap();
+            let (mut again, _) = dialer.open().await.unwrap();
             for chunk in cut(Bytes::from(all), &lengths) {
                 again.write_chunk(chunk).await.unwrap();
             }

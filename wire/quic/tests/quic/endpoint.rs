@@ -1,6 +1,6 @@
 //! Tests for endpoints: datagram sizes, concurrent handshakes, floods and shutdown.
 
-use crate::common::{Cluster, Echo, endpoint, endpoint_with, pair_with, patient, socket};
+use crate::common::{Cluster, Echo, endpoint, endpoint_with, long_timeouts, pair_with, socket};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -28,7 +28,7 @@ async fn both_sides_agree_on_a_version() {
     let speaking = |role, name, formats| {
         let options = TransportOptions {
             formats,
-            ..patient()
+            ..long_timeouts()
         };
         endpoint_with(
             &cluster.identity(role, name),
@@ -39,16 +39,16 @@ async fn both_sides_agree_on_a_version() {
     let listening = speaking(Role::Datanode, "dn1", range(2, 3));
     let (addr, expect) = (listening.local_addr(), Expect::node(Role::Datanode, "dn1"));
     for (formats, common) in [(range(1, 2), 2), (range(3, 9), 3)] {
-        let dialling = speaking(Role::Client, "it", formats);
-        let (dialler, listener) =
-            futures_util::join!(dialling.connect(addr, &expect), listening.accept());
-        let versions = [dialler.unwrap().version(), listener.unwrap().version()];
+        let dialing = speaking(Role::Client, "it", formats);
+        let (dialer, listener) =
+            futures_util::join!(dialing.connect(addr, &expect), listening.accept());
+        let versions = [dialer.unwrap().version(), listener.unwrap().version()];
         assert_eq!(versions, [FormatVersion(common); 2]);
     }
     for (formats, older) in [(range(1, 1), "this side"), (range(4, 5), "the peer")] {
-        let dialling = speaking(Role::Client, "it", formats);
+        let dialing = speaking(Role::Client, "it", formats);
         let outcome = tokio::select! {
-            outcome = dialling.connect(addr, &expect) => outcome,
+            outcome = dialing.connect(addr, &expect) => outcome,
             _ = listening.accept() => panic!("a connection without a common version"),
         };
         let error = outcome.expect_err("no common version");
@@ -64,25 +64,25 @@ async fn users_may_open_fewer_streams_than_nodes() {
     let options = TransportOptions {
         concurrent_streams: 2,
         node_streams: 5,
-        ..patient()
+        ..long_timeouts()
     };
     for (role, most) in [(Role::Client, 2), (Role::Admin, 2), (Role::Datanode, 5)] {
         let pair = pair_with(role, &options).await;
         let mut streams = Vec::new();
         for _ in 0..most {
-            streams.push(pair.dialler.open().await.unwrap());
+            streams.push(pair.dialer.open().await.unwrap());
         }
-        assert!(pair.dialler.open().now_or_never().is_none(), "{role}");
+        assert!(pair.dialer.open().now_or_never().is_none(), "{role}");
     }
 }
 
 /// Connections use memory, so one user must not be able to starve the others. Nodes are trusted and
 /// have no limit.
 #[tokio::test]
-async fn a_user_has_only_so_many_connections() {
+async fn connections_per_user_are_limited() {
     let options = TransportOptions {
         user_connections: 2,
-        ..patient()
+        ..long_timeouts()
     };
     let cluster = Cluster::new();
     let dn1 = cluster.identity(Role::Datanode, "dn1");
@@ -119,11 +119,14 @@ async fn every_datagram_size_carries_data() {
         (Some(8_900), 8_900),
         (Some(1_452), 1_452),
     ] {
-        let options = TransportOptions { mtu, ..patient() };
+        let options = TransportOptions {
+            mtu,
+            ..long_timeouts()
+        };
         let pair = pair_with(Role::Datanode, &options).await;
         let total = 16 << 20;
         let sending = async {
-            let (mut sender, acks) = open_append(&pair.dialler, ProtocolId::Transfer, &0u64)
+            let (mut sender, acks) = open_append(&pair.dialer, ProtocolId::Transfer, &0u64)
                 .await
                 .unwrap();
             let payload = Bytes::from(vec![1; 1 << 20]);
@@ -149,7 +152,7 @@ async fn every_datagram_size_carries_data() {
         };
         let (_acks, (read, _)) = futures_util::join!(sending, receiving);
         assert_eq!(read, total);
-        for conn in [&pair.dialler, &pair.listener] {
+        for conn in [&pair.dialer, &pair.listener] {
             let path = conn.stats().path;
             assert_eq!(path.current_mtu, expected);
             assert_eq!(path.black_holes_detected, 0);
@@ -158,14 +161,14 @@ async fn every_datagram_size_carries_data() {
 }
 
 fn first_flight(cluster: &Cluster) -> impl Future<Output = Vec<u8>> {
-    let dialling = endpoint(&cluster.identity(Role::Client, "alice"), false);
+    let dialing = endpoint(&cluster.identity(Role::Client, "alice"), false);
     async move {
         let capture = tokio::net::UdpSocket::from_std(socket()).unwrap();
         let addr = capture.local_addr().unwrap();
         let mut datagram = vec![0; 65_536];
         let expect = Expect::role(Role::Namenode);
         let length = tokio::select! {
-            _ = dialling.connect(addr, &expect) => panic!("nobody answers there"),
+            _ = dialing.connect(addr, &expect) => panic!("nobody answers there"),
             length = capture.recv(&mut datagram) => length.unwrap(),
         };
         datagram.truncate(length);
@@ -182,7 +185,7 @@ async fn connects(cluster: &Cluster, addr: SocketAddr, name: &str) -> hadal_quic
 
 /// A stalled handshake does not delay later ones.
 #[tokio::test]
-async fn a_slow_handshake_does_not_hold_the_next() {
+async fn slow_handshake_does_not_block_others() {
     let cluster = Cluster::new();
     let flight = first_flight(&cluster).await;
     let listening = endpoint(&cluster.identity(Role::Namenode, "nn1"), true);
@@ -213,13 +216,13 @@ async fn a_slow_handshake_does_not_hold_the_next() {
 /// Replaying a recorded first flight has no effect. Above the threshold, peers must validate their
 /// address, and legitimate peers can still connect.
 #[tokio::test]
-async fn replayed_first_flights_do_nothing_and_hold_nobody_up() {
+async fn replayed_first_flights_are_harmless() {
     let cluster = Cluster::new();
     let flight = first_flight(&cluster).await;
     let options = TransportOptions {
         retry_above: 4,
         refuse_above: 8,
-        ..patient()
+        ..long_timeouts()
     };
     let listening = endpoint_with(&cluster.identity(Role::Namenode, "nn1"), true, &options);
     // Replays from the same address count as one handshake. Replays from different addresses count
@@ -244,11 +247,11 @@ async fn replayed_first_flights_do_nothing_and_hold_nobody_up() {
 }
 
 #[tokio::test]
-async fn address_validation_lets_honest_peers_in() {
+async fn address_validation_admits_legitimate_peers() {
     let cluster = Cluster::new();
     let options = TransportOptions {
         retry_above: 0,
-        ..patient()
+        ..long_timeouts()
     };
     let listening = endpoint_with(&cluster.identity(Role::Namenode, "nn1"), true, &options);
     let _conn = connects(&cluster, listening.local_addr(), "bob").await;
@@ -256,15 +259,15 @@ async fn address_validation_lets_honest_peers_in() {
 }
 
 #[tokio::test]
-async fn an_endpoint_without_room_refuses() {
+async fn full_endpoint_refuses_connections() {
     let cluster = Cluster::new();
     let options = TransportOptions {
         refuse_above: 0,
-        ..patient()
+        ..long_timeouts()
     };
     let listening = endpoint_with(&cluster.identity(Role::Namenode, "nn1"), true, &options);
-    let dialling = endpoint(&cluster.identity(Role::Client, "bob"), false);
-    let refused = dialling
+    let dialing = endpoint(&cluster.identity(Role::Client, "bob"), false);
+    let refused = dialing
         .connect(listening.local_addr(), &Expect::role(Role::Namenode))
         .await
         .unwrap_err();
@@ -272,15 +275,15 @@ async fn an_endpoint_without_room_refuses() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_unreachable_in_bounded_time() {
+async fn silent_peer_times_out_as_unreachable() {
     let cluster = Cluster::new();
     let options = TransportOptions {
         handshake_timeout_ms: 50,
-        ..patient()
+        ..long_timeouts()
     };
-    let dialling = endpoint_with(&cluster.identity(Role::Client, "bob"), false, &options);
+    let dialing = endpoint_with(&cluster.identity(Role::Client, "bob"), false, &options);
     let mute = socket();
-    let error = dialling
+    let error = dialing
         .connect(mute.local_addr().unwrap(), &Expect::role(Role::Namenode))
         .await
         .unwrap_err();
@@ -305,7 +308,7 @@ async fn noise_on_the_port_is_ignored() {
 }
 
 #[tokio::test]
-async fn closing_an_endpoint_ends_its_connections_and_its_listening() {
+async fn closing_an_endpoint_closes_connections_and_stops_listening() {
     let cluster = Cluster::new();
     let listening = endpoint(&cluster.identity(Role::Namenode, "nn1"), true);
     let conn = connects(&cluster, listening.local_addr(), "bob").await;
@@ -321,7 +324,7 @@ async fn closing_an_endpoint_ends_its_connections_and_its_listening() {
 }
 
 #[tokio::test]
-async fn a_connection_outlives_its_endpoint_and_ends_with_its_last_clone() {
+async fn connection_outlives_its_endpoint_until_last_clone_is_dropped() {
     let cluster = Cluster::new();
     let listening = endpoint(&cluster.identity(Role::Namenode, "nn1"), true);
     let conn = connects(&cluster, listening.local_addr(), "bob").await;
@@ -348,7 +351,7 @@ async fn a_connection_outlives_its_endpoint_and_ends_with_its_last_clone() {
 }
 
 #[tokio::test]
-async fn options_out_of_range_are_refused_by_name() {
+async fn out_of_range_options_are_rejected_by_name() {
     let cluster = Cluster::new();
     let identity = cluster.identity(Role::Namenode, "nn1");
     let defaults = TransportOptions::default;
@@ -413,15 +416,15 @@ async fn options_out_of_range_are_refused_by_name() {
 /// When a process is killed and a new one takes over its port, the new process notifies peers long
 /// before they would time out. A process with a different key cannot reset their connections.
 #[tokio::test]
-async fn peers_of_a_killed_process_learn_of_it_from_its_successor() {
+async fn restarted_process_resets_its_old_connections() {
     let cluster = Cluster::new();
     let identity = cluster.identity(Role::Namenode, "nn1");
     // The idle peer sends only keepalives, and nothing times out during the test.
     let options = TransportOptions {
         keep_alive_ms: 50,
-        ..patient()
+        ..long_timeouts()
     };
-    let dialling = endpoint_with(&cluster.identity(Role::Client, "me"), false, &options);
+    let dialing = endpoint_with(&cluster.identity(Role::Client, "me"), false, &options);
     let port = socket();
     let address = port.local_addr().unwrap();
     let process = |socket: std::net::UdpSocket, identity: Identity, options: TransportOptions| {
@@ -456,7 +459,7 @@ async fn peers_of_a_killed_process_learn_of_it_from_its_successor() {
     // Keep the socket open so that no other process can take the port in between.
     let again = || port.try_clone().unwrap();
     let (kill, thread) = process(again(), identity.clone(), options.clone());
-    let conn = connects_to(&dialling, address).await;
+    let conn = connects_to(&dialing, address).await;
     kill.abort();
     thread.join().unwrap();
     // A different node on the same port cannot send a reset that the peer will accept.
@@ -474,13 +477,13 @@ async fn peers_of_a_killed_process_learn_of_it_from_its_successor() {
     thread.join().unwrap();
 }
 
-async fn connects_to(dialling: &QuicNet, address: SocketAddr) -> hadal_quic::QuicConn {
+async fn connects_to(dialing: &QuicNet, address: SocketAddr) -> hadal_quic::QuicConn {
     let expect = Expect::node(Role::Namenode, "nn1");
-    dialling.connect(address, &expect).await.unwrap()
+    dialing.connect(address, &expect).await.unwrap()
 }
 
 #[tokio::test]
-async fn a_node_reaches_itself_through_memory_and_others_over_the_network() {
+async fn node_reaches_itself_in_process_and_others_over_the_network() {
     let cluster = Cluster::new();
     let (own, other) = (
         cluster.identity(Role::Datanode, "dn1"),

@@ -1,6 +1,6 @@
 //! Checks that a slow reader on one stream does not block other streams on the same connection.
 
-use crate::common::{pair_with, patient};
+use crate::common::{long_timeouts, pair_with};
 use bytes::Bytes;
 use hadal_env::{Conn, RecvStream, SendStream};
 use hadal_quic::{QuicConn, TransportOptions};
@@ -8,13 +8,13 @@ use hadal_types::Role;
 use std::time::Duration;
 
 /// A timeout that only a deadlock can reach.
-const NEVER: Duration = Duration::from_secs(120);
+const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Fills many streams that are never read, then sends the first byte on a stream that was opened
 /// before them.
 async fn overtake_full_streams(sender: &QuicConn, receiver: &QuicConn) {
     let (mut first, _answers) = sender.open().await.unwrap();
-    let window = Bytes::from(vec![7; patient().stream_window as usize]);
+    let window = Bytes::from(vec![7; long_timeouts().stream_window as usize]);
     let mut full = Vec::new();
     for _ in 0..16 {
         let (mut send, recv) = sender.open().await.unwrap();
@@ -29,18 +29,18 @@ async fn overtake_full_streams(sender: &QuicConn, receiver: &QuicConn) {
 /// A stream goes unread when the next DataNode in its pipeline is slow, or when an application
 /// stops reading an open file.
 #[tokio::test]
-async fn unread_streams_of_a_node_hold_up_no_other_stream() {
+async fn unread_streams_from_a_node_do_not_block_others() {
     let options = TransportOptions {
         user_window: 8 << 20,
-        ..patient()
+        ..long_timeouts()
     };
     let nodes = pair_with(Role::Datanode, &options).await;
     let user = pair_with(Role::Client, &options).await;
     for (from, to) in [
-        (&nodes.dialler, &nodes.listener),
-        (&user.listener, &user.dialler),
+        (&nodes.dialer, &nodes.listener),
+        (&user.listener, &user.dialer),
     ] {
-        let overtaken = tokio::time::timeout(NEVER, overtake_full_streams(from, to));
+        let overtaken = tokio::time::timeout(DEADLOCK_TIMEOUT, overtake_full_streams(from, to));
         overtaken.await.expect("no deadlock");
     }
 }

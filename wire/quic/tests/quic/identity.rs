@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, SystemTime};
 
 #[test]
-fn a_ca_is_made_once_and_issues_after_a_reload() {
+fn ca_is_created_once_and_issues_after_reload() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("tls");
     ClusterCa::init(&dir, "prod").unwrap();
@@ -49,7 +49,7 @@ fn a_ca_is_made_once_and_issues_after_a_reload() {
 }
 
 #[test]
-fn names_that_are_no_file_names_are_refused() {
+fn invalid_certificate_names_are_rejected() {
     let cluster = Cluster::new();
     for name in [
         "",
@@ -76,7 +76,7 @@ fn load(ca: &str, cert: &str, key: &str, at: SystemTime) -> IdentityError {
 }
 
 #[test]
-fn every_unusable_identity_is_told_apart() {
+fn each_identity_problem_has_its_own_error() {
     let (cluster, other) = (Cluster::new(), Cluster::new());
     let now = SystemTime::now();
     let ca = cluster.ca.certificate_pem();
@@ -129,7 +129,7 @@ fn every_unusable_identity_is_told_apart() {
 }
 
 #[test]
-fn the_secret_is_not_printed() {
+fn debug_output_hides_the_private_key() {
     let issued = Cluster::new().issue(Role::Client, "alice");
     let shown = format!("{issued:?}");
     assert!(!shown.contains("PRIVATE KEY"));

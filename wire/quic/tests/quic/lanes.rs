@@ -1,6 +1,6 @@
 //! Tests for multiple sockets on one port, each with its own endpoint.
 
-use crate::common::{Cluster, endpoint, patient};
+use crate::common::{Cluster, endpoint, long_timeouts};
 use bytes::Bytes;
 use futures_util::future::{join_all, select_all};
 use hadal_env::{Conn, Expect, Net, NetError, RecvStream, SendStream};
@@ -24,7 +24,7 @@ struct Port {
 /// Both ends of a connection, and the lane that accepted it.
 struct Connected {
     lane: usize,
-    dialler: QuicConn,
+    dialer: QuicConn,
     listener: QuicConn,
 }
 
@@ -40,12 +40,12 @@ impl Port {
 
     /// Dials `address`, which must route to this port.
     async fn connect(&self, from: &QuicNet, address: SocketAddr) -> Result<Connected, NetError> {
-        let dialler = from.connect(address, &Expect::role(Role::Namenode)).await?;
+        let dialer = from.connect(address, &Expect::role(Role::Namenode)).await?;
         let accepting = self.lanes.iter().map(|lane| Box::pin(lane.accept()));
         let (listener, lane, _) = select_all(accepting).await;
         Ok(Connected {
             lane,
-            dialler,
+            dialer,
             listener: listener.unwrap(),
         })
     }
@@ -53,7 +53,7 @@ impl Port {
 
 impl Connected {
     async fn carries_bytes(&self) {
-        let (mut send, _answers) = self.dialler.open().await.unwrap();
+        let (mut send, _answers) = self.dialer.open().await.unwrap();
         send.write_chunk(Bytes::from_static(b"!")).await.unwrap();
         let (_answers, mut receive) = self.listener.accept().await.unwrap();
         assert_eq!(receive.read_chunk(1).await.unwrap().unwrap(), "!");
@@ -105,12 +105,12 @@ impl Drop for Nat {
 }
 
 #[tokio::test]
-async fn the_connections_of_a_process_use_all_lanes() {
+async fn connections_are_spread_across_all_lanes() {
     let cluster = Cluster::new();
     let nn1 = cluster.identity(Role::Namenode, "nn1");
     let ann = endpoint(&cluster.identity(Role::Client, "ann"), false);
     for count in [1, 2, 3, 15] {
-        let port = Port::new(&nn1, &patient(), NonZeroU8::new(count).unwrap());
+        let port = Port::new(&nn1, &long_timeouts(), NonZeroU8::new(count).unwrap());
         let mut counts = vec![0; count.into()];
         for _ in 0..4 * count {
             let connected = port.connect(&ann, port.address).await.unwrap();
@@ -125,9 +125,13 @@ async fn the_connections_of_a_process_use_all_lanes() {
 
 /// If the kernel chose the socket by address, each change would break two out of three connections.
 #[tokio::test]
-async fn connections_survive_changes_of_the_client_s_address() {
+async fn connections_survive_client_address_changes() {
     let cluster = Cluster::new();
-    let port = Port::new(&cluster.identity(Role::Namenode, "nn1"), &patient(), THREE);
+    let port = Port::new(
+        &cluster.identity(Role::Namenode, "nn1"),
+        &long_timeouts(),
+        THREE,
+    );
     let ann = endpoint(&cluster.identity(Role::Client, "ann"), false);
     let nat = Nat::new(port.address).await;
     let mut all = Vec::new();
@@ -143,10 +147,10 @@ async fn connections_survive_changes_of_the_client_s_address() {
 }
 
 #[tokio::test]
-async fn the_limit_on_a_user_s_connections_holds_for_all_lanes_together() {
+async fn user_connection_limit_spans_all_lanes() {
     let options = TransportOptions {
         user_connections: 3,
-        ..patient()
+        ..long_timeouts()
     };
     let cluster = Cluster::new();
     let port = Port::new(&cluster.identity(Role::Namenode, "nn1"), &options, THREE);
@@ -160,10 +164,10 @@ async fn the_limit_on_a_user_s_connections_holds_for_all_lanes_together() {
 }
 
 #[tokio::test]
-async fn a_second_node_does_not_get_a_share_of_the_port() {
+async fn second_node_cannot_share_the_port() {
     let port = Port::new(
         &Cluster::new().identity(Role::Namenode, "nn1"),
-        &patient(),
+        &long_timeouts(),
         THREE,
     );
     for count in [NonZeroU8::MIN, THREE] {

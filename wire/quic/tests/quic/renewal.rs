@@ -48,17 +48,17 @@ impl Dir {
 /// Connects to a NameNode and returns both ends of the connection.
 async fn connect(from: &QuicNet, to: &QuicNet) -> Result<(QuicConn, QuicConn), NetError> {
     let expect = Expect::node(Role::Namenode, "nn1");
-    let dialled = from.connect(to.local_addr(), &expect).await?;
-    Ok((dialled, to.accept().await.expect("it listens")))
+    let dialed = from.connect(to.local_addr(), &expect).await?;
+    Ok((dialed, to.accept().await.expect("it listens")))
 }
 
 /// Rotates the CA step by step without recreating any endpoint. Connections stay open while both
 /// CAs are trusted.
 #[tokio::test]
-async fn a_ca_and_its_certificates_are_replaced_while_endpoints_live() {
+async fn ca_rotates_while_endpoints_run() {
     let old = Dir::new();
     let (nn1, alice) = (old.load("nn1").unwrap(), old.load("alice").unwrap());
-    let (listening, dialling) = (endpoint(&nn1, true), endpoint(&alice, false));
+    let (listening, dialing) = (endpoint(&nn1, true), endpoint(&alice, false));
     let refresh = || {
         for identity in [&nn1, &alice] {
             assert!(
@@ -71,7 +71,7 @@ async fn a_ca_and_its_certificates_are_replaced_while_endpoints_live() {
             );
         }
     };
-    let (first, _first) = connect(&dialling, &listening).await.unwrap();
+    let (first, _first) = connect(&dialing, &listening).await.unwrap();
 
     let new = Dir::new();
     let old_ca = std::fs::read_to_string(old.file("ca.pem")).unwrap();
@@ -82,7 +82,7 @@ async fn a_ca_and_its_certificates_are_replaced_while_endpoints_live() {
         new.ca.renew(old.path(), name, None).unwrap();
     }
     refresh();
-    let (second, _second) = connect(&dialling, &listening).await.unwrap();
+    let (second, _second) = connect(&dialing, &listening).await.unwrap();
     assert!(!first.is_closed() && !second.is_closed());
 
     // Stop trusting the old CA. Only connections that use its certificates are closed.
@@ -91,26 +91,26 @@ async fn a_ca_and_its_certificates_are_replaced_while_endpoints_live() {
     let error = first.closed().await;
     assert_eq!(error.kind, NetErrorKind::Closed, "{error}");
     assert!(!second.is_closed());
-    connect(&dialling, &listening).await.unwrap();
+    connect(&dialing, &listening).await.unwrap();
 }
 
 /// Once one side learns of a revocation, it closes open connections to the revoked peer and rejects
 /// new ones, no matter which side dials.
 #[tokio::test]
-async fn a_revoked_certificate_is_refused_until_it_is_renewed() {
+async fn revoked_certificate_is_rejected_until_renewed() {
     let dir = Dir::new();
     let (nn1, alice) = (dir.load("nn1").unwrap(), dir.load("alice").unwrap());
-    let (listening, dialling) = (endpoint(&nn1, true), endpoint(&alice, false));
+    let (listening, dialing) = (endpoint(&nn1, true), endpoint(&alice, false));
     for (revoked, informed, whose) in [
         ("alice", &nn1, "our certificate was revoked"),
         ("nn1", &alice, "the peer's certificate was revoked"),
     ] {
-        let (conn, _other_end) = connect(&dialling, &listening).await.unwrap();
+        let (conn, _other_end) = connect(&dialing, &listening).await.unwrap();
         let serial = dir.ca.serial_of(&dir.file(&format!("{revoked}.pem")));
         dir.ca.revoke(dir.path(), &[serial.unwrap()]).unwrap();
         assert!(informed.refresh(SystemTime::now()).unwrap());
         conn.closed().await;
-        let error = connect(&dialling, &listening).await.unwrap_err();
+        let error = connect(&dialing, &listening).await.unwrap_err();
         assert_eq!(error.kind, NetErrorKind::Untrusted, "{error}");
         assert!(error.detail.contains(whose), "{error}");
         let refusal = dir.load(revoked).unwrap_err();
@@ -123,19 +123,19 @@ async fn a_revoked_certificate_is_refused_until_it_is_renewed() {
         for identity in [&nn1, &alice] {
             identity.refresh(SystemTime::now()).unwrap();
         }
-        connect(&dialling, &listening).await.unwrap();
+        connect(&dialing, &listening).await.unwrap();
     }
 }
 
 /// A peer that has renewed its certificate stays connected with the old one until it expires, and
 /// then reconnects.
 #[tokio::test]
-async fn a_connection_ends_when_the_certificate_of_the_peer_does() {
+async fn connection_closes_when_peer_certificate_expires() {
     let cluster = Cluster::new();
     let nn1 = cluster.identity(Role::Namenode, "nn1");
     let alice = cluster.identity(Role::Client, "alice");
-    let (listening, dialling) = (endpoint(&nn1, true), endpoint(&alice, false));
-    let (conn, _other_end) = connect(&dialling, &listening).await.unwrap();
+    let (listening, dialing) = (endpoint(&nn1, true), endpoint(&alice, false));
+    let (conn, _other_end) = connect(&dialing, &listening).await.unwrap();
     let renewed = cluster.identity(Role::Client, "alice");
     alice.replace(&renewed).unwrap();
     nn1.refresh(SystemTime::now()).unwrap();
@@ -144,16 +144,16 @@ async fn a_connection_ends_when_the_certificate_of_the_peer_does() {
     nn1.refresh(in_two_days).unwrap();
     let error = conn.closed().await;
     assert!(error.detail.contains("expired"), "{error}");
-    connect(&dialling, &listening).await.unwrap();
+    connect(&dialing, &listening).await.unwrap();
 }
 
 /// If the new files are invalid in any way, the endpoint keeps its current credentials until the
 /// files are fixed.
 #[tokio::test]
-async fn unusable_new_files_change_nothing() {
+async fn invalid_new_files_are_ignored() {
     let dir = Dir::new();
     let (nn1, alice) = (dir.load("nn1").unwrap(), dir.load("alice").unwrap());
-    let (listening, dialling) = (endpoint(&nn1, true), endpoint(&alice, false));
+    let (listening, dialing) = (endpoint(&nn1, true), endpoint(&alice, false));
     let other = Dir::new();
     let bytes = |file: PathBuf| std::fs::read(file).unwrap();
     let broken = [
@@ -170,7 +170,7 @@ async fn unusable_new_files_change_nothing() {
         std::fs::write(&file, content).unwrap();
         let error = nn1.refresh(SystemTime::now()).unwrap_err().to_string();
         assert!(error.contains(name), "{name}: {error}");
-        connect(&dialling, &listening).await.unwrap();
+        connect(&dialing, &listening).await.unwrap();
         match before {
             Some(before) => std::fs::write(&file, before).unwrap(),
             None => std::fs::remove_file(&file).unwrap(),
@@ -187,11 +187,11 @@ async fn unusable_new_files_change_nothing() {
         matches!(error, IdentityError::OtherHolder { .. }),
         "{error}"
     );
-    connect(&dialling, &listening).await.unwrap();
+    connect(&dialing, &listening).await.unwrap();
 }
 
 #[test]
-fn a_renewed_certificate_is_for_the_same_holder() {
+fn renewal_preserves_the_holder() {
     let dir = Dir::new();
     let sans = ["dn7.example.com".to_owned(), "10.0.0.7".to_owned()];
     let validity = Validity::days(40);

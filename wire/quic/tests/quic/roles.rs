@@ -1,6 +1,6 @@
 //! Checks which roles may open streams for each protocol.
 
-use crate::common::{pair_with, patient};
+use crate::common::{long_timeouts, pair_with};
 use bytes::Bytes;
 use hadal_env::{Conn, NetErrorKind, RecvStream, SendStream, uptime};
 use hadal_proto::frame::{Prelude, StreamKind};
@@ -22,11 +22,11 @@ protocols!(ToNamenode = Client, ToJournal = Qjournal);
 
 /// Tries every combination of role and protocol, and checks that only the allowed ones succeed.
 #[tokio::test]
-async fn exactly_the_allowed_roles_may_open_a_protocol() {
+async fn only_allowed_roles_may_open_a_protocol() {
     for role in Role::ALL {
-        let pair = pair_with(role, &patient()).await;
+        let pair = pair_with(role, &long_timeouts()).await;
         for protocol in ProtocolId::ALL {
-            let (mut send, mut recv) = pair.dialler.open().await.unwrap();
+            let (mut send, mut recv) = pair.dialer.open().await.unwrap();
             let prelude = Prelude {
                 kind: StreamKind::Call,
                 protocol,
@@ -53,9 +53,9 @@ async fn exactly_the_allowed_roles_may_open_a_protocol() {
 }
 
 #[tokio::test]
-async fn a_refused_caller_learns_why() {
-    let pair = pair_with(Role::Client, &patient()).await;
-    let (client, driver) = CallClient::<ToJournal>::open(&pair.dialler).await.unwrap();
+async fn rejected_caller_gets_the_reason() {
+    let pair = pair_with(Role::Client, &long_timeouts()).await;
+    let (client, driver) = CallClient::<ToJournal>::open(&pair.dialer).await.unwrap();
     let calling = async {
         tokio::select! {
             answer = client.call(&1) => answer.unwrap_err(),
@@ -69,7 +69,7 @@ async fn a_refused_caller_learns_why() {
     assert_eq!(error.fault().unwrap().class, FaultClass::Forbidden);
     assert!(!error.is_retriable());
     // The connection is still usable.
-    let (client, driver) = CallClient::<ToNamenode>::open(&pair.dialler).await.unwrap();
+    let (client, driver) = CallClient::<ToNamenode>::open(&pair.dialer).await.unwrap();
     tokio::spawn(driver);
     let serve = async {
         let hadal_quic::Incoming::Call(_, stream) = accept(&pair.listener).await.unwrap() else {
@@ -87,14 +87,14 @@ async fn a_refused_caller_learns_why() {
 
 #[tokio::test]
 async fn noise_on_a_stream_ends_only_the_stream() {
-    let pair = pair_with(Role::Client, &patient()).await;
+    let pair = pair_with(Role::Client, &long_timeouts()).await;
     for noise in [
         &b"GET / HTTP/1.1\r\n"[..],
         b"HADL\x09\x01\x01\x00",
         b"HADL\x01\x63\x01\x00",
         b"HAD",
     ] {
-        let (mut send, mut recv) = pair.dialler.open().await.unwrap();
+        let (mut send, mut recv) = pair.dialer.open().await.unwrap();
         send.write_chunk(Bytes::from_static(noise)).await.unwrap();
         send.finish();
         let error = tokio::select! {
@@ -106,17 +106,17 @@ async fn noise_on_a_stream_ends_only_the_stream() {
             NetErrorKind::Reset(code::of(FaultClass::BadRequest))
         );
     }
-    assert!(!pair.dialler.is_closed());
+    assert!(!pair.dialer.is_closed());
 }
 
 /// A peer can trigger any number of rejections, but only some of them are logged.
 #[tokio::test]
-async fn refusals_do_not_flood_the_log() {
-    let pair = pair_with(Role::Client, &patient()).await;
+async fn rejections_do_not_flood_the_log() {
+    let pair = pair_with(Role::Client, &long_timeouts()).await;
     let limit = pair.listener.refusal_limit().unwrap();
     assert!(limit.admit(uptime()).is_some());
     for _ in 0..200 {
-        let (mut send, mut recv) = pair.dialler.open().await.unwrap();
+        let (mut send, mut recv) = pair.dialer.open().await.unwrap();
         let noise = Bytes::from_static(b"GET / HTTP/1.1\r\n");
         send.write_chunk(noise).await.unwrap();
         tokio::select! {

@@ -29,7 +29,7 @@ fn assert_untrusted(error: &NetError, words: &[&str]) {
 }
 
 /// Asserts that no earlier connection was accepted and that a legitimate peer can still connect.
-async fn assert_only_the_honest_get_in(cluster: &Cluster, listening: &QuicNet) {
+async fn assert_only_valid_peer_connects(cluster: &Cluster, listening: &QuicNet) {
     let honest = endpoint(&cluster.identity(Role::Client, "honest"), false);
     let expect = Expect::role(listening_role());
     let conn = honest.connect(listening.local_addr(), &expect).await;
@@ -99,7 +99,7 @@ async fn raw_dial(config: rustls::ClientConfig, addr: SocketAddr) -> quinn::Conn
 }
 
 #[tokio::test]
-async fn the_listener_refuses_a_dialler_without_a_certificate() {
+async fn listener_rejects_dialer_without_certificate() {
     let cluster = Cluster::new();
     let listening = listen(&cluster);
     let error = raw_dial(
@@ -108,22 +108,22 @@ async fn the_listener_refuses_a_dialler_without_a_certificate() {
     )
     .await;
     assert!(matches!(error, quinn::ConnectionError::ConnectionClosed(_)));
-    assert_only_the_honest_get_in(&cluster, &listening).await;
+    assert_only_valid_peer_connects(&cluster, &listening).await;
 }
 
 #[tokio::test]
-async fn the_listener_refuses_another_alpn() {
+async fn listener_rejects_unknown_alpn() {
     let cluster = Cluster::new();
     let listening = listen(&cluster);
     let issued = cluster.issue(Role::Client, "alice");
     let config = raw_client(&cluster, Some(&issued), b"h3");
     let error = raw_dial(config, listening.local_addr()).await;
     assert!(matches!(error, quinn::ConnectionError::ConnectionClosed(_)));
-    assert_only_the_honest_get_in(&cluster, &listening).await;
+    assert_only_valid_peer_connects(&cluster, &listening).await;
 }
 
 #[tokio::test]
-async fn the_listener_refuses_a_certificate_that_names_no_role() {
+async fn listener_rejects_certificate_without_role() {
     let cluster = Cluster::new();
     let listening = listen(&cluster);
     // Build a certificate by hand that is signed with the right key but has no organizational unit.
@@ -151,22 +151,22 @@ async fn the_listener_refuses_a_certificate_that_names_no_role() {
     };
     let reason = String::from_utf8_lossy(&close.reason).into_owned();
     assert!(reason.contains("organizational unit"), "{reason}");
-    assert_only_the_honest_get_in(&hand_made, &listening_there).await;
-    assert_only_the_honest_get_in(&cluster, &listening).await;
+    assert_only_valid_peer_connects(&hand_made, &listening_there).await;
+    assert_only_valid_peer_connects(&cluster, &listening).await;
 }
 
 #[tokio::test]
-async fn the_listener_refuses_out_of_time_and_foreign_diallers_and_says_why() {
+async fn listener_rejects_invalid_dialers_with_a_reason() {
     let (cluster, other) = (Cluster::new(), Cluster::new());
     let listening = listen(&cluster);
     let addr = listening.local_addr();
     let expect = Expect::role(listening_role());
-    let expired = cluster.out_of_time(Role::Client, "alice", true);
+    let expired = cluster.outside_validity(Role::Client, "alice", true);
     assert_untrusted(
         &dial(&expired, addr, &expect).await,
         &["our certificate is expired", "hadal tls renew"],
     );
-    let early = cluster.out_of_time(Role::Client, "alice", false);
+    let early = cluster.outside_validity(Role::Client, "alice", false);
     assert_untrusted(
         &dial(&early, addr, &expect).await,
         &["our certificate is not yet valid", "clocks"],
@@ -183,11 +183,11 @@ async fn the_listener_refuses_out_of_time_and_foreign_diallers_and_says_why() {
         reason.contains("UnknownIssuer") || reason.contains("Signature"),
         "{reason}"
     );
-    assert_only_the_honest_get_in(&cluster, &listening).await;
+    assert_only_valid_peer_connects(&cluster, &listening).await;
 }
 
 #[tokio::test]
-async fn the_dialler_refuses_wrong_listeners_and_says_why() {
+async fn dialer_rejects_invalid_listeners_with_a_reason() {
     let (cluster, other) = (Cluster::new(), Cluster::new());
     let alice = cluster.identity(Role::Client, "alice");
     let expect = Expect::node(Role::Namenode, "nn1");
@@ -198,7 +198,7 @@ async fn the_dialler_refuses_wrong_listeners_and_says_why() {
         assert!(listening.accept().now_or_never().is_none());
     };
     refused(
-        cluster.out_of_time(Role::Namenode, "nn1", true),
+        cluster.outside_validity(Role::Namenode, "nn1", true),
         &[
             "the peer's certificate is expired",
             "namenode/nn1 at 127.0.0.1",
@@ -206,7 +206,7 @@ async fn the_dialler_refuses_wrong_listeners_and_says_why() {
     )
     .await;
     refused(
-        cluster.out_of_time(Role::Namenode, "nn1", false),
+        cluster.outside_validity(Role::Namenode, "nn1", false),
         &["the peer's certificate is not yet valid"],
     )
     .await;
@@ -228,7 +228,7 @@ async fn the_dialler_refuses_wrong_listeners_and_says_why() {
 /// The name is checked after the TLS handshake. Here the listener has the right role but is a
 /// different node.
 #[tokio::test]
-async fn the_dialler_refuses_another_name() {
+async fn dialer_rejects_wrong_node_name() {
     let cluster = Cluster::new();
     let alice = cluster.identity(Role::Client, "alice");
     let listening = endpoint(&cluster.identity(Role::Namenode, "nn2"), true);
@@ -238,7 +238,7 @@ async fn the_dialler_refuses_another_name() {
 }
 
 #[tokio::test]
-async fn the_dialler_refuses_another_alpn() {
+async fn dialer_rejects_unknown_alpn() {
     let cluster = Cluster::new();
     let (chain, key) = key_and_chain(&cluster.issue(Role::Namenode, "nn1"));
     let mut config = rustls::ServerConfig::builder_with_provider(Arc::new(default_provider()))
@@ -271,12 +271,12 @@ async fn the_dialler_refuses_another_alpn() {
 }
 
 #[tokio::test]
-async fn both_sides_know_each_other() {
+async fn both_sides_learn_the_peer_identity() {
     let cluster = Cluster::new();
     let listening = listen(&cluster);
-    let dialling = endpoint(&cluster.identity(Role::Datanode, "dn3"), false);
+    let dialing = endpoint(&cluster.identity(Role::Datanode, "dn3"), false);
     let expect = Expect::node(Role::Namenode, "nn1");
-    let conn = dialling
+    let conn = dialing
         .connect(listening.local_addr(), &expect)
         .await
         .unwrap();
@@ -284,7 +284,7 @@ async fn both_sides_know_each_other() {
     assert_eq!(conn.peer().to_string(), "namenode/nn1");
     assert_eq!(accepted.peer().to_string(), "datanode/dn3");
     assert_eq!(conn.remote_addr(), listening.local_addr());
-    assert_eq!(accepted.remote_addr(), dialling.local_addr());
+    assert_eq!(accepted.remote_addr(), dialing.local_addr());
 }
 
 /// A client that requests 0-RTT never gets a session that allows it.

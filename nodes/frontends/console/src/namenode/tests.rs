@@ -447,7 +447,7 @@ async fn refused_clients_see_nothing() {
 
 /// A client that is rejected repeatedly appears in the log but does not flood it.
 #[tokio::test]
-async fn refusals_do_not_flood_the_log() {
+async fn rejections_do_not_flood_the_log() {
     const KNOCKS: usize = 1_000;
     init_logging("info", "test");
     // Another test may have hit the log statement before logging was set up for all threads, in
